@@ -93,6 +93,8 @@ enum Command {
     Trace(admin::trace::TraceArgs),
     /// Send a message to a device or group
     Send(admin::send::SendArgs),
+    /// List, show, retry, redirect or discard undeliverable messages
+    DeadLetters(admin::dead_letters::DeadLettersArgs),
     /// List, test, start, stop and pause transmission queue sources and their outboxes
     Sources(admin::sources::SourcesArgs),
     /// Resolve an in-doubt batch on a message channel
@@ -156,7 +158,7 @@ enum Command {
     Runmqtrm(mq::runmqtrm::RunmqtrmArgs),
     /// Run a dead-letter handler, which retries, forwards or discards messages by rule
     Runmqdlq(mq::runmqdlq::RunmqdlqArgs),
-    /// Retry dead letters at their original destinations
+    /// Put the dead letters of any queue manager again; `dead-letters retry` also reports the outcome
     ReDrive(mq::re_drive::ReDriveArgs),
     /// Explain an MQ reason code
     Mqrc(mq::mqrc::MqrcArgs),
@@ -245,6 +247,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Messages(args) => admin::messages::run(&args),
         Command::Trace(args) => admin::trace::run(&args),
         Command::Send(args) => admin::send::run(&args),
+        Command::DeadLetters(args) => admin::dead_letters::run(&args),
         Command::Sources(args) => admin::sources::run(&args),
         Command::Channels(args) => admin::channels::run(&args),
         Command::Groups(args) => admin::groups::run(&args),

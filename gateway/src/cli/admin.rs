@@ -1,8 +1,10 @@
 //! Commands that call the admin API of a running service.
 
 pub(super) mod accept_clock;
+mod bulk;
 pub(super) mod channels;
 mod client_command;
+pub(super) mod dead_letters;
 pub(super) mod delivery;
 mod device_list;
 pub(super) mod devices;
@@ -19,6 +21,7 @@ pub(super) mod queues;
 pub(super) mod registry;
 pub(super) mod reload;
 pub(super) mod route;
+mod selector;
 pub(super) mod send;
 pub(super) mod sources;
 pub(super) mod status;

@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run and set up", &["run", "demo", "init", "certificates", "check", "reload", "users", "operators"]),
     (
         "Devices and messages",
-        &["send", "devices", "groups", "deliveries", "messages", "trace", "route", "park"],
+        &["send", "devices", "groups", "deliveries", "messages", "trace", "route", "dead-letters", "park"],
     ),
     ("Monitor and operate", &["status", "queues", "sources", "channels", "exits", "clock", "query"]),
     ("Store", &["backup", "restore", "store", "ha"]),

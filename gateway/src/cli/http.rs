@@ -65,8 +65,8 @@ pub(super) struct Response {
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {detail}", if self.is_refusal() { "not done" } else { "outcome unknown" })]
 pub(super) struct OperationError {
-    detail: String,
-    status: u16,
+    pub(super) detail: String,
+    pub(super) status: u16,
 }
 
 impl OperationError {

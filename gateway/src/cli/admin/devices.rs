@@ -1,10 +1,11 @@
-//! `devices`: defines the subcommands and runs those that are a single operation on one device.
+//! `devices`: defines the subcommands and runs those that are a single operation for each device.
 
 mod list;
 mod show;
 
 use clap::{Args, Subcommand};
 
+use super::bulk::Selection;
 use crate::cli::response::ResultArgs;
 use crate::schema::Operation;
 pub(super) use list::parse_seconds;
@@ -23,15 +24,15 @@ enum DevicesCommand {
     /// Show a device and explain why it is not receiving messages
     #[command(after_help = "Example:\n  mqe-gateway devices show DEV00042")]
     Show(SingleDeviceArgs),
-    /// Delete the messages waiting for a device, except those in doubt
+    /// Delete the messages waiting for devices, except those in doubt
     #[command(after_help = "Example:\n  mqe-gateway devices purge DEV00042")]
-    Purge(super::registry::Selection),
-    /// Add a device and release any messages parked for it
+    Purge(Selection),
+    /// Add devices without tokens, and release any messages parked for them
     #[command(after_help = "Example:\n  mqe-gateway devices add PUMP7")]
-    Add(SingleDeviceArgs),
+    Add(Selection),
     #[command(flatten)]
     Registry(super::registry::RegistryCommand),
-    /// Move a device and its messages to another gateway, even while it is offline
+    /// Move devices and their messages to another gateway, even while they are offline
     Move(super::move_device::MoveArgs),
 }
 
@@ -48,11 +49,13 @@ pub(in crate::cli) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
     match &args.command {
         DevicesCommand::List(args) => list::run(args),
         DevicesCommand::Show(args) => show::run(args),
-        DevicesCommand::Purge(devices) => devices.apply_to_each(|device| Operation::PurgeDevice { device }),
+        DevicesCommand::Purge(devices) => {
+            devices.apply_to_each("purged", |device| Operation::PurgeDevice { device })
+        }
         DevicesCommand::Registry(command) => super::registry::run(command),
         DevicesCommand::Move(args) => super::move_device::run(args),
-        DevicesCommand::Add(SingleDeviceArgs { device, output }) => {
-            output.operate(&Operation::AddDevice { device: device.clone() })
+        DevicesCommand::Add(devices) => {
+            devices.apply_to_each("added", |device| Operation::AddDevice { device })
         }
     }
 }

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use mqe::{DeviceId, DeviceName};
+use mqe::DeviceName;
 
+use super::bulk::announce;
 use super::device_list::{self, GroupLists, ListPurpose};
 use super::pages::PagedList;
-use crate::cli::destructive::{self, DryRunArgs};
+use super::selector::DeviceSelector;
+use crate::cli::destructive::{self, ConfirmArgs, DryRunArgs};
 use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response::ListingArgs;
 use crate::cli::table::{format_pairs, table_from_items};
@@ -34,9 +36,7 @@ enum GroupsCommand {
     #[command(after_help = "Example:\n  mqe-gateway groups list")]
     List(ListingArgs),
     /// Show a group or class and its members; with --json or --csv, only the members
-    #[command(
-        after_help = "Example:\n  mqe-gateway groups show north --json | mqe-gateway devices pause --file -"
-    )]
+    #[command(after_help = "Example:\n  mqe-gateway groups show north --csv")]
     Show {
         /// Name of the group or class
         group: String,
@@ -73,12 +73,10 @@ struct ChangeArgs {
     /// Group name
     #[arg(value_parser = group_address)]
     group: DeviceName,
-    /// Device names
-    #[arg(value_name = "DEVICE", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceId::new)]
-    devices: Vec<DeviceId>,
-    /// Read the devices from a file (- for standard input), as `devices enrol` does
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
+    #[command(flatten)]
+    selector: DeviceSelector,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     #[command(flatten)]
     output: DryRunArgs,
 }
@@ -89,11 +87,11 @@ pub(in crate::cli) fn run(args: &GroupsArgs) -> anyhow::Result<()> {
             output.format.print(&output.get::<Vec<_>>("/groups")?, CSV_COLUMNS, format_list)
         }
         GroupsCommand::Show { group, limit, output } => show(group, *limit, output),
-        GroupsCommand::Add(args) => change(&operations(&args.read()?, true), &args.output),
+        GroupsCommand::Add(args) => change(&operations(&args.read("added to")?, true), &args.output),
         GroupsCommand::Remove(args) => {
             // The operation accepts an unknown group, so that it can be repeated. Here that is a typing error.
             args.output.result.service.get_json(&group_path(args.group.as_str()))?;
-            change(&operations(&args.read()?, false), &args.output)
+            change(&operations(&args.read("removed from")?, false), &args.output)
         }
         GroupsCommand::Import { file, group_column, output } => change(
             &operations(&device_list::read(file, ListPurpose::Select, group_column)?.groups, true),
@@ -121,16 +119,17 @@ pub(super) fn perform(service: &ServiceArgs, operations: &[Operation]) -> anyhow
 }
 
 impl ChangeArgs {
-    fn read(&self) -> anyhow::Result<GroupLists> {
-        let devices = match &self.file {
-            Some(file) => device_list::read(file, ListPurpose::Select, &[])?
-                .devices
-                .into_iter()
-                .map(|(name, _)| name)
-                .collect(),
-            None => self.devices.iter().map(ToString::to_string).collect(),
-        };
-        Ok(BTreeMap::from([(self.group, devices)]))
+    fn read(&self, verb: &str) -> anyhow::Result<GroupLists> {
+        let devices = self.selector.select(&self.output.result.service, ListPurpose::Select, &[])?.devices;
+        if !self.output.dry_run {
+            announce(
+                &self.selector,
+                &devices,
+                &format!("{verb} group {}", self.group.group_name()),
+                &self.confirm,
+            )?;
+        }
+        Ok(BTreeMap::from([(self.group, devices.into_iter().map(|(name, _)| name).collect())]))
     }
 }
 

@@ -1,30 +1,39 @@
-//! `devices move`: starts or cancels a move, and waits for it to finish.
+//! `devices move`: starts or cancels moves, and waits for them to finish.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
 use mqe::area::Role;
 
-use crate::cli::destructive::DryRunArgs;
+use super::bulk::{BulkOutcome, Selection};
+use super::device_list::ListPurpose;
+use super::selector::{find_names, mq_name};
+use crate::cli::destructive;
 use crate::cli::http::percent_encode;
 use crate::cli::response;
 use crate::clock;
-use crate::schema::{DeviceReport, MoveReport, MoveTarget, Operation, OperationReport};
+use crate::schema::human::count;
+use crate::schema::{
+    DeviceQuery, DeviceReport, DeviceState, MoveReport, MoveTarget, Operation, OperationReport,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval for several devices, for which each poll visits the whole fleet.
+const BULK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 #[command(
     after_help = "Each gateway needs a [[peer]] section for the other. A move continues in the background and \
          survives restarts.\n\n\
-         Example:\n  mqe-gateway devices move DEV00042 --to GATE2\n  mqe-gateway devices move DEV00042 \
+         Example:\n  mqe-gateway devices move --group north --to GATE2\n  mqe-gateway devices move DEV00042 \
          --abandon"
 )]
 pub(in crate::cli) struct MoveArgs {
-    /// Device name
-    #[arg(value_name = "DEVICE")]
-    device: String,
+    #[command(flatten)]
+    devices: Selection,
     /// Name of the destination gateway, as configured in a [[peer]] section
     #[arg(long, value_name = "GATEWAY", required_unless_present_any = ["abandon", "adopt"])]
     to: Option<String>,
@@ -35,26 +44,89 @@ pub(in crate::cli) struct MoveArgs {
     /// lost
     #[arg(long, conflicts_with_all = ["to", "abandon", "wait"])]
     adopt: bool,
-    /// Seconds to wait for the move to finish; 0 starts it and returns immediately
+    /// Seconds to wait for the next move to finish; 0 starts the moves and returns immediately
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     wait: u32,
-    #[command(flatten)]
-    output: DryRunArgs,
 }
 
 pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
-    let device = args.device.clone();
-    let operation = match args.to.clone() {
+    let operation = |device| match args.to.clone() {
         Some(to) => Operation::MoveDevice { device, to: MoveTarget::Peer(to) },
         None if args.adopt => Operation::MoveDevice { device, to: MoveTarget::Adopt },
         None => Operation::AbandonMove { device },
     };
-    if args.wait == 0 || args.adopt || args.output.dry_run {
-        return args.output.operate(&operation);
+    let (selection, output) = (&args.devices, &args.devices.output);
+    let waits = args.wait > 0 && !args.adopt && !selection.dry_run;
+    if let Some(device) = selection.selector.only_name() {
+        let operation = operation(device.to_owned());
+        if !waits {
+            return if selection.dry_run {
+                destructive::print_prediction(output, &operation)
+            } else {
+                output.operate(&operation)
+            };
+        }
+        output.service.post_operation(&operation)?;
+        return report_move(args, device);
     }
-    args.output.result.service.post_operation(&operation)?;
-    let device = &args.device;
-    let summary = match (wait_for_move(args)?, args.abandon) {
+    let verb = match &args.to {
+        Some(to) if args.wait == 0 => format!("told to move to gateway {to}"),
+        Some(to) => format!("moved to gateway {to}"),
+        None if args.adopt => "adopted".to_owned(),
+        None if args.wait == 0 => "told to stay at this gateway".to_owned(),
+        None => "kept at this gateway".to_owned(),
+    };
+    let Some(list) = selection.read_devices(&verb, ListPurpose::Select, &[])? else { return Ok(()) };
+    let mut outcome = selection.apply_in_batches(&list.devices, operation)?;
+    if waits {
+        wait_for_all(args, &mut outcome)
+            .context("the moves continue in the background; repeat the command to wait for them")?;
+    }
+    selection.finish(&verb, outcome)
+}
+
+/// Waits for as long as moves keep finishing. Then counts each device that is not where it should be as failed.
+fn wait_for_all(args: &MoveArgs, outcome: &mut BulkOutcome) -> anyhow::Result<()> {
+    let in_state = |state| {
+        find_names(&args.devices.output.service, DeviceQuery { state: Some(state), ..DeviceQuery::default() })
+    };
+    let started = std::mem::take(&mut outcome.succeeded);
+    let mut moving = started.iter().map(|id| mq_name(id)).collect::<Result<BTreeSet<_>, _>>()?;
+    let mut last_progress = clock::instant();
+    while !moving.is_empty() && clock::instant() < last_progress + Duration::from_secs(args.wait.into()) {
+        std::thread::sleep(BULK_POLL_INTERVAL);
+        let before = moving.len();
+        moving = &moving & &in_state(DeviceState::Moving)?;
+        if (1..before).contains(&moving.len()) {
+            last_progress = clock::instant();
+            writeln!(
+                io::stderr(),
+                "{} of {} finished",
+                started.len() - moving.len(),
+                count(started.len(), "move")
+            )?;
+        }
+    }
+    let moved = in_state(DeviceState::Moved)?;
+    for device in started {
+        let name = mq_name(&device)?;
+        match (moving.contains(&name), moved.contains(&name), args.abandon) {
+            (true, ..) => outcome.failed.push(format!(
+                "device {device} is still moving, in the background: see `devices show {device}`"
+            )),
+            (_, true, true) => outcome.failed.push(format!("too late: device {device} has already moved")),
+            (_, false, false) => {
+                outcome.failed.push(format!("another operator abandoned the move of device {device}"))
+            }
+            _ => outcome.succeeded.push(device),
+        }
+    }
+    Ok(())
+}
+
+/// Waits for the move of one device, and prints its result.
+fn report_move(args: &MoveArgs, device: &str) -> anyhow::Result<()> {
+    let summary = match (wait_for_move(args, device)?, args.abandon) {
         (Some(gateway), false) => format!(
             "device {device} was moved to gateway {gateway}; messages that still arrive here are \
              forwarded"
@@ -72,7 +144,7 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
             anyhow::bail!("the move was abandoned by another operator: device {device} is served here")
         }
     };
-    let text = if args.output.result.json {
+    let text = if args.devices.output.json {
         serde_json::to_string(&OperationReport { done: vec![summary] })?
     } else {
         summary
@@ -88,12 +160,13 @@ pub(in crate::cli) fn describe_move(MoveReport { state, gateway, trouble }: &Mov
 
 /// Waits for the move to finish. Returns the gateway that then serves the device, or `None` for this gateway.
 fn wait_for_move(
-    MoveArgs { device, output, wait, abandon, .. }: &MoveArgs,
+    MoveArgs { devices, wait, abandon, .. }: &MoveArgs,
+    device: &str,
 ) -> anyhow::Result<Option<String>> {
     let deadline = clock::instant() + Duration::from_secs((*wait).into());
     let mut last_reported = None;
     loop {
-        let text = output.result.service.get_json(&format!("/devices/{}", percent_encode(device)))?;
+        let text = devices.output.service.get_json(&format!("/devices/{}", percent_encode(device)))?;
         let report: DeviceReport = response::parse(&text)?;
         let Some(moving) = report.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {

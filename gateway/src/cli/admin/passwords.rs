@@ -10,8 +10,9 @@ use clap::Args;
 use mqe::DeviceId;
 use user_input::CappedErrors;
 
+use super::bulk::LISTED_DEVICES_MAX;
 use super::device_list::{self, ListPurpose};
-use super::registry::{LISTED_DEVICES_MAX, REQUEST_DEVICES_MAX};
+use super::registry::REQUEST_DEVICES_MAX;
 use crate::cli::destructive;
 use crate::cli::response::ResultArgs;
 use crate::schema::{DevicePassword, Operation, OperationReport};

@@ -1,32 +1,29 @@
-//! `devices enrol|rotate|revoke|disable|enable|pause|resume|reset|remove`: changes the devices named on the
-//! command line or in a file.
+//! `devices enrol|rotate|revoke|disable|enable|pause|resume|reset|remove`: changes the selected devices.
 //!
 //! Tokens are generated here, and the service receives only their digests. The token file is written first,
 //! so that a token cannot be set and then lost.
 
 use std::fs::OpenOptions;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use mqe::DeviceId;
-use user_input::CappedErrors;
 
-use super::device_list::{self, DeviceList, GroupLists, ListPurpose};
+use super::bulk::{self, LISTED_DEVICES_MAX, Selection};
+use super::device_list::{DeviceList, GroupLists, ListPurpose};
 use super::groups;
 use crate::cli::destructive;
 use crate::cli::http::OperationError;
-use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
-use crate::schema::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
+use crate::schema::human::count;
+use crate::schema::{
+    BATCH_OPERATIONS_MAX, DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning,
+};
 
 /// The maximum number of devices per request, which keeps a request within the admin listener's size limit.
 pub(super) const REQUEST_DEVICES_MAX: usize = 100;
-/// The maximum number of devices that are listed individually when tokens are issued. Larger sets get a
-/// summary.
-pub(super) const LISTED_DEVICES_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RegistryCommand {
@@ -39,7 +36,7 @@ pub(in crate::cli) enum RegistryCommand {
         #[command(flatten)]
         tokens: TokenArgs,
         /// Add each device to the groups in this column of the file, separated by ; , or |. Can be repeated
-        #[arg(long, value_name = "HEADING", conflicts_with = "names")]
+        #[arg(long, value_name = "HEADING", conflicts_with_all = ["names", "member_of", "class", "state"])]
         group_column: Vec<String>,
     },
     /// Add devices with the passwords that they had on another broker
@@ -72,10 +69,14 @@ pub(in crate::cli) enum RegistryCommand {
     #[command(after_help = "Example:\n  mqe-gateway devices enable PUMP7")]
     Enable(Selection),
     /// Suspend delivery to devices; they can still connect and put messages
-    #[command(after_help = "Example:\n  mqe-gateway devices pause PUMP7")]
+    #[command(
+        after_help = "Example:\n  mqe-gateway devices pause PUMP7\n  mqe-gateway devices pause 'TILL*' --group north"
+    )]
     Pause(Selection),
     /// Resume delivery to paused devices
-    #[command(after_help = "Example:\n  mqe-gateway devices resume PUMP7")]
+    #[command(
+        after_help = "Example:\n  mqe-gateway devices resume PUMP7\n  mqe-gateway devices resume --state paused"
+    )]
     Resume(Selection),
     /// Readmit devices that are refused because the gateway does not recognise their stored state
     #[command(
@@ -102,23 +103,6 @@ pub(in crate::cli) enum RegistryCommand {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Selection {
-    /// Device names
-    #[arg(value_name = "DEVICE", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceId::new)]
-    names: Vec<DeviceId>,
-    /// Read devices from a file (- for standard input): NAME or NAME TOKEN lines, CSV whose header has a
-    /// name and optionally a token column, or JSON such as the output of `devices list --json`
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
-    /// Show the outcome without changing anything; fails if the real command would. Redirected standard
-    /// output gets the selected names
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    output: ResultArgs,
-}
-
-#[derive(Debug, Args)]
 pub(in crate::cli) struct TokenArgs {
     #[command(flatten)]
     devices: Selection,
@@ -130,135 +114,45 @@ pub(in crate::cli) struct TokenArgs {
 pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
     match *command {
         RegistryCommand::Enrol { ref tokens, ref group_column } => {
-            tokens.issue("are enrolled", group_column, |devices| Operation::EnrolDevices { devices })
+            tokens.issue("enrolled", group_column, |devices| Operation::EnrolDevices { devices })
         }
         RegistryCommand::ImportPasswords(ref import) => import.run(),
         RegistryCommand::Rotate { ref tokens, at_once } => {
-            tokens.issue("have new tokens", &[], |devices| Operation::RotateTokens { devices, at_once })
+            tokens.issue("given new tokens", &[], |devices| Operation::RotateTokens { devices, at_once })
         }
         RegistryCommand::Revoke(ref devices) => {
-            devices.apply_to_each(|device| Operation::RevokeDevice { device })
+            devices.apply_to_each("revoked", |device| Operation::RevokeDevice { device })
         }
         RegistryCommand::Disable { ref devices, intake } => {
-            devices.apply_to_each(|device| Operation::DisableDevice { device, intake })
+            devices.apply_to_each("disabled", |device| Operation::DisableDevice { device, intake })
         }
         RegistryCommand::Enable(ref devices) => {
-            devices.apply_to_each(|device| Operation::EnableDevice { device })
+            devices.apply_to_each("enabled", |device| Operation::EnableDevice { device })
         }
         RegistryCommand::Pause(ref devices) => {
-            devices.apply_to_each(|device| Operation::PauseDevice { device })
+            devices.apply_to_each("paused", |device| Operation::PauseDevice { device })
         }
         RegistryCommand::Resume(ref devices) => {
-            devices.apply_to_each(|device| Operation::ResumeDevice { device })
+            devices.apply_to_each("resumed", |device| Operation::ResumeDevice { device })
         }
         RegistryCommand::Reset(ref devices) => {
-            devices.apply_to_each(|device| Operation::ResetDevice { device })
+            devices.apply_to_each("reset", |device| Operation::ResetDevice { device })
         }
         RegistryCommand::Remove { ref devices, mode, force } => {
-            devices.apply_to_each(|device| Operation::RemoveDevice { device, mode, force })
+            let verb = if mode == RemoveMode::Drain { "set to drain and be removed" } else { "removed" };
+            devices.apply_to_each(verb, |device| Operation::RemoveDevice { device, mode, force })
         }
-    }
-}
-
-impl Selection {
-    /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
-    /// service cannot predict the outcome.
-    fn read_devices(
-        &self,
-        purpose: ListPurpose,
-        group_columns: &[String],
-    ) -> anyhow::Result<Option<DeviceList>> {
-        let list = match &self.file {
-            Some(file) => device_list::read(file, purpose, group_columns)?,
-            None => DeviceList {
-                devices: self.names.iter().map(|name| (name.to_string(), None)).collect(),
-                groups: GroupLists::new(),
-            },
-        };
-        // Check the service first, so that an unreachable one is reported only once and before any token is
-        // generated.
-        let health_check = self.output.service.get("/healthz");
-        if !self.dry_run {
-            return health_check.map(|_| Some(list));
-        }
-        let probe = Operation::EnrolDevices { devices: Vec::new() };
-        let can_predict = health_check.and_then(|_| destructive::predict(&self.output.service, &probe));
-        // Print the names for scripts that read standard output, and so that a list can be checked without a
-        // service.
-        if can_predict.is_err() || !(self.output.json || io::stdout().is_terminal()) {
-            list.devices.iter().try_for_each(|(name, _)| writeln!(io::stdout(), "{name}"))?;
-        }
-        if let Err(error) = can_predict {
-            eprintln!("warning: only the list was checked, and the outcome was not predicted: {error:#}");
-            return Ok(None);
-        }
-        Ok(Some(list))
-    }
-
-    /// Performs an operation, or predicts it in a dry run.
-    fn apply(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
-        let service = &self.output.service;
-        if self.dry_run {
-            destructive::predict(service, operation)
-        } else {
-            service.post_operation(operation)
-        }
-    }
-
-    /// Applies `operation` to each selected device. A failure for one device does not stop the others.
-    pub(super) fn apply_to_each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
-        let Some(DeviceList { devices: lines, .. }) = self.read_devices(ListPurpose::Select, &[])? else {
-            return Ok(());
-        };
-        let (count, mut report, mut failed) =
-            (lines.len(), OperationReport::default(), CappedErrors::default());
-        for (device, _) in lines {
-            match self.apply(&operation(device)) {
-                Ok(result) if self.dry_run => self.report_result(result, &mut report, &mut io::stderr())?,
-                Ok(result) => self.report_result(result, &mut report, &mut io::stdout())?,
-                Err(error) if count == 1 => return Err(error),
-                Err(error) => failed.push(format!("{error:#}")),
-            }
-        }
-        self.print_json_report(&report)?;
-        match failed.count() {
-            0 => Ok(()),
-            failures if self.dry_run => {
-                Err(failed).context(format!("{failures} of {count} devices would fail"))
-            }
-            failures => Err(failed).context(format!("{failures} of {count} devices failed")),
-        }
-    }
-
-    fn report_result(
-        &self,
-        result: OperationReport,
-        combined: &mut OperationReport,
-        writer: &mut impl Write,
-    ) -> io::Result<()> {
-        if self.output.json {
-            combined.done.extend(result.done);
-            return Ok(());
-        }
-        result.done.iter().try_for_each(|line| writeln!(writer, "{}", user_input::escape(line)))
-    }
-
-    fn print_json_report(&self, combined: &OperationReport) -> anyhow::Result<()> {
-        if self.output.json {
-            writeln!(io::stdout(), "{}", serde_json::to_string(combined)?)?;
-        }
-        Ok(())
     }
 }
 
 impl TokenArgs {
     fn issue(
         &self,
-        outcome_text: &str,
+        verb: &str,
         group_columns: &[String],
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
-        let Some(list) = self.devices.read_devices(ListPurpose::SetTokens, group_columns)? else {
+        let Some(list) = self.devices.read_devices(verb, ListPurpose::SetTokens, group_columns)? else {
             return Ok(());
         };
         let (DeviceList { devices: lines, groups }, service) = (list, &self.devices.output.service);
@@ -274,7 +168,7 @@ impl TokenArgs {
             "--json requires --out FILE for the new tokens"
         );
         let (mut secrets, mut devices) = (Vec::new(), Vec::new());
-        for (device, token) in lines {
+        for (device, token) in lines.iter().cloned() {
             let token = token.map_or_else(new_token, Ok)?;
             secrets.push(format!("{device} {token}\n"));
             devices.push(DeviceToken { device, token_sha256: token_digest(&token)?.to_hex() });
@@ -286,6 +180,17 @@ impl TokenArgs {
             save_tokens(file, secrets.concat().as_bytes())
                 .with_context(|| format!("cannot create {}", file.display()))?;
         }
+        let progress = |applied| match &self.out {
+            // The tokens of an unanswered request may already be in effect, so the same ones must be sent again.
+            Some(file) if file.exists() => {
+                format!(
+                    "{applied} of {} (to resume, use --file {}, which has their tokens)",
+                    count(lines.len(), "device"),
+                    file.display()
+                )
+            }
+            _ => bulk::progress(&lines, applied),
+        };
         let (mut report, mut applied) = (OperationReport::default(), 0);
         for (chunk, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
             let result = service.post_operation(&operation(chunk.to_vec()));
@@ -295,16 +200,13 @@ impl TokenArgs {
             if let Some(file) = self.out.as_ref().filter(|_| is_unused) {
                 let _ = std::fs::remove_file(file);
             }
-            let result = result.with_context(|| {
-                // If the response was lost, the tokens in the file may already be in effect.
-                let kept = self.out.as_ref().filter(|_| !is_unused).map(|file| {
-                    format!(" ({0} was kept; use --file {0} to continue with its tokens)", file.display())
-                });
-                format!("stopped after {applied} of {} devices{}", devices.len(), kept.unwrap_or_default())
-            })?;
+            let result = result.with_context(|| format!("stopped after {}", progress(applied)))?;
             applied += chunk.len();
             if prints_tokens {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
+            }
+            if applied < devices.len() && applied % BATCH_OPERATIONS_MAX == 0 {
+                eprintln!("{}", progress(applied));
             }
             // Report to standard error, because standard output is reserved for the tokens.
             if self.devices.output.json || devices.len() <= LISTED_DEVICES_MAX {
@@ -313,7 +215,7 @@ impl TokenArgs {
         }
         if !self.devices.output.json && applied > LISTED_DEVICES_MAX {
             let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
-            eprintln!("{applied} devices {outcome_text}{}", file.unwrap_or_default());
+            eprintln!("{applied} devices are {verb}{}", file.unwrap_or_default());
             let mut warnings =
                 devices.iter().filter_map(|token| Some((&token.device, long_name_warning(&token.device)?)));
             if let Some((device, warning)) = warnings.next() {

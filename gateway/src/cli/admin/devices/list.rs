@@ -4,6 +4,7 @@ use clap::Args;
 use jiff::{Span, SpanRelativeTo};
 
 use crate::cli::admin::pages::PagedList;
+use crate::cli::admin::selector::DeviceFilter;
 use crate::cli::http::ServiceArgs;
 use crate::cli::response::ListFormat;
 use crate::cli::table::age;
@@ -11,23 +12,22 @@ use crate::schema::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway devices list --sort waiting --limit 20\n  mqe-gateway devices list 'PUMP*' --waiting --unseen-for 7d"
+    after_help = "Example:\n  mqe-gateway devices list --sort waiting --limit 20\n  mqe-gateway devices list 'PUMP*' --state waiting --unseen-for 7d\n  mqe-gateway devices list --state attention --csv"
 )]
 pub(super) struct ListArgs {
     /// Show only names that match this pattern; * matches any characters
     #[arg(value_name = "PATTERN")]
     name: Option<String>,
-    /// Show only members of this class
-    #[arg(long)]
-    class: Option<String>,
+    #[command(flatten)]
+    filter: DeviceFilter,
     /// Show only devices that have messages
-    #[arg(long)]
+    #[arg(hide = true, long)]
     waiting: bool,
     /// Show only connected devices
-    #[arg(long, conflicts_with = "offline")]
+    #[arg(hide = true, long, conflicts_with = "offline")]
     connected: bool,
     /// Show only offline devices
-    #[arg(long)]
+    #[arg(hide = true, long)]
     offline: bool,
     /// Show only devices with a message at least this old, such as 90s, 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
@@ -37,11 +37,14 @@ pub(super) struct ListArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     unseen_for: Option<u64>,
     /// Show only devices that have never connected
-    #[arg(long, conflicts_with = "unseen_for")]
+    #[arg(hide = true, long, conflicts_with = "unseen_for")]
     never_seen: bool,
     /// Sort order
     #[arg(long, value_name = "BY", default_value = "name")]
     sort: DeviceOrder,
+    /// Reverse the order
+    #[arg(long)]
+    reverse: bool,
     /// Maximum number of devices to show
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -58,7 +61,7 @@ pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
         PagedList { service: &args.service, format: args.format, columns, limit: args.limit, heading, row };
     list.print("/devices", |after, remaining| DeviceQuery {
         name: args.name.clone(),
-        class: args.class.clone(),
+        reverse: args.reverse,
         connected: (args.connected || args.offline).then_some(args.connected),
         waiting: args.waiting,
         older_than_s: args.older_than,
@@ -66,13 +69,14 @@ pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
         sort: args.sort,
         limit: Some(remaining),
         after,
-        ..DeviceQuery::default()
+        ..args.filter.to_query()
     })
 }
 
 fn row(device: &DeviceReport, now_ms: u64) -> Vec<String> {
     vec![
-        device.name.clone(),
+        // An older service reports no id.
+        if device.id.is_empty() { &device.name } else { &device.id }.clone(),
         if device.connected { "yes" } else { "no" }.to_owned(),
         device.waiting.to_string(),
         device.in_doubt.to_string(),
@@ -100,7 +104,9 @@ pub(super) fn format_state(device: &DeviceReport) -> String {
         (device.paused, "paused"),
         (device.credential == "revoked", "revoked"),
     ];
-    let flags: Vec<_> = flags.into_iter().filter_map(|(is_set, word)| is_set.then_some(word)).collect();
+    let is_in = |state| (device.states.iter().any(|name| name == state), state);
+    let flags = flags.into_iter().chain(["refused", "full", "stuck", "no-token"].map(is_in));
+    let flags: Vec<_> = flags.filter_map(|(is_set, word)| is_set.then_some(word)).collect();
     if flags.is_empty() { device.state.clone() } else { flags.join(",") }
 }
 
