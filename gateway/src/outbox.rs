@@ -32,6 +32,7 @@ use crate::remote::{
     Backoff, DeadLetterWriter, Link, LinkError, RemoteSettings, SyncDirection, SyncKey, SyncLookup,
     SyncQueue, UnitLimit,
 };
+use crate::schema::human;
 use crate::settings::PutsWhenStopped;
 use crate::source::{
     DesiredState, Fallback, Optimisation, SourceControl, State, stop_or_pause_requested, wait_to_resume,
@@ -461,10 +462,10 @@ impl OutboxTask {
             SyncLookup::None => {
                 if !q_mgr_id.is_empty() && !in_flight.is_empty() {
                     return Err(Interruption::Stop(format!(
-                        "the sync message was cleared while {} puts were in flight; check whether they \
+                        "the sync message was cleared while {} in flight; check whether they \
                          reached {}, then run `sources start {name} --outbox drained` if they did, or \
                          `--outbox again` if not",
-                        in_flight.len(),
+                        human::count_with(in_flight.len(), "put was", "puts were"),
                         link.q_mgr
                     )));
                 }

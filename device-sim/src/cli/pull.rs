@@ -102,7 +102,10 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         .await?;
     let has_enough = args.limit.is_some_and(|max| printed >= max);
     if let Some(cause) = status.trouble.filter(|_| !status.ready && !has_enough) {
-        anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {cause}");
+        anyhow::bail!(
+            "{} printed before the gateway became unreachable: {cause}",
+            user_input::count_with(printed, "message was", "messages were")
+        );
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -214,7 +217,10 @@ async fn close_device(
     }
     if !is_settled {
         let cause = status.trouble.unwrap_or_else(|| "no response".to_owned());
-        anyhow::bail!("{printed} messages were printed, but not all were confirmed to the gateway: {cause}");
+        anyhow::bail!(
+            "{} printed, but not all were confirmed to the gateway: {cause}",
+            user_input::count_with(printed, "message was", "messages were")
+        );
     }
     Ok(())
 }

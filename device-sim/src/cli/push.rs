@@ -60,7 +60,8 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     let earlier_puts = device.status().open_puts;
     if earlier_puts > 0 {
         note!(
-            "device-sim: {earlier_puts} messages from an earlier run are in the outbox and will be sent first"
+            "device-sim: the outbox has {} from an earlier run, which will be sent first",
+            user_input::count(earlier_puts, "message")
         );
     }
     let mut counts = PutCounts::default();
@@ -77,7 +78,10 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
                 .until(args.device.gateway_timeout(), |status| status.open_puts < UNCONFIRMED_MAX / 2)
                 .await?;
             if !has_drained {
-                note!("device-sim: stopped reading after {lines} lines because the outbox is not draining");
+                note!(
+                    "device-sim: stopped reading after {} because the outbox is not draining",
+                    user_input::count(lines, "line")
+                );
                 break;
             }
         }
@@ -100,7 +104,10 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
             Some(_) => "they remain in the outbox and will be sent by the next run",
             None => "they are lost because --state was not given",
         };
-        anyhow::bail!("{} messages are not confirmed, {consequence}: {cause}", counts.unconfirmed);
+        anyhow::bail!(
+            "{} not confirmed, {consequence}: {cause}",
+            user_input::count_with(counts.unconfirmed, "message is", "messages are")
+        );
     }
     Ok(if counts.refused > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

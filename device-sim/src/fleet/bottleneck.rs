@@ -66,10 +66,8 @@ impl Bottlenecks {
                 share * 100.0
             )),
             (waits > 0).then(|| format!(
-                "the simulator was a bottleneck: {} connects had to wait for a free connection. \
-                 Raise --connections or ulimit -Hn, or use more shards",
-                count_text(waits)
-            )),
+                "the simulator was a bottleneck: {} had to wait for a free connection. \
+                 Raise --connections or ulimit -Hn, or use more shards", user_input::count(count_text(waits), "connect"))),
             (put_delay_ms / 1e3 > BEHIND_MIN.as_secs_f64()).then(|| format!(
                 "puts fell up to {} behind their schedule, which the latencies include. \
                  If the queue manager was not busy or down, raise --mq-connections or --unit",

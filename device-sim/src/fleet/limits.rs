@@ -29,9 +29,9 @@ pub(super) fn fit_open_file_limit(options: &mut FleetOptions, plan: &Plan) -> Op
     if new_limit < required {
         options.connections = ((new_limit.saturating_sub(reserved) as f64 / per_device) as usize).max(1);
         return Some(format!(
-            "only {} devices will connect at a time: the open file limit is {new_limit}, and the whole fleet needs {required}; \
+            "only {} will connect at a time: the open file limit is {new_limit}, and the whole fleet needs {required}; \
              raise the hard limit (ulimit -Hn)",
-            options.connections
+            user_input::count(options.connections, "device")
         ));
     }
     (new_limit > old_limit).then(|| format!("raised the limit of open files from {old_limit} to {new_limit}"))

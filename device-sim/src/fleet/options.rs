@@ -212,8 +212,8 @@ impl FleetOptions {
         );
         anyhow::ensure!(
             self.devices_after <= self.expected(MessageDirection::Down),
-            "--connect-after exceeds the {} messages that are put to devices",
-            self.expected(MessageDirection::Down)
+            "--connect-after exceeds the {} for devices",
+            user_input::count(self.expected(MessageDirection::Down), "message")
         );
         anyhow::ensure!(
             self.faults.kill == 0 || self.state.is_some(),

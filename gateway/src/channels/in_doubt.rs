@@ -10,7 +10,7 @@ use qmgr::{InDoubtReport, PingTarget};
 
 use super::{ChannelError, ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane};
-use crate::schema::Problem;
+use crate::schema::{Problem, human};
 
 /// An operator's request to resolve an in-doubt batch.
 #[derive(Debug, Clone, Copy)]
@@ -96,9 +96,11 @@ async fn query_partner(
 fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, QueryError>) -> Vec<String> {
     let InDoubtReport { partner, batch, messages } = doubt;
     let mut lines = vec![format!(
-        "{name}: a batch of {messages} messages is in doubt with {partner}: unit of work {}, last \
+        "{name}: a batch of {} is in doubt with {partner}: unit of work {}, last \
          sequence number {}",
-        batch.luwid, batch.sequence
+        human::count(messages, "message"),
+        batch.luwid,
+        batch.sequence
     )];
     lines.push(match partner_outcome {
         Ok(true) => format!(

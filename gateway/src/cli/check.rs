@@ -23,6 +23,7 @@ use super::{AlreadyReported, PROGRAM, owner};
 use crate::core::{DEVELOPER_CHANNELS, class_overlaps, developer_warning};
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
+use crate::schema::human;
 use crate::service::{Offline, read_script_file};
 use crate::settings::{Config, Location, Problem, Problems, QueueManager, suggestion};
 
@@ -255,8 +256,9 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
     match read {
         Ok(()) => {
             findings.summaries.push(format!(
-                "{}: {commands} commands, {}",
+                "{}: {}, {}",
                 file.display(),
+                human::count(commands, "command"),
                 format_verdict(errors)
             ));
         }

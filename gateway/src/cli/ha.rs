@@ -23,6 +23,7 @@ use super::{PROGRAM, owner};
 use crate::audit::{Actor, Audit, Entry};
 use crate::clock;
 use crate::ha::{self, accounts};
+use crate::schema::human;
 use crate::settings::Config;
 
 #[derive(Debug, Args)]
@@ -353,7 +354,7 @@ fn ensure_no_active_node(config: &Config, database: &Database) -> anyhow::Result
 
 fn describe(copied: CopySummary) -> String {
     let identity = if copied.is_restore { "it takes a new identity" } else { "its identity is unchanged" };
-    format!("({} files, {}); {identity}", copied.files, bytes(copied.bytes))
+    format!("({}, {}); {identity}", human::count(copied.files, "file"), bytes(copied.bytes))
 }
 
 fn to_replica_error(error: anyhow::Error) -> ReplicaError {

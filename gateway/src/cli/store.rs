@@ -26,7 +26,7 @@ use super::http::ServiceArgs;
 use super::location::LocationArgs;
 use super::{AlreadyReported, owner};
 use crate::cli::response::parse;
-use crate::schema::IndexReport;
+use crate::schema::{IndexReport, human};
 use crate::users;
 
 #[derive(Debug, Args)]
@@ -152,7 +152,8 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
             let failed = plan.not_applied.len();
             anyhow::ensure!(
                 failed == 0,
-                "{failed} operations were not applied; fix the causes and run the command again"
+                "{} not applied; fix the causes and run the command again",
+                human::count_with(failed, "operation was", "operations were")
             );
             Ok(())
         }

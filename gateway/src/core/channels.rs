@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::command::{LockedBody, MqscResult};
 use super::event_loop::{Core, Turn, reply};
 use crate::clock;
-use crate::schema::{ChannelsReport, StatusReport};
+use crate::schema::{ChannelsReport, StatusReport, human};
 
 /// A command from a channel task, or from the task that starts channels.
 #[derive(Debug)]
@@ -270,8 +270,9 @@ impl Core {
         };
         let stopped = stopped.iter().filter(|(_, waiting)| *waiting > 0).map(|(name, waiting)| {
             format!(
-                "channel {name} is STOPPED with {waiting} messages waiting; see the log for the cause, \
-                 then run START CHANNEL({name})"
+                "channel {name} is STOPPED with {} waiting; see the log for the cause, \
+                 then run START CHANNEL({name})",
+                human::count(waiting, "message")
             )
         });
         let retrying = retrying.iter().map(|(name, at)| {

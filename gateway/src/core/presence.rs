@@ -17,7 +17,7 @@ use store::{Commit, DiskSpace, Id, Recovered};
 
 use super::delivery::transfer::gateway_put_identity;
 use super::event_loop::{Core, Turn};
-use crate::schema::PresenceReport;
+use crate::schema::{PresenceReport, human};
 use crate::settings::{Config, QueueAddress};
 use backlog::{Backlog, Observation, State};
 
@@ -142,12 +142,14 @@ impl Core {
             |(id, added_at)| self.outbox.has(id) && crate::clock::instant() >= added_at + STALLED_AFTER;
         match refusal {
             Some(reason) => Some(format!(
-                "the presence events of {devices} devices wait, because the put to {queue} fails with {reason}: \
-                 define that queue, free space on it, or correct [devices] events_queue"
+                "the presence events of {} wait, because the put to {queue} fails with {reason}: \
+                 define that queue, free space on it, or correct [devices] events_queue",
+                human::count(devices, "device")
             )),
             None if devices > 0 && last_entry.is_some_and(is_stalled) => Some(format!(
-                "the presence events of {devices} devices wait behind earlier ones for {queue} in the outbox: see \
-                 `sources list`"
+                "the presence events of {} wait behind earlier ones for {queue} in the outbox: see \
+                 `sources list`",
+                human::count(devices, "device")
             )),
             None => None,
         }

@@ -14,6 +14,7 @@ use super::DeviceServer;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
 use crate::core::{self, Command, CoreHandle, Lane, PeerCommand, Stopped};
 use crate::net::{IncomingBudget, Pipe, SenderKind};
+use crate::schema::human;
 use crate::{clock, system};
 
 /// The bounds of the backoff between attempts to connect to a peer. They are short, because a device that is
@@ -162,7 +163,12 @@ async fn send_request_batches(
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
             let responses = peer::decode_responses(&response)?;
             let (received, sent) = (responses.len(), requests.len());
-            anyhow::ensure!(received == sent, "the peer sent {received} responses to {sent} requests");
+            anyhow::ensure!(
+                received == sent,
+                "the peer sent {} to {}",
+                human::count(received, "response"),
+                human::count(sent, "request")
+            );
             results.extend(requests.into_iter().map(|(device, _)| device).zip(responses));
             (last_used, *retry) = (clock::instant(), RETRY_FIRST);
         }

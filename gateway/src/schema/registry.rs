@@ -131,9 +131,10 @@ pub(crate) fn long_name_warning(name: &str) -> Option<String> {
         0 => Some(format!(
             "the name is too long for QUEUE%DEVICE, which has at most {ADDRESS_BYTES} characters"
         )),
-        remaining @ ..QUEUE_BYTES_MIN => {
-            Some(format!("the name leaves only {remaining} characters for the queue in QUEUE%DEVICE"))
-        }
+        remaining @ ..QUEUE_BYTES_MIN => Some(format!(
+            "the name leaves only {} for the queue in QUEUE%DEVICE",
+            crate::schema::human::count(remaining, "character")
+        )),
         _ => None,
     }
 }

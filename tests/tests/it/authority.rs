@@ -183,3 +183,21 @@ fn public_listener_requires_credentials() {
     // The loopback listener still accepts connections without credentials.
     Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
 }
+
+/// A production gateway relies on this when it starts without users.
+#[test]
+fn public_listener_without_users_refuses_every_password() {
+    let (service, port) = (Service::start(GATEWAY), free_address().port());
+    run_mqsc(
+        &service,
+        &format!("DEFINE LISTENER(OPEN) TRPTYPE(TCP) IPADDR('0.0.0.0') PORT({port})\nSTART LISTENER(OPEN)"),
+    );
+    for (user, password) in [("", ""), ("app", "guess"), ("mqm", "guess")] {
+        let options = options(&format!("127.0.0.1({port})"), "DEV.APP.SVRCONN", user, password);
+        let refusal = wait::until("the listener", TIMEOUT, || {
+            let reason = Mq::connect(&options).err().map(|error| error.reason());
+            (reason != Some(Reason::HOST_NOT_AVAILABLE)).then_some(reason)
+        });
+        assert_eq!(refusal, Some(Reason::NOT_AUTHORIZED), "{user}");
+    }
+}

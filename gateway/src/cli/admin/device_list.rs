@@ -14,6 +14,7 @@ use user_input::CappedErrors;
 use user_input::list::{self, Entry};
 
 use crate::device::token_digest;
+use crate::schema::human;
 use group_columns::GroupColumns;
 pub(super) use group_columns::GroupLists;
 
@@ -99,7 +100,11 @@ fn parse(
     }
     anyhow::ensure!(shared.count() == 0, shared);
     if !first_lines.is_empty() {
-        eprintln!("{file}: {} of {} tokens come from the file", first_lines.len(), entries.len());
+        eprintln!(
+            "{file}: the file supplies {} of {}",
+            first_lines.len(),
+            human::count(entries.len(), "token")
+        );
     }
     Ok(entries.into_iter().map(|entry| (entry.name, entry.token)).collect())
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::cli::http::percent_encode;
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{date_time, table_from_items};
-use crate::schema::TriggerReport;
+use crate::schema::{TriggerReport, human};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway queues explain-trigger ORDERS")]
@@ -27,7 +27,7 @@ fn describe(report: &TriggerReport) -> String {
     let TriggerReport { queue, triggers, depth, conditions, past } = report;
     let verdict =
         if *triggers { "will generate a trigger message" } else { "will not generate a trigger message" };
-    let mut out = format!("{queue}, {depth} messages: the next one {verdict}.\n");
+    let mut out = format!("{queue}, {}: the next one {verdict}.\n", human::count(depth, "message"));
     for unmet in conditions.iter().filter(|condition| !condition.holds) {
         out += &format!("  C{}: {}\n      Fix: {}\n", unmet.number, unmet.found, unmet.advice);
     }

@@ -17,7 +17,7 @@ use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response::ListingArgs;
 use crate::cli::table::{format_pairs, table_from_items};
 use crate::schema::{
-    GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, Operation, OperationReport, PageQuery,
+    GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, Operation, OperationReport, PageQuery, human,
 };
 use crate::settings::group_address;
 
@@ -112,7 +112,8 @@ pub(super) fn operations(groups: &GroupLists, is_member: bool) -> Vec<Operation>
 pub(super) fn perform(service: &ServiceArgs, operations: &[Operation]) -> anyhow::Result<OperationReport> {
     let mut report = OperationReport::default();
     for (applied, operation) in operations.iter().enumerate() {
-        let stopped = || format!("stopped after {applied} of {} changes to groups", operations.len());
+        let stopped =
+            || format!("stopped after {applied} of {} to groups", human::count(operations.len(), "change"));
         report.done.extend(service.post_operation(operation).with_context(stopped)?.done);
     }
     Ok(report)

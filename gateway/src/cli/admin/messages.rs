@@ -14,7 +14,7 @@ use crate::cli::http::percent_encode;
 use crate::cli::response::{ListFormat, ListingArgs, ResultArgs};
 use crate::cli::table::{age, format_pairs, time, time_and_age};
 use crate::message_dump::dump::dump;
-use crate::schema::{MessageContent, MessageQuery, MessageReport, Operation};
+use crate::schema::{MessageContent, MessageQuery, MessageReport, Operation, human};
 
 /// The maximum number of data bytes shown in text output.
 const SHOWN_BYTES_MAX: usize = 4096;
@@ -171,7 +171,7 @@ fn show(MessageName { device, id }: &MessageName, raw: bool, output: &ResultArgs
         ("id", message.id),
         ("uid", message.uid),
         ("queue", message.queue.unwrap_or_default()),
-        ("state", format!("{}, sent {} times", message.state, message.deliveries)),
+        ("state", format!("{}, sent {}", message.state, human::count(message.deliveries, "time"))),
         ("arrived", message.arrived_ms.map(|at_ms| time_and_age(at_ms, now_ms)).unwrap_or_default()),
         (
             "expires",
@@ -193,7 +193,7 @@ fn show(MessageName { device, id }: &MessageName, raw: bool, output: &ResultArgs
         format!("showing {shown_bytes} of {total_bytes} bytes; --raw and --json print everything");
     lines.push((
         "data",
-        if shown_bytes < total_bytes { truncation_note } else { format!("{total_bytes} bytes") },
+        if shown_bytes < total_bytes { truncation_note } else { human::count(total_bytes, "byte") },
     ));
     out.write_all(format_pairs(&lines).as_bytes())?;
     Ok(dump(&data[..shown_bytes], Ccsid(content.ccsid), &mut out)?)

@@ -25,7 +25,7 @@ pub(in crate::cli) struct StatusArgs {
     /// Wait for the service to start, for at most this long [default without a value: 30]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "30", value_parser = parse_wait)]
     wait: Option<Duration>,
-    /// Also show open queues that are empty, counters, and statistics of the store and the exits
+    /// Also show idle and SYSTEM queues, counters, and statistics of the store and the exits
     #[arg(long, short)]
     verbose: bool,
     #[command(flatten)]
@@ -135,16 +135,20 @@ fn incoming_lines(incoming: &IncomingReport) -> Lines {
 }
 
 fn message_lines(a: &AreaReport) -> Lines {
-    let stored = format!("{} messages, {}, {} in doubt", a.messages, bytes(a.bytes), a.in_doubt);
+    let stored =
+        format!("{}, {}, {} in doubt", human::count(a.messages, "message"), bytes(a.bytes), a.in_doubt);
     let mut lines = vec![("for devices", stored)];
     if a.devices_with_messages > 0 {
         let (devices, oldest) = (a.devices_with_messages, format_duration(a.oldest_age_s));
-        let text = format!("{devices} devices, oldest message {oldest} (`devices list --waiting`)");
+        let text = format!(
+            "{}, oldest message {oldest} (`devices list --waiting`)",
+            human::count(devices, "device")
+        );
         lines.push(("backlog", text));
     }
     if a.parked > 0 {
         let size = bytes(a.parked_bytes);
-        lines.push(("park", format!("{} messages, {size}, for unknown devices", a.parked)));
+        lines.push(("park", format!("{}, {size}, for unknown devices", human::count(a.parked, "message"))));
     }
     if a.puts_waiting > 0 {
         lines.push(("puts", format!("{} waiting for their queue manager", a.puts_waiting)));
@@ -164,7 +168,11 @@ fn counter_lines(r: &StatusReport) -> Lines {
         vec![("connections", format!("{devices} by devices and {clients} by MQ clients since startup"))];
     if a.evictions + a.evicted_devices > 0 {
         let memory = format!("{} of {} in memory", bytes(a.index_bytes), bytes(a.index_bytes_max));
-        let text = format!("{} queues in sled, {memory}; {} loaded so far", a.evicted_devices, a.loads);
+        let text = format!(
+            "{} in sled, {memory}; {} loaded so far",
+            human::count(a.evicted_devices, "queue"),
+            a.loads
+        );
         lines.push(("device index", text));
     }
     let totals = a.ends.iter().filter(|(_, count)| **count > 0);
@@ -175,17 +183,25 @@ fn counter_lines(r: &StatusReport) -> Lines {
     for class in &a.classes {
         let copying = match class.fanning_out {
             0 => String::new(),
-            copying => format!("; {copying} class-wide messages are being copied"),
+            copying => format!(
+                "; {} being copied",
+                human::count_with(copying, "class-wide message is", "class-wide messages are")
+            ),
         };
-        let usage = format!("{} devices, {} messages, {}", class.devices, class.messages, bytes(class.bytes));
+        let usage = format!(
+            "{}, {}, {}",
+            human::count(class.devices, "device"),
+            human::count(class.messages, "message"),
+            bytes(class.bytes)
+        );
         lines.push(("class", format!("{} ({}): {usage}{copying}", class.name, class.pattern)));
     }
     lines
 }
 
 fn store_lines(s: &StoreReport) -> Lines {
-    let live = format!("{} records, {} live", s.messages, bytes(s.live_bytes));
-    let disk = format!("{} on disk in {} segments", bytes(s.disk_bytes), s.segments);
+    let live = format!("{}, {} live", human::count(s.messages, "record"), bytes(s.live_bytes));
+    let disk = format!("{} on disk in {}", bytes(s.disk_bytes), human::count(s.segments, "segment"));
     let written =
         format!("{} written ({:.0} % by compaction)", bytes(s.written_bytes), s.moved_share * 100.0);
     let sync = format!(
@@ -195,10 +211,10 @@ fn store_lines(s: &StoreReport) -> Lines {
     );
     let (average, lowest) = (s.live_share_average * 100.0, s.live_share_lowest * 100.0);
     let reuse = format!("{} compacted, {} reused", s.compacted, s.recycled);
-    let bodies = format!("{} body files, {}", s.body_files, bytes(s.body_bytes));
+    let bodies = format!("{}, {}", human::count(s.body_files, "body file"), bytes(s.body_bytes));
     let mut lines = vec![
         ("store", format!("{}: {live}, {disk}, start number {}", s.directory, s.start)),
-        ("journal", format!("{} group commits, {written}; {sync}", s.groups)),
+        ("journal", format!("{}, {written}; {sync}", human::count(s.groups, "group commit"))),
         ("segments", format!("{average:.0} % live (lowest {lowest:.0} %); {reuse}; {bodies}")),
     ];
     if s.short_of_room {
@@ -214,7 +230,9 @@ fn store_lines(s: &StoreReport) -> Lines {
 fn tables(r: &StatusReport, is_verbose: bool) -> Vec<String> {
     let numbers = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>();
     let mut tables = Vec::new();
-    let queues = Vec::from_iter(r.queues.iter().filter(|queue| is_verbose || queue.depth > 0));
+    let queues = Vec::from_iter(
+        r.queues.iter().filter(|queue| is_verbose || queue.depth > 0 && !queue.name.starts_with("SYSTEM.")),
+    );
     if !queues.is_empty() {
         let heading = ["QUEUE", "DEPTH", "UNCOMMITTED", "OPEN INPUT", "OPEN OUTPUT"];
         tables.push(table_from_items(&heading, &queues, |q| {

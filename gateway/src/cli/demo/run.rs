@@ -22,7 +22,7 @@ use mq_wire::QMgrName;
 use tokio::task::JoinHandle;
 
 use crate::clock;
-use crate::schema::{RouteReport, StatusReport};
+use crate::schema::{RouteReport, StatusReport, human};
 use child::Service;
 pub(super) use serve::serve;
 
@@ -89,15 +89,16 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     narrate(format!("  after:  {}", route.ends));
 
     narrate(format!(
-        "{} stays offline until the end. Its {} messages are put first.",
+        "{} stays offline until the end. Its {} put first.",
         offline_device::NAME,
-        offline_device::MESSAGES
+        human::count_with(offline_device::MESSAGES, "message is", "messages are")
     ));
     let entries = offline_device::put_messages(&service).await?;
-    narrate(format!("  Its queue has left memory, and sled holds {entries} entries."));
+    narrate(format!("  Its queue has left memory, and sled holds {}.", human::count(entries, "entry")));
 
     narrate(format!(
-        "An MQ application connects as a client and puts messages for {devices} devices, all of them offline:"
+        "An MQ application connects as a client and puts messages for {}, all of them offline:",
+        human::count(devices, "device")
     ));
     narrate(format!(
         "  to queue ORDERS%DEVnnnnn at queue manager {GATEWAY}, persistent, in units of work of {UNIT_MESSAGES}."
@@ -114,8 +115,10 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     waiting.await.context("the application is making no progress")?;
     let status: StatusReport = service.get("/status".to_owned()).await?;
     narrate(format!(
-        "  {} messages are now waiting for {} devices; {} devices are connected.",
-        status.area.messages, status.area.devices, status.device_connections
+        "  {} now waiting for {}; {} connected.",
+        human::count_with(status.area.messages, "message is", "messages are"),
+        human::count(status.area.devices, "device"),
+        human::count_with(status.device_connections, "device is", "devices are")
     ));
 
     narrate(
@@ -128,7 +131,9 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     let InFlight { puts, confirms } = in_flight;
     narrate(format!("Killing the service (process {killed_pid}) with SIGKILL. In flight at that moment:"));
     narrate(format!(
-        "  {puts} messages put and not committed, {confirms} messages stored by devices and not yet confirmed."
+        "  {} put and not committed, {} stored by devices and not yet confirmed.",
+        human::count(puts, "message"),
+        human::count(confirms, "message")
     ));
 
     let started_at = clock::instant();
@@ -149,8 +154,9 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     let report = fleet.task.await.context("the fleet failed")??;
     let entries_read = offline_device::drain(&service).await?;
     narrate(format!(
-        "{} connects at last. The gateway reads its {entries_read} entries from sled and delivers them.",
-        offline_device::NAME
+        "{} connects at last. The gateway reads its {} from sled and delivers them.",
+        offline_device::NAME,
+        human::count(entries_read, "entry")
     ));
     let final_status: StatusReport = service.get("/status".to_owned()).await?;
     service.stop().await?;
@@ -205,9 +211,9 @@ fn verification_summary(report: &Report, remaining: u64, size: usize) -> String 
     let duplicated = down.duplicated.count + up.duplicated.count;
     let reordered = down.reordered.count + up.reordered.count;
     format!(
-        "Verified {} messages of {size} bytes by sequence number and checksum: {lost} lost, {duplicated} \
+        "Verified {} of {size} bytes by sequence number and checksum: {lost} lost, {duplicated} \
          duplicated, {reordered} out of order; {remaining} left in the gateway.",
-        down.delivered + up.delivered
+        human::count(down.delivered + up.delivered, "message")
     )
 }
 

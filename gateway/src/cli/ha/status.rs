@@ -11,7 +11,7 @@ use super::upgrade::Upgrade;
 use crate::cli::AlreadyReported;
 use crate::cli::table::{bytes, table_from_items};
 use crate::ha::losses;
-use crate::schema::{NodeReport, NodeRole, node_problems};
+use crate::schema::{NodeReport, NodeRole, human, node_problems};
 use crate::settings::Config;
 
 /// A node's last report.
@@ -81,7 +81,8 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
         verdict.push_str(if problems.is_empty() { "no problems found\n" } else { "" });
         let (files, size, Head { epoch, seq, .. }) = (files.len(), bytes(size), head);
         format!(
-            "server  {server}\nschema  {schema}: {files} files, {size}\nlease   {lease}, epoch {epoch}, step {seq}\n\n{table}\n{verdict}"
+            "server  {server}\nschema  {schema}: {}, {size}\nlease   {lease}, epoch {epoch}, step {seq}\n\n{table}\n{verdict}",
+            human::count(files, "file")
         )
     };
     io::stdout().write_all(text.as_bytes())?;

@@ -16,6 +16,7 @@ use user_input::Kind;
 
 use super::connect::{ToolConnectArgs, open_queue};
 use crate::cli::{PROGRAM, block_on};
+use crate::schema::human;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  echo hello | mqe-gateway amqsput DEV.QUEUE.1\n  \
@@ -110,9 +111,10 @@ impl Putter<'_> {
             let put = self.connection.put(self.handle, md, pmo, data.clone()).await.with_context(|| {
                 let before = self.put_count;
                 format!(
-                    "message {} for {} ({before} earlier messages were put)",
+                    "message {} for {} ({} put)",
                     before + 1,
-                    self.args.target()
+                    self.args.target(),
+                    human::count_with(before, "earlier message was", "earlier messages were")
                 )
             })?;
             self.put_count += 1;

@@ -11,6 +11,7 @@ use super::calls::{BROKEN_ADVICE, PROBE, Probe};
 use super::{Outcome, Preflight};
 use crate::cli::init::ibm_mq::{application_queues, define_sync_queue};
 use crate::remote::{Endpoint, Link};
+use crate::schema::human;
 use crate::settings::MessageContext;
 
 /// The MQUS_TRANSMISSION queue usage.
@@ -111,7 +112,7 @@ impl Preflight<'_> {
             link.has_message(handle, MsgId(PROBE.0)).await?;
             link.connection.close(handle, CloseOptions::empty()).await?;
         }
-        let detail = format!("holds {depth_max} messages while the gateway is down");
+        let detail = format!("holds {} while the gateway is down", human::count(depth_max, "message"));
         self.report_check(
             depth_max > DEFAULT_MAX_DEPTH,
             Outcome::Warning,

@@ -7,7 +7,7 @@ use store::tools::{CheckReport, Finding, OfflineStats, RestoreReport, SalvageRep
 use store::{Id, OwnerId, SegmentStat};
 
 use crate::cli::table::{bytes, table, time};
-use crate::schema::{BackupReport, IndexReport, RECORD_KINDS, StoreReport};
+use crate::schema::{BackupReport, IndexReport, RECORD_KINDS, StoreReport, human};
 
 /// The maximum number of list items shown in text output. JSON output has all of them.
 const SHOWN_MAX: usize = 20;
@@ -21,8 +21,18 @@ pub(super) fn check(report: &CheckReport) -> String {
     let mut out = String::new();
     let description = if report.backup { "backup" } else { "store" };
     let CheckReport { directory, segments, bodies, messages, keys, .. } = report;
-    let read = format!("{} in {segments} segments and {bodies} body files", bytes(report.bytes));
-    line!(out, "{description} {directory}: read {read}: {messages} messages, {keys} keys");
+    let read = format!(
+        "{} in {} and {}",
+        bytes(report.bytes),
+        human::count(segments, "segment"),
+        human::count(bodies, "body file")
+    );
+    line!(
+        out,
+        "{description} {directory}: read {read}: {}, {}",
+        human::count(messages, "message"),
+        human::count(keys, "key")
+    );
     for Finding { severity, path, offset, what: description, to_do, affected } in &report.findings {
         let location = offset.map_or_else(String::new, |offset| format!(" at {offset}"));
         line!(out, "\n{}: {path}{location}: {description}", severity_label(*severity));
@@ -101,15 +111,24 @@ pub(super) fn stopped_stats(stat: &OfflineStats, index: Option<&IndexReport>) ->
     line!(out, "messages     {}, {} of records", stat.messages, bytes(stat.live_bytes));
     line!(out, "keys         {}", stat.keys);
     line!(out, "transactions {} prepared, {} incomplete", stat.prepared, stat.cut_off);
-    line!(out, "bodies       {} files, {}", stat.body_files, bytes(stat.body_bytes));
-    line!(out, "on disk      {} in {} segments", bytes(stat.disk_bytes), stat.by_segment.len());
+    line!(out, "bodies       {}, {}", human::count(stat.body_files, "file"), bytes(stat.body_bytes));
+    line!(
+        out,
+        "on disk      {} in {}",
+        bytes(stat.disk_bytes),
+        human::count(stat.by_segment.len(), "segment")
+    );
     append_index_stats(&mut out, index);
     line!(out, "checkpoint   {}, the journal ends at {}", stat.checkpoint, stat.end);
     line!(out, "starts       {}", abbreviated_list(&stat.starts));
     append_record_kinds(&mut out, RECORD_KINDS.iter().copied().zip(stat.bytes_by_kind));
     append_segments(&mut out, stat.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
     if stat.faults > 0 {
-        line!(out, "\nPROBLEM: {} locations are damaged; run `store check` for details", stat.faults);
+        line!(
+            out,
+            "\nPROBLEM: {} damaged; run `store check` for details",
+            human::count_with(stat.faults, "location is", "locations are")
+        );
     }
     out
 }
@@ -120,27 +139,31 @@ pub(super) fn running_stats(report: &StoreReport, index: Option<&IndexReport>) -
     line!(out, "store        {} (running, start number {})", report.directory, report.start);
     line!(out, "messages     {}, {} live", report.messages, bytes(report.live_bytes));
     line!(out, "keys         {}", report.keys);
-    line!(out, "bodies       {} files, {}", report.body_files, bytes(report.body_bytes));
-    line!(out, "on disk      {} in {} segments", bytes(report.disk_bytes), report.segments);
+    line!(out, "bodies       {}, {}", human::count(report.body_files, "file"), bytes(report.body_bytes));
+    line!(out, "on disk      {} in {}", bytes(report.disk_bytes), human::count(report.segments, "segment"));
     append_index_stats(&mut out, index);
     if let Some(index) = index {
         line!(
             out,
-            "sled use     {} entries buffered, {} read, {} rebuilds",
-            index.buffered_entries,
+            "sled use     {} buffered, {} read, {}",
+            human::count(index.buffered_entries, "entry"),
             index.entries_read,
-            index.rebuilds
+            human::count(index.rebuilds, "rebuild")
         );
         line!(
             out,
-            "history      {} events, {} on disk",
-            index.history_events,
+            "history      {}, {} on disk",
+            human::count(index.history_events, "event"),
             bytes(index.history_disk_bytes)
         );
     }
     line!(out, "checkpoints  {}, recoveries {}", report.checkpoints, report.recoveries);
     let (written, moved) = (bytes(report.written_bytes), bytes(report.moved_bytes));
-    line!(out, "written      {written} in {} group commits, {moved} by compaction", report.groups);
+    line!(
+        out,
+        "written      {written} in {}, {moved} by compaction",
+        human::count(report.groups, "group commit")
+    );
     line!(out, "sync time    p50 {} us, p99 {} us", report.sync_us.p50, report.sync_us.p99);
     append_record_kinds(&mut out, report.bytes_by_kind.iter().map(|(kind, bytes)| (kind.as_str(), *bytes)));
     append_segments(&mut out, report.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
@@ -157,7 +180,9 @@ fn append_index_stats(out: &mut String, index: Option<&IndexReport>) {
     if let Some(IndexReport { entries, runs, disk_bytes, position, .. }) = index {
         line!(
             out,
-            "sled index   {entries} entries in {runs} runs, {} on disk, up to {position}",
+            "sled index   {} in {}, {} on disk, up to {position}",
+            human::count(entries, "entry"),
+            human::count(runs, "run"),
             bytes(*disk_bytes)
         );
     }
@@ -216,17 +241,17 @@ pub(super) fn backup(report: &BackupReport) -> String {
     let mut out = String::new();
     let BackupReport { to, start, position, .. } = report;
     line!(out, "backup in {to} (start number {start}, journal position {position})");
-    line!(out, "copied    {} files, {}", report.files_copied, bytes(report.bytes_copied));
+    line!(out, "copied    {}, {}", human::count(report.files_copied, "file"), bytes(report.bytes_copied));
     if report.files_kept + report.removed > 0 {
-        line!(out, "kept      {} files, {}", report.files_kept, bytes(report.bytes_kept));
-        line!(out, "removed   {} obsolete files", report.removed);
+        line!(out, "kept      {}, {}", human::count(report.files_kept, "file"), bytes(report.bytes_kept));
+        line!(out, "removed   {}", human::count(report.removed, "obsolete file"));
     }
     out
 }
 
 pub(super) fn restore(report: &RestoreReport) -> String {
     let mut out = String::new();
-    line!(out, "restored {}: {} files, {}", report.to, report.files, bytes(report.bytes));
+    line!(out, "restored {}: {}, {}", report.to, human::count(report.files, "file"), bytes(report.bytes));
     let RestoreReport { time_ms, start, position, .. } = report;
     line!(out, "backup of {} (start number {start}, journal position {position})", format_time(*time_ms));
     append_list(&mut out, "Consequences:", &report.meaning);
@@ -264,7 +289,13 @@ pub(super) fn salvage(report: &SalvageReport) -> String {
     let mut out = String::new();
     let SalvageReport { keys, prepared, from, to, .. } = report;
     let saved = report.saved.len();
-    line!(out, "saved {saved} messages, {keys} keys, {prepared} prepared transactions from {from} into {to}");
+    line!(
+        out,
+        "saved {}, {}, {} from {from} into {to}",
+        human::count(saved, "message"),
+        human::count(keys, "key"),
+        human::count(prepared, "prepared transaction")
+    );
     line!(out, "the full list is in {to}/salvage.json");
     for lost in report.lost.iter().take(SHOWN_MAX) {
         line!(out, "\nLOST: {} at {}: {}", lost.path, lost.offset, lost.what);
@@ -276,18 +307,26 @@ pub(super) fn salvage(report: &SalvageReport) -> String {
     }
     let more = report.lost.len().saturating_sub(SHOWN_MAX);
     if more > 0 {
-        line!(out, "\nLOST: {more} more locations; see the list");
+        line!(out, "\nLOST: {}; see the list", human::count(more, "more location"));
     }
     if report.lost.is_empty() {
         line!(out, "no known losses");
     }
     if !report.doubtful.is_empty() {
         let doubtful: Vec<Id> = report.doubtful.iter().map(|doubt| doubt.id).collect();
-        line!(out, "\nDOUBTFUL: {} saved messages; see the list for the reasons", doubtful.len());
+        line!(
+            out,
+            "\nDOUBTFUL: {}; see the list for the reasons",
+            human::count(doubtful.len(), "saved message")
+        );
         line!(out, "  ids     {}", abbreviated_list(&doubtful));
     }
     if report.undecided > 0 {
-        line!(out, "\n{} transactions were never committed; their writes were discarded", report.undecided);
+        line!(
+            out,
+            "\n{} never committed; the writes were discarded",
+            human::count_with(report.undecided, "transaction was", "transactions were")
+        );
     }
     append_list(&mut out, "Notes:", &report.notes);
     out

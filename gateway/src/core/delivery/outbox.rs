@@ -18,6 +18,7 @@ use store::{BodyRef, Commit, Id, Position, Recovered, UnitId};
 use tokio::sync::{Notify, oneshot};
 
 use crate::core::event_loop::{Core, Turn, reply};
+use crate::schema::human;
 
 pub(crate) use undelivered::LocalOutcome;
 
@@ -243,10 +244,9 @@ impl Core {
         let count = self.outbox.restored(source).count();
         (count > 0).then(|| {
             format!(
-                "the outbox for {source} was restored with {count} messages that may have been put since, and waits for \
+                "the outbox for {source} was restored with {} that may have been put since, and waits for \
                  your decision: `mqe-gateway sources start {source} --outbox drained` discards them, `--outbox again` \
-                 puts them"
-            )
+                 puts them", human::count(count, "message"))
         })
     }
 

@@ -8,7 +8,7 @@ use super::operate::PURGE_MAX;
 use crate::core::devices::moving::parse_peer;
 use crate::core::event_loop::Core;
 use crate::core::{OperationError, OperationResult};
-use crate::schema::{DeviceToken, ParkAct, RemoveMode};
+use crate::schema::{DeviceToken, ParkAct, RemoveMode, human};
 
 impl Core {
     /// Predicts a change that any known device accepts. `outcome` completes the sentence "device X would be".
@@ -59,9 +59,15 @@ impl Core {
         Ok(match access {
             None => format!("device {device} would be removed"),
             Some(Access::Draining) => {
-                format!("device {device} would be removed when its {messages} messages are {outcome}")
+                format!(
+                    "device {device} would be removed when its {} {outcome}",
+                    human::count_with(messages, "message is", "messages are")
+                )
             }
-            Some(_) => format!("device {device} would be removed, and its {messages} messages {outcome}"),
+            Some(_) => format!(
+                "device {device} would be removed, and its {} {outcome}",
+                human::count(messages, "message")
+            ),
         })
     }
 
@@ -69,8 +75,9 @@ impl Core {
         let device = self.resolve_device(device)?;
         let cleared = self.area.may_clear(&device)?;
         let purged = format!(
-            "{} messages ({} bytes) of device {device} would be purged",
-            cleared.messages, cleared.bytes
+            "{} ({} bytes) of device {device} would be purged",
+            human::count(cleared.messages, "message"),
+            cleared.bytes
         );
         let kept = (cleared.kept > 0)
             .then(|| format!("{} would be kept because they are in doubt or still arriving", cleared.kept));
@@ -83,7 +90,8 @@ impl Core {
         let disabled =
             if is_known { "" } else { ", and disabled because its token and state did not arrive" };
         Ok(vec![format!(
-            "device {device} would be adopted with the {messages} messages that are here{disabled}"
+            "device {device} would be adopted with the {} stored here{disabled}",
+            human::count(messages, "message")
         )])
     }
 
@@ -91,7 +99,10 @@ impl Core {
         let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
         let messages = self.stored_message_count(&device);
         Ok(vec![match self.area.may_move(&device, to)? {
-            true => format!("device {device} would be moved to gateway {to} with its {messages} messages"),
+            true => format!(
+                "device {device} would be moved to gateway {to} with its {}",
+                human::count(messages, "message")
+            ),
             false => {
                 format!("nothing would change: the move of device {device} to gateway {to} has been ordered")
             }
@@ -106,11 +117,18 @@ impl Core {
             let (messages, more) =
                 (all.min(PURGE_MAX), if all > PURGE_MAX { "; more would remain" } else { "" });
             match act {
-                ParkAct::Purge => lines.push(format!("{messages} messages for device {device} would be purged{more}")),
-                ParkAct::Release if self.is_gateway_name(&device) => lines.push(format!(
-                    "{messages} messages parked under the gateway's name would be retried at their original destinations{more}"
+                ParkAct::Purge => lines.push(format!(
+                    "{} for device {device} would be purged{more}",
+                    human::count(messages, "message")
                 )),
-                ParkAct::Release => lines.push(format!("device {device} would be added with {all} messages waiting")),
+                ParkAct::Release if self.is_gateway_name(&device) => lines.push(format!(
+                    "{} parked under the gateway's name would be retried as originally addressed{more}",
+                    human::count(messages, "message")
+                )),
+                ParkAct::Release => lines.push(format!(
+                    "device {device} would be added with {} waiting",
+                    human::count(all, "message")
+                )),
             }
         }
         match named {

@@ -7,6 +7,7 @@ use qmgr::RouteOutcome;
 
 use crate::core::delivery::control::is_cancel_queue;
 use crate::core::event_loop::Core;
+use crate::schema::human;
 
 impl Core {
     /// Describes what would happen to a message for a device.
@@ -19,7 +20,9 @@ impl Core {
                 "device {device} is {} and does not accept messages: undelivered",
                 view.standing.access.name()
             ),
-            Some(view) => format!("device {device} is known and has {} messages waiting", view.waiting),
+            Some(view) => {
+                format!("device {device} is known and has {} waiting", human::count(view.waiting, "message"))
+            }
             None if self.area.may_enrol(device) => {
                 format!("device {device} is unknown and will be created by its first message")
             }

@@ -16,7 +16,8 @@ use crate::admin::params::{DeliveryPath, NoParams};
 use crate::clock;
 use crate::core::{CopyScan, CoreHandle, StateMutation};
 use crate::schema::{
-    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, Page, PageQuery, Problem, parse_msg_id,
+    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, Page, PageQuery, Problem, human,
+    parse_msg_id,
 };
 use untracked::Untracked;
 
@@ -78,7 +79,10 @@ fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<Strin
     let DeliveryCounts { waiting, in_doubt, delivered, cancelled, dead_lettered, moved, .. } = report.counts;
     let is_running = ["copying", "cancelling"].contains(&&**state);
     let (count, verb) = if is_dry_run { (waiting, "would be") } else { (cancelled, "are") };
-    let mut lines = vec![format!("{count} of the {copies} copies of message {message_id} {verb} cancelled")];
+    let mut lines = vec![format!(
+        "{count} of the {} of message {message_id} {verb} cancelled",
+        human::count(copies, "copy")
+    )];
     let held = if is_dry_run || is_running { 0 } else { waiting };
     let remarks = [
         (delivered, "too late", "delivered"),

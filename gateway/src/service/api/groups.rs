@@ -8,7 +8,7 @@ use super::routes::Context;
 use crate::admin::ApiBuilder;
 use crate::admin::params::{GroupPath, NoParams};
 use crate::core::{Core, CoreHandle, GroupSummary};
-use crate::schema::{GroupMember, GroupReport, Page, PageQuery, Problem};
+use crate::schema::{GroupMember, GroupReport, Page, PageQuery, Problem, human};
 use crate::settings::InvalidGroupName;
 
 const PAGE_MEMBERS_MAX: usize = 1_000;
@@ -38,7 +38,7 @@ pub(super) async fn describe_route(
     };
     let kind = if group.kind == "class" { "class" } else { "group" };
     let mut steps = vec![
-        format!("{kind} {} has {} devices; each gets a copy.", group.name, group.devices),
+        format!("{kind} {} has {}; each gets a copy.", group.name, human::count(group.devices, "device")),
         format!("Users that may send to it: {}.", group.describe_senders()),
     ];
     steps.extend(group.warnings.iter().map(|warning| format!("Warning: {warning}.")));
