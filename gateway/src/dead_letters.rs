@@ -53,7 +53,11 @@ pub(crate) async fn run_handler(
     let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
     let Totals { put, discarded, remaining } = totals;
     if dry_run {
-        writeln!(out, "{queue}: {remaining} dead letters; dry run, nothing was changed")?;
+        writeln!(
+            out,
+            "{queue}: {}; dry run, nothing was changed",
+            crate::schema::human::count(remaining, "dead letter")
+        )?;
     } else {
         writeln!(out, "{queue}: {put} put, {discarded} discarded, {remaining} left")?;
     }

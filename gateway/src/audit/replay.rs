@@ -19,7 +19,7 @@ use store::tools::{REPLAY_FILE, SHARED_TRAIL_FILE};
 use user_input::Kind;
 
 use super::{ACTIONS_FILE, ROTATED_FILES, shared};
-use crate::schema::{DeviceChange, Intake, LastBackup, Operation, ReplayAction};
+use crate::schema::{DeviceChange, Intake, LastBackup, Operation, ReplayAction, human};
 
 /// The action that a restore records first in the audit trail of the new data directory.
 pub(crate) const RESTORE: &str = "restore";
@@ -262,8 +262,10 @@ impl History {
         }
         if let Some(first) = self.unreadable.first() {
             let count = self.unreadable.len();
-            plan.warnings
-                .push(format!("{count} lines of the audit trail cannot be read, the first at {first}"));
+            plan.warnings.push(format!(
+                "{} of the audit trail cannot be read, the first at {first}",
+                human::count(count, "line")
+            ));
         }
         if let Some(first) = self.actions.first().filter(|first| self.is_rotated && first.time > since) {
             plan.warnings.push(format!(

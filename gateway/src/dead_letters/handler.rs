@@ -20,6 +20,7 @@ use super::rule::{Action, ParsedDeadLetter, Put};
 use super::table::{Table, Wait};
 use crate::clock;
 use crate::remote::supports_properties;
+use crate::schema::human;
 
 /// The maximum number of dead letters in one unit of work.
 const UNIT_LETTERS_MAX: usize = 50;
@@ -431,7 +432,10 @@ impl<W: Write> Handler<W> {
             [&put.md.msg_id.0[..], put.md.put_date.as_bytes(), put.md.put_time.as_bytes(), &put.data];
         let identity = mqe::digest(&identity.concat());
         if let Some(returned @ RETURNS_MAX..) = self.put_counts.get(&identity).copied() {
-            return Ok(Some(format!("it has returned {returned} times and appears to be looping")));
+            return Ok(Some(format!(
+                "it has returned {} and appears to be looping",
+                human::count(returned, "time")
+            )));
         }
         self.uncommitted_puts.push(identity);
         let od = put.descriptor(as_user);

@@ -31,7 +31,8 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     let (at, ccsid) = (message.parts.data_offset, message.parts.description.ccsid);
     writeln!(
         out,
-        "  Data: {length} bytes at offset {at}, {format}, character set {}{truncation_note}",
+        "  Data: {} at offset {at}, {format}, character set {}{truncation_note}",
+        user_input::count(length, "byte"),
         ccsid.0
     )?;
     dump::dump(data, ccsid, out)?;

@@ -179,6 +179,6 @@ impl std::fmt::Display for MessageSample {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} at {}", self.queue, self.device)?;
         self.properties.iter().try_for_each(|(name, value)| write!(f, ", {name}={value}"))?;
-        write!(f, ", {} bytes: {}", self.bytes, self.data)
+        write!(f, ", {}: {}", super::human::count(self.bytes, "byte"), self.data)
     }
 }

@@ -117,7 +117,7 @@ fn restored_outbox_waits_for_operator_across_restarts() {
     gateway.kill();
     gateway.restart();
     run_tool(&gateway, &["sources", "start", "hq"]);
-    gateway.wait_until_source_reason("outbox", "STOPPED", "restored with 1 messages");
+    gateway.wait_until_source_reason("outbox", "STOPPED", "restored with 1 message");
     assert_eq!(gateway.status()["problems"].to_string().matches("--outbox drained").count(), 1);
     assert_eq!(hq.depth("SALES"), 0);
     run_tool(&gateway, &["sources", "start", "hq", "--outbox", "drained"]);

@@ -86,7 +86,7 @@ fn message_with_undeliverable_report_is_parked() {
         for data in ["fills the device", "has no way back"] {
             app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
         }
-        gateway.wait_until_problem("1 messages are parked under the gateway's own name");
+        gateway.wait_until_problem("1 message is parked under the gateway's own name");
     });
 }
 
@@ -112,7 +112,7 @@ fn status_shows_blocked_report_until_delivered() {
         .put_md("ORDERS%DEV1", "GATE1", md_with_report(ReportOptions::COD, "LATER"), "data")
         .unwrap();
     Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder()).pull(1);
-    gateway.wait_until_problem("1 reports or dead letters are waiting to be put");
+    gateway.wait_until_problem("1 report or dead letter is waiting to be put");
     gateway.mqsc("DEFINE QLOCAL(LATER)");
     assert_eq!(next_message(&gateway, "LATER").md.feedback, Feedback::COD);
     assert_eq!(gateway.problems(), "");

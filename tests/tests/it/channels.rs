@@ -145,7 +145,7 @@ fn resolve_command_resolves_in_doubt_batch() {
     channel.wait_until(&one, "INACTIVE");
     let resolve = ["channels", "resolve", "ONE.TWO"];
     let output = run_tool(&one, &[&resolve[..], &["--dry-run"]].concat());
-    assert!(output.contains("1 messages is in doubt with QM.TWO") && output.contains("dry run"), "{output}");
+    assert!(output.contains("1 message is in doubt with QM.TWO") && output.contains("dry run"), "{output}");
     two.kill();
     let output = expect_refusal(&one, &[&resolve[..], &["--commit"]].concat());
     assert!(output.contains("cannot query") && output.contains("add --force"), "{output}");

@@ -101,7 +101,7 @@ fn cancel_spares_what_any_protocol_has_sent() {
 fn message_without_record_is_found_in_history() {
     let gateway = start(&[DEVICES]);
     let [first, second] = ["one", "two"].map(|text| send(&gateway, "VAN1", text, ""));
-    succeeds(&gateway, &format!("cancel {first}"), "1 of the 1 copies");
+    succeeds(&gateway, &format!("cancel {first}"), "1 of the 1 copy");
     assert_eq!(pull(&gateway, "VAN1", 1), ["two"]);
     succeeds(&gateway, &format!("cancel {second}"), "too late: 1 delivered");
     assert_eq!(
@@ -314,7 +314,7 @@ fn moved_copies_are_replaced_and_cancelled_at_new_gateway() {
     let [list, sale] = [KEY, ""].map(|options| send(old, "/all", "old", options));
     peers.move_device(0, "DEV1 --to GATE2").assert_success();
     succeeds(old, &format!("cancel {sale}"), "cancel the message at the new gateway too");
-    succeeds(new, &format!("cancel {sale}"), "1 of the 1 copies");
+    succeeds(new, &format!("cancel {sale}"), "1 of the 1 copy");
     put(old, "PRICES%DEV1", "new", KEY);
     wait_for_state(new, &list, "finished");
     assert_eq!([states(old, &list), states(new, &list)], [["moved"], ["replaced"]]);

@@ -70,7 +70,7 @@ fn dry_run_predicts_status_and_counts() {
         ("devices revoke C", 0, "revoked"),
         ("devices enrol C", 1, "is revoked"),
         ("park release X", 0, "2 messages waiting"),
-        ("park purge", 0, "1 messages for device Y"),
+        ("park purge", 0, "1 message for device Y"),
         ("park purge Y", 1, "nothing is parked"),
         ("park release Y", 1, "nothing is parked"),
         ("devices rotate A --out missing/tokens", 1, "cannot create"),
@@ -138,7 +138,7 @@ fn unscoped_commands_prompt_on_terminal() {
     let before = state_snapshot(&service);
     for (line, effect) in [
         ("park purge", "2 messages for device X would be purged"),
-        ("park release", "device Y would be registered"),
+        ("park release", "device Y would be added"),
         ("sources stop", "would be stopped"),
     ] {
         let (succeeded, output) = on_terminal(line, "\n");

@@ -89,7 +89,7 @@ fn file_commands() -> (Service, Vec<FileCommand>) {
         ("f", script.into(), "gw runmqsc < f", "DESCR(é)"),
         ("f", rules.into(), "MQSERVER= gw runmqdlq --dry-run -f f", "0 dead letters"),
         ("f", rules.into(), "MQSERVER= gw runmqdlq --dry-run < f", "0 dead letters"),
-        ("f", list.clone(), "gw devices enrol --dry-run --file f", "1 of 1 tokens"),
+        ("f", list.clone(), "gw devices enrol --dry-run --file f", "1 of 1 token"),
         ("f", list.clone(), "gw groups add g --dry-run --file f", "1 device would be added"),
         (
             "f",

@@ -300,10 +300,10 @@ fn corrupt_entry_blocks_its_device_until_dropped() {
     let problem = |gateway: &Service| {
         let status = gateway.status();
         let problems = status["problems"].as_array().unwrap().clone();
-        problems.iter().map(Value::to_string).find(|problem| problem.contains("sources drop hq"))
+        problems.iter().map(Value::to_string).find(|problem| problem.contains("sources discard hq"))
     };
     let problem_text = wait::until("a problem that names the drop command", TIMEOUT, || problem(&gateway));
-    let id = problem_text.rsplit("sources drop hq ").next().unwrap().split('`').next().unwrap().to_owned();
+    let id = problem_text.rsplit("sources discard hq ").next().unwrap().split('`').next().unwrap().to_owned();
     run_tool(&gateway, &["sources", "drop", "hq", &id]);
     wait_for_outbox_depth(&gateway, 0);
     assert_eq!(drain_texts(&mut app, "DEV.QUEUE.1"), ["behind it"]);

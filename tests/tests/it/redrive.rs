@@ -46,7 +46,7 @@ fn redrive_reaches_outbox_and_devices() {
         gateway.restart();
         let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
         device.push("SALES", &["sold".to_owned()]);
-        gateway.wait_until_problem("1 dead letters are on DEV.DEAD.LETTER.QUEUE");
+        gateway.wait_until_problem("1 dead letter is on DEV.DEAD.LETTER.QUEUE");
         put_dead_letter(&gateway, "ORDERS%DEV1", "GATE1");
         put_dead_letter(&gateway, "CHAT", "DEV1");
         assert_eq!(gateway.metric("mqe_dead_letter_queue_messages"), 3.0);

@@ -330,7 +330,7 @@ fn reload_applies_changed_configuration() {
     }
     assert_eq!(service.status()["area"]["devices"], 2);
 
-    assert_eq!(run_tool(&service, &["reload"]).matches("is registered").count(), 10);
+    assert_eq!(run_tool(&service, &["reload"]).matches("is added").count(), 10);
     assert_eq!(run_tool(&service, &["reload"]), "needs a restart: [limits] grace_seconds: 10 -> 3\n");
     app.put_one("ORDERS%/pumps", "GATE1", "to all").unwrap();
     assert_eq!(dead_letter_summaries(&mut app, 1), ["2053 ORDERS%PUMP0"]);

@@ -141,8 +141,8 @@ fn status_lists_undrained_messages() {
     let gateway = launch(remote::gateway_at(GATEWAY, free_address(), "sync_queue = \"\"", NOT_LOCAL));
     app(&gateway).put_one("ORDERS%DEV1", "GATE1", "stranded").unwrap();
     device(&gateway, "DEV1").push("SALES", &["stranded".to_owned()]);
-    gateway.wait_until_problem("1 messages are on the gateway's queue GATE1, which nothing drains");
-    gateway.wait_until_problem("1 messages are in the outbox of source hq, which nothing drains");
+    gateway.wait_until_problem("1 message is on the gateway's queue GATE1, which nothing drains");
+    gateway.wait_until_problem("1 message is in the outbox of source hq, which nothing drains");
     assert_eq!(gateway.metric("mqe_undrained_messages"), 2.0);
 }
 

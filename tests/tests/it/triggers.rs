@@ -38,7 +38,7 @@ fn explain_trigger_lists_unmet_conditions() {
     admin.put_one("JOBS", "", "one").unwrap();
     let text = run_tool(&service, &["explain-trigger", "JOBS"]);
     assert!(
-        text.starts_with("JOBS, 1 messages: the next one will not generate a trigger message.\n"),
+        text.starts_with("JOBS, 1 message: the next one will not generate a trigger message.\n"),
         "{text}"
     );
     assert!(text.contains("  C6: there is no process PRINT\n      Fix: DEFINE PROCESS(PRINT)"), "{text}");

@@ -131,10 +131,7 @@ fn show_command_explains_blocked_delivery() {
         service.get("/devices/STRANGER").1.contains("was refused at").then_some(())
     });
     put(&service, "Q%PUMP.7", 1, b"x");
-    assert_contains(
-        expect_refusal(&service, &show),
-        "1 messages are parked for it: `park release --device PUMP.7`",
-    );
+    assert_contains(expect_refusal(&service, &show), "1 message is parked for it: `park release PUMP.7`");
     assert_eq!(column(&run_json(&service, "park list --device PUMP.7"), "device"), ["PUMP.7"]);
     assert_eq!(run_tool(&service, &["park", "list", "--device", "OTHER", "--json"]), "[]\n");
     run_tool(&service, &["park", "release", "--device", "PUMP.7"]);
@@ -142,7 +139,7 @@ fn show_command_explains_blocked_delivery() {
     let mut device = connect(&service, "PUMP.7");
     assert_shows("is not requesting messages");
     get_unconfirmed(&mut device, 1);
-    assert_shows("1 messages that it has not confirmed");
+    assert_shows("1 message that it has not confirmed");
     run_tool(&service, &["devices", "pause", "PUMP.7"]);
     assert_shows("it is paused; run `devices resume PUMP.7`");
     run_tool(&service, &["devices", "disable", "PUMP.7"]);
@@ -207,7 +204,7 @@ fn reading_message_requires_audit_entry() {
         expect_refusal(&service, &["messages", "DEV1", "--show", id]),
         "the audit trail is not writable",
     );
-    assert_contains(run_tool(&service, &["devices", "purge", "DEV1"]), "1 messages");
+    assert_contains(run_tool(&service, &["devices", "purge", "DEV1"]), "1 message");
     assert_contains(run_tool(&service, &["status"]), "PROBLEM: cannot write the audit trail");
     assert_contains(service.log(), "purge-device");
 

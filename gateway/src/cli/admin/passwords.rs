@@ -15,7 +15,7 @@ use super::device_list::{self, ListPurpose};
 use super::registry::REQUEST_DEVICES_MAX;
 use crate::cli::destructive;
 use crate::cli::response::ResultArgs;
-use crate::schema::{DevicePassword, Operation, OperationReport, human};
+use crate::schema::{DevicePassword, Operation, OperationReport};
 use crate::users::{DeviceHash, HashError, hash_password};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
@@ -82,7 +82,7 @@ impl ImportArgs {
                 let stopped = format!(
                     "stopped after {} of {}; run it again",
                     done.len(),
-                    human::count(devices.len(), "device")
+                    user_input::count(devices.len(), "device")
                 );
                 done.extend(service.post_operation(operation).context(stopped)?.done);
             }
@@ -91,11 +91,7 @@ impl ImportArgs {
             _ if self.output.json => serde_json::to_string(&OperationReport { done })?,
             ..=LISTED_DEVICES_MAX => done.join("\n"),
             count => {
-                format!(
-                    "{} {} their passwords",
-                    human::count(count, "device"),
-                    if self.dry_run { "would get" } else { "have" }
-                )
+                format!("{count} devices {} their passwords", if self.dry_run { "would get" } else { "have" })
             }
         };
         Ok(writeln!(io::stdout(), "{text}")?)

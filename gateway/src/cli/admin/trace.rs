@@ -9,7 +9,7 @@ use mq_wire::Reason;
 use crate::cli::http::percent_encode;
 use crate::cli::response::{self, ReportArgs};
 use crate::cli::table::{Table, table_from_items, time, time_and_age};
-use crate::schema::{EventPage, EventQuery, TraceEvent, TraceReport};
+use crate::schema::{EventPage, EventQuery, TraceEvent, TraceReport, human};
 
 const HEADING: &[&str] = &["TIME", "DEVICE", "ID", "EVENT"];
 /// The number of past events with which following begins.
@@ -53,19 +53,23 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     } else if let Some(device) = &report.held_for {
         writeln!(
             out,
-            "the message is waiting for {device}: see `messages {device} --show {id}`\n{history_note}"
+            "the message is waiting for {device}: see `messages show {device} {id}`\n{history_note}"
         )?;
     } else if !report.events.is_empty() {
         writeln!(out, "{}\n{history_note}", table_from_items(HEADING, &report.events, row))?;
         if events_omitted > 0 {
             let totals = totals.iter().map(|(event, count)| format!("{count} {}", event.replace('_', " ")));
             let totals = totals.collect::<Vec<_>>().join(", ");
-            writeln!(out, "{events_omitted} earlier events are not shown; all events: {totals}")?;
+            writeln!(
+                out,
+                "{} not shown; all events: {totals}",
+                human::count_with(events_omitted, "earlier event is", "earlier events are")
+            )?;
         }
     }
     anyhow::ensure!(
         report.held_for.is_some() || !report.events.is_empty(),
-        "no record of {id}: {history_note}; the message may be older (try `messages D`), or on a transmission \
+        "no record of {id}: {history_note}; the message may be older (try `messages list DEVICE`), or on a transmission \
          or dead-letter queue (try `amqsbcg`)"
     );
     Ok(())

@@ -18,7 +18,7 @@ use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{OperationError, OperationResult};
 use crate::schema::{
-    ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, long_name_warning,
+    ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, human, long_name_warning,
 };
 
 type TokenDigests = Vec<(DeviceId, TokenDigest)>;
@@ -367,9 +367,15 @@ impl Core {
         self.inspector.refusals.clear_reset_needed(&device);
         Ok(vec![match (is_removed, messages) {
             (true, 0) => format!("device {device} is removed"),
-            (true, _) => format!("device {device} is removed; its {messages} messages are {outcome}"),
+            (true, _) => format!(
+                "device {device} is removed; its {} {outcome}",
+                human::count_with(messages, "message is", "messages are")
+            ),
             (false, _) => {
-                format!("device {device} will be removed when its {messages} messages are {outcome}")
+                format!(
+                    "device {device} will be removed when its {} {outcome}",
+                    human::count_with(messages, "message is", "messages are")
+                )
             }
         }])
     }

@@ -9,7 +9,7 @@ use mqe::frame::{ErrorCode, Frame};
 use super::status::format_time;
 use crate::core::event_loop::Core;
 use crate::schema::human::count;
-use crate::schema::{DeviceDiagnosis, DeviceState, Problem};
+use crate::schema::{DeviceDiagnosis, DeviceState, Problem, human};
 
 /// The maximum number of names whose last refusal is kept. It is bounded because a client can claim any name.
 const REFUSALS_MAX: usize = 4_096;
@@ -92,8 +92,9 @@ impl RefusalLog {
         let more = if count > LISTED_DEVICES_MAX { " ..." } else { "" };
         (count > 0).then(|| {
             format!(
-                "{count} devices were refused because their stored state does not match the gateway's; \
-                 to readmit them: `mqe-gateway devices reset {names}{more}`, or with --file"
+                "{} refused because of stored state that does not match the gateway's; \
+                 readmit with `mqe-gateway devices reset {names}{more}`, or with --file",
+                human::count_with(count, "device was", "devices were")
             )
         })
     }
@@ -221,12 +222,15 @@ impl Core {
         let remedy = match self.area.parked().find(|parked| parked.device == *name) {
             Some(parked) if self.area.requires_token() => {
                 format!(
-                    "{} messages are parked for it: `devices enrol {name}` gives it those and a token",
-                    parked.messages
+                    "{} parked for it: `devices enrol {name}` delivers the backlog and issues a token",
+                    human::count_with(parked.messages, "message is", "messages are")
                 )
             }
             Some(parked) => {
-                format!("{} messages are parked for it: `park release {name}`", parked.messages)
+                format!(
+                    "{} parked for it: `park release {name}`",
+                    human::count_with(parked.messages, "message is", "messages are")
+                )
             }
             None if let Some(similar) = self.find_device_ignoring_case(name) => {
                 format!("did you mean {similar}?")
@@ -314,7 +318,14 @@ fn describe_unmatched(UnmatchedMessages { count, examples, .. }: &UnmatchedMessa
     let named =
         examples.iter().map(|(id, topic)| format!("no subscription {verb} message {id} on {topic:?}"));
     let total = count.filter(|count| *count > examples.len());
-    named.chain(total.map(|count| format!("{count} messages in all match no subscription"))).collect()
+    named
+        .chain(total.map(|count| {
+            format!(
+                "{} no subscription",
+                human::count_with(count, "message in all matches", "messages in all match")
+            )
+        }))
+        .collect()
 }
 
 fn diagnose_connection(view: &DeviceView) -> Option<String> {
@@ -326,14 +337,22 @@ fn diagnose_connection(view: &DeviceView) -> Option<String> {
                 .to_owned()
         }
         None if in_doubt > 0 => {
-            format!("it is not connected; its next connection will resolve {in_doubt} in-doubt messages")
+            format!(
+                "it is not connected; its next connection will resolve {}",
+                human::count(in_doubt, "in-doubt message")
+            )
         }
         None => "it is not connected".to_owned(),
         Some(_) if !view.resumed => "it is connected but has not sent RESUME".to_owned(),
         Some(_) if view.in_doubt_full => {
-            format!("it has {in_doubt} unconfirmed messages and receives no more until it confirms them")
+            format!(
+                "it has {} and receives no more until it confirms",
+                human::count(in_doubt, "unconfirmed message")
+            )
         }
-        Some(_) if in_doubt > 0 => format!("it was sent {in_doubt} messages that it has not confirmed yet"),
+        Some(_) if in_doubt > 0 => {
+            format!("it was sent {} that it has not confirmed yet", human::count(in_doubt, "message"))
+        }
         Some(_) if view.waiting == 0 || view.standing.paused => return None,
         Some(_) if view.asking => "it has deferred the waiting messages".to_owned(),
         Some(_) => "it is connected but is not requesting messages (GET)".to_owned(),

@@ -15,7 +15,7 @@ use super::listing::DeviceListBuilder;
 use super::scan::DeviceScan;
 use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn, reply};
-use crate::schema::Problem;
+use crate::schema::{Problem, human};
 
 /// The maximum time to wait for an offloaded queue to load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -244,13 +244,14 @@ impl Core {
         let device = self.resolve_device(device)?;
         let cleared = self.area.clear(&device, &mut turn.batch)?;
         let mut lines = vec![format!(
-            "{} messages ({} bytes) of device {device} were purged",
-            cleared.messages, cleared.bytes
+            "purged {} ({} bytes) of device {device}",
+            human::count(cleared.messages, "message"),
+            cleared.bytes
         )];
         if cleared.kept > 0 {
             lines.push(format!(
-                "{} were kept because they are in doubt or still arriving: see `messages {device}`",
-                cleared.kept
+                "kept {} in doubt or still arriving: see `messages list {device}`",
+                human::count_with(cleared.kept, "message that is", "messages that are")
             ));
         }
         Ok(lines)
@@ -278,7 +279,7 @@ impl Core {
         let mut all = self.area.held_messages(device).into_iter().flatten();
         all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
             Problem::not_found(format!(
-                "device {device} has no message {name}; use `messages {device}` to list ids, or `trace` \
+                "device {device} has no message {name}; use `messages list {device}` to list ids, or `trace` \
                  to see a message's history"
             ))
         })

@@ -8,7 +8,7 @@ use user_input::CappedErrors;
 
 use crate::core::command::StateMutation;
 use crate::core::event_loop::{Core, Turn};
-use crate::schema::{GROUP_CHANGE_DEVICES_MAX, ParkAct, ParkedReport, Problem};
+use crate::schema::{GROUP_CHANGE_DEVICES_MAX, ParkAct, ParkedReport, Problem, human};
 use crate::settings::InvalidGroupName;
 
 /// The maximum number of parked messages that one command purges or retries.
@@ -176,7 +176,10 @@ impl Core {
         let is_redrive = action == ParkAct::Release && self.is_gateway_name(device);
         if action == ParkAct::Release && !is_redrive {
             let messages = self.area.park_release(device, &mut turn.batch).map_err(not_parked)?;
-            return Ok(format!("device {device} is added and has {messages} messages waiting"));
+            return Ok(format!(
+                "device {device} is added and has {} waiting",
+                human::count(messages, "message")
+            ));
         }
         let mut count = 0;
         loop {
@@ -193,10 +196,11 @@ impl Core {
                 let more = if step == 0 { "" } else { "; more remain, so run the command again" };
                 return Ok(match is_redrive {
                     true => format!(
-                        "{count} messages parked under the gateway's name will be retried at their \
-                         original destinations{more}"
+                        "{} parked under the gateway's name will be retried as \
+                         originally addressed{more}",
+                        human::count(count, "message")
                     ),
-                    false => format!("{count} messages for device {device} were purged{more}"),
+                    false => format!("purged {} for device {device}{more}", human::count(count, "message")),
                 });
             }
         }

@@ -6,7 +6,7 @@ use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::event_loop::Core;
 use crate::core::storage::history::HistoryRecorder;
 use crate::core::storage::offload::OffloadStats;
-use crate::schema::{AreaReport, ChannelHealth, QueueReport, StatusReport, StoreReport};
+use crate::schema::{AreaReport, ChannelHealth, QueueReport, StatusReport, StoreReport, human};
 
 /// The time without progress after which a source, outbox or channel is reported as stalled.
 pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
@@ -68,9 +68,10 @@ impl Core {
             .as_ref()
             .map_or_else(String::new, |detail| format!(" (most recent: {detail})"));
         Some(format!(
-            "{} messages are parked under the gateway's own name because they could not be \
-             delivered{detail}: fix the cause, then run `mqe-gateway park release {}`",
-            parked.messages, parked.device
+            "{} parked under the gateway's own name as \
+                 undeliverable{detail}: fix the cause, then run `mqe-gateway park release {}`",
+            human::count_with(parked.messages, "message is", "messages are"),
+            parked.device
         ))
     }
 
@@ -105,17 +106,24 @@ impl Core {
                 reason.meaning().unwrap_or("see the reason code")
             ));
         }
-        report.problems.extend(self.last_report_refusal.filter(|_| report.area.owed > 0).map(|(_, reason)| {
-            format!(
-                "{} reports or dead letters are waiting to be put; the last was refused with {reason}: free space on its \
+        report.problems.extend(self.last_report_refusal.filter(|_| report.area.owed > 0).map(
+            |(_, reason)| {
+                format!(
+                    "{} waiting to be put; the last was refused with {reason}: free space on its \
                  reply-to queue, the dead-letter queue or the outbox",
-                report.area.owed
-            )
-        }));
+                    human::count_with(
+                        report.area.owed,
+                        "report or dead letter is",
+                        "reports or dead letters are"
+                    )
+                )
+            },
+        ));
         report.problems.extend(self.area.blocked_fan_outs().map(|(class, copies)| {
             format!(
-                "a message to {class} has reached {copies} members and waits for space: raise [devices] total_bytes_max or \
-                 total_messages_max, free disk space, or wait for devices to pull their messages"
+                "a message to {class} has reached {} and waits for space: raise [devices] total_bytes_max or \
+                 total_messages_max, free disk space, or wait for devices to pull their messages",
+                human::count(copies, "member")
             )
         }));
         report.problems.extend(self.copy_exits.problem.clone());
@@ -136,9 +144,9 @@ impl Core {
         }
         if let Some(recovered) = &report.store.recovered {
             report.problems.push(format!(
-                "the store recovered from {} journal write failures since startup, most recently \
+                "the store recovered from {} since startup, most recently \
                  {recovered}; check the disk; restarting the service clears this problem",
-                report.store.recoveries
+                human::count(report.store.recoveries, "journal write failure")
             ));
         }
         report.problems.extend(report.store.damaged.iter().map(|description| {

@@ -78,7 +78,11 @@ fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<Strin
     let DeliveryReport { message_id, copies, state, .. } = report;
     let DeliveryCounts { waiting, in_doubt, delivered, cancelled, dead_lettered, moved, .. } = report.counts;
     let is_running = ["copying", "cancelling"].contains(&&**state);
-    let (count, verb) = if is_dry_run { (waiting, "would be") } else { (cancelled, "are") };
+    let (count, verb) = if is_dry_run {
+        (waiting, "would be")
+    } else {
+        (cancelled, if cancelled == 1 { "is" } else { "are" })
+    };
     let mut lines = vec![format!(
         "{count} of the {} of message {message_id} {verb} cancelled",
         human::count(copies, "copy")
@@ -93,9 +97,9 @@ fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<Strin
             dead_lettered,
             "note",
             if report.from_history {
-                "dead-lettered; a re-drive would deliver them"
+                "dead-lettered; a retry would deliver them"
             } else {
-                "dead-lettered; a re-drive cancels them too"
+                "dead-lettered; a retry cancels them too"
             },
         ),
     ];

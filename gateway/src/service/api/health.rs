@@ -9,7 +9,7 @@ use mqsc::{Name, Pattern};
 
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, Certificates, DESCRIPTORS};
-use crate::schema::{CertificateHealth, HealthReport, StalledSource, StatusReport};
+use crate::schema::{CertificateHealth, HealthReport, StalledSource, StatusReport, human};
 use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
@@ -75,9 +75,9 @@ impl HealthMonitor {
             dropped_reports.last.filter(|_| self.recently_increased("reports", dropped_reports.since_start))
         {
             problems.push(format!(
-                "{} reports were dropped since the start because their reply-to queue and the dead-letter queue refused \
-                 them, most recently {last}: free space on these queues, or correct the reply-to queue",
-                dropped_reports.since_start
+                "{} dropped since the start because the reply-to queue and the dead-letter queue refused \
+                 the put, most recently {last}: free space on these queues, or correct the reply-to queue",
+                human::count_with(dropped_reports.since_start, "report was", "reports were")
             ));
         }
         self.check_undrained_queues(&outboxes, status, &mut report, &mut problems);
@@ -107,12 +107,16 @@ impl HealthMonitor {
         problems.extend(stalled.take(LISTED_MAX).map(|channel| {
             let (name, state, waiting) = (&channel.name, channel.state.as_str(), channel.waiting);
             match state {
-                "PAUSED" => format!("channel {name} is PAUSED to retry a message: see the log for the reason"),
+                "PAUSED" => {
+                    format!("channel {name} is PAUSED to retry a message: see the log for the reason")
+                }
                 "INACTIVE" => format!(
-                    "channel {name} is INACTIVE and {waiting} messages wait for it: START CHANNEL({name}), or set up triggering"
+                    "channel {name} is INACTIVE and {} for it: START CHANNEL({name}), or set up triggering",
+                    human::count_with(waiting, "message waits", "messages wait")
                 ),
                 _ => format!(
-                    "channel {name} is {state} but does not move its {waiting} messages: check the partner and the network"
+                    "channel {name} is {state} but does not move its {}: check the partner and the network",
+                    human::count(waiting, "message")
                 ),
             }
         }));
@@ -129,8 +133,9 @@ impl HealthMonitor {
         if let Some(found) = found.filter(|found| found.depth > 0) {
             report.dead_letters = found.depth;
             problems.push(format!(
-                "{} dead letters are on {}: `mqe-gateway dead-letters list --causes` shows why",
-                found.depth, found.name
+                "{} on {}: `mqe-gateway dead-letters list --causes` shows why",
+                human::count_with(found.depth, "dead letter is", "dead letters are"),
+                found.name
             ));
         }
         for control in self.sources.iter_including_hidden() {
@@ -170,8 +175,9 @@ impl HealthMonitor {
             listed += 1;
             if listed <= LISTED_MAX {
                 problems.push(format!(
-                    "{} messages are on the gateway's queue {}, which nothing drains: {remedy}",
-                    queue.depth, queue.name
+                    "{} on the gateway's queue {}, which nothing drains: {remedy}",
+                    human::count_with(queue.depth, "message is", "messages are"),
+                    queue.name
                 ));
             }
         }
@@ -179,8 +185,9 @@ impl HealthMonitor {
             if !self.sources.find_by_name(Some(name)).any(|control| control.kind() == SourceKind::Outbox) {
                 report.undrained_messages += waiting;
                 problems.push(format!(
-                    "{waiting} messages are in the outbox of source {name}, which nothing drains: configure a [[source]] of that \
-                     name with a sync_queue"
+                    "{} in the outbox of source {name}, which nothing drains: configure a [[source]] of that \
+                     name with a sync_queue",
+                    human::count_with(waiting, "message is", "messages are")
                 ));
             }
         }
@@ -190,18 +197,18 @@ impl HealthMonitor {
         (report.log_lines_dropped, report.log_lines_suppressed) = telemetry::lost_lines();
         if self.recently_increased("log", report.log_lines_dropped) {
             problems.push(format!(
-                "{} log lines were dropped because standard error is closed, full or not being read: check the log collector",
-                report.log_lines_dropped
-            ));
+                "{} dropped because standard error is closed, full or not being read: check the log collector", human::count_with(report.log_lines_dropped, "log line was", "log lines were")));
         }
         let usage = DESCRIPTORS.usage();
         (report.sockets, report.sockets_max) = (usage.used, usage.capacity);
         (report.connections_refused, report.connections_empty) = (usage.refused, net::empty_connections());
         if self.recently_increased("refused", usage.refused) {
             problems.push(format!(
-                "{} connections were refused because the limit of {} open files allows only {} sockets: raise it (ulimit -n, \
+                "{} refused because the limit of {} open files allows only {} sockets: raise it (ulimit -n, \
                  LimitNOFILE)",
-                usage.refused, usage.limit, usage.capacity
+                human::count_with(usage.refused, "connection was", "connections were"),
+                usage.limit,
+                usage.capacity
             ));
         }
         if let Some(jump) = clock::pending_jump() {
@@ -222,9 +229,9 @@ impl HealthMonitor {
     ) -> Option<String> {
         self.recently_increased("incoming", incoming.refused).then(|| {
             format!(
-                "{} incoming messages were refused because the memory for them was in use: raise [limits] \
+                "{} refused because the memory budget was in use: raise [limits] \
                  incoming_bytes_max, or send fewer large messages at once",
-                incoming.refused
+                human::count_with(incoming.refused, "incoming message was", "incoming messages were")
             )
         })
     }

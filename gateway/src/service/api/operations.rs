@@ -11,7 +11,9 @@ use crate::channels::{self, ResolveRequest};
 use crate::core::{
     Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand, StateMutation,
 };
-use crate::schema::{ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct};
+use crate::schema::{
+    ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct, human,
+};
 use crate::source::{DesiredState, SourceControl, SourceKind};
 
 /// A sentence for each effect of an operation.
@@ -316,7 +318,7 @@ async fn predict_recovery(backend: &Backend, name: &str, recovery: RecoveryOptio
     let puts = backend.core.query(move |core| core.puts_in_doubt(&source).len()).await?;
     let outbox = recovery.outbox.map(|outbox| {
         let description = if outbox == ClearedOutbox::Drained { "treated as delivered" } else { "put again" };
-        format!("{puts} puts in the outbox for {name} would be {description}")
+        format!("{} in the outbox for {name} would be {description}", human::count(puts, "put"))
     });
     let reset = || format!("source {name} would be reset to accept the next queue manager it connects to");
     Ok(outbox.into_iter().chain(recovery.new_queue_manager.then(reset)).collect())
@@ -339,7 +341,7 @@ async fn apply_recovery(
         let (puts, position) = core.call(Lane::Control, cleared).await?;
         after_durable = Some(position);
         let description = if drained { "are treated as delivered" } else { "will be put again" };
-        summary.push(format!("{puts} puts in the outbox for {name} {description}"));
+        summary.push(format!("{} in the outbox for {name} {description}", human::count(puts, "put")));
     }
     if new_queue_manager {
         let replaced = |responder| Command::Outbox { command: OutboxCommand::Replaced { source, responder } };

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::admin::AdminService;
 use crate::dead_letters::{Settings, Table, run_handler};
 use crate::net::Stream;
-use crate::schema::{OperationReport, Problem, ReDriveRequest};
+use crate::schema::{OperationReport, Problem, ReDriveRequest, human};
 use crate::service::api::routes::Context;
 
 /// The maximum number of report lines that a re-drive returns, not counting the totals.
@@ -98,7 +98,7 @@ struct Report {
 impl Report {
     fn into_lines(mut self) -> Vec<String> {
         if self.omitted > 0 {
-            self.lines.insert(REPORT_LINES_MAX, format!("({} more lines)", self.omitted));
+            self.lines.insert(REPORT_LINES_MAX, format!("({})", human::count(self.omitted, "more line")));
         }
         self.lines
     }
