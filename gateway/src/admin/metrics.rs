@@ -486,6 +486,11 @@ impl Collector for StatusCollector {
             let devices: u64 = report.area.backlog.buckets.iter().skip(exponent + 1).sum();
             family.encode_family(&[("at_least", 1u32 << exponent)])?.encode_gauge(&devices)?;
         }
+        let help = "Devices in each state. A device is usually in several.";
+        let mut family = encode_descriptor("mqe_devices_in_state", Gauge, help, out)?;
+        for (state, devices) in &report.area.states {
+            family.encode_family(&[("state", state)])?.encode_gauge(devices)?;
+        }
         for (name, help, value) in RATIOS {
             encode_descriptor(name, Gauge, help, out)?.encode_gauge(&value(report))?;
         }

@@ -39,7 +39,7 @@ fn lists_export_as_csv() {
     shell(service.folder(), &script).assert_success();
     service.wait_until_transferred();
     for (line, part) in [
-        ("devices list --state paused", "\n'-A1,"),
+        ("devices list", "\n'-A1,"),
         ("operators list", "operator,role\n'=1+1,admin\n"),
         ("users list", "user,groups\n'@ann,\"a,b\"\n"),
         ("groups list", "\nnorth,group,,2,2,"),

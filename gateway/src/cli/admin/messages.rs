@@ -148,7 +148,7 @@ fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
         message.priority.to_string(),
         message.state.clone(),
         message.deliveries.to_string(),
-        message.bytes.to_string(),
+        message.payload_bytes.map_or_else(|| message.bytes.to_string(), |bytes| bytes.to_string()),
     ]
 }
 

@@ -1,16 +1,14 @@
 //! `queues list|browse|explain-trigger`: inspects the local queues of the embedded queue manager.
 
-use std::io::{self, Write};
-
 use clap::Subcommand;
 use serde_json::Value;
 
 use super::explain_trigger::{self, ExplainTriggerArgs};
 use super::pages::PagedList;
 use crate::cli::http::percent_encode;
-use crate::cli::response::ListingArgs;
+use crate::cli::response::{ListingArgs, ReportArgs};
 use crate::cli::table::{age, table_from_items};
-use crate::schema::{MqscRequest, Page, PageQuery};
+use crate::schema::{MqscRequest, Page, PageQuery, QueueMessage, WithContent};
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -105,10 +103,15 @@ impl ListedQueue {
 }
 
 fn browse(path: &str, limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<()> {
-    let row = |message: &Value, now_ms| {
-        let text = |key: &str| message[key].as_str().map_or_else(|| message[key].to_string(), str::to_owned);
-        let age = message["put_ms"].as_u64().map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms));
-        vec![text("entry"), age, text("user"), text("application"), text("payload_bytes"), text("message_id")]
+    let row = |message: &QueueMessage, now_ms| {
+        vec![
+            message.entry.clone(),
+            message.put_ms.map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms)),
+            message.user.clone(),
+            message.application.clone(),
+            message.payload_bytes.to_string(),
+            message.unreadable.as_ref().unwrap_or(&message.message_id).clone(),
+        ]
     };
     let heading = &["ENTRY", "AGE", "USER", "APPLICATION", "BYTES", "MSGID"];
     let columns = "entry message_id put_ms user application format priority payload_bytes";
@@ -117,8 +120,6 @@ fn browse(path: &str, limit: Option<usize>, output: &ListingArgs) -> anyhow::Res
 }
 
 fn show(path: &str, output: &ListingArgs) -> anyhow::Result<()> {
-    let message: Value = output.get(path)?;
-    let text = message["text"].as_str().filter(|_| !output.format.json);
-    let text = text.map_or_else(|| message.to_string(), |text| text.trim_end().to_owned());
-    Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
+    let report = ReportArgs { service: output.service.clone(), json: output.format.json };
+    report.print(path, |message: WithContent<QueueMessage>| message.decoded)
 }

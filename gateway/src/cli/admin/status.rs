@@ -10,8 +10,8 @@ use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_from_items};
 use crate::clock;
 use crate::schema::{
-    AreaReport, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners, StatusReport,
-    StoreReport, human,
+    AreaReport, DeviceState, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners,
+    StatusReport, StoreReport, human,
 };
 use crate::settings::Problems;
 
@@ -106,7 +106,25 @@ fn format_listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[L
 }
 
 fn device_lines(r: &StatusReport) -> Lines {
-    vec![("devices", format!("{} known, {} connected", r.area.devices, r.device_connections))]
+    use DeviceState::{
+        Attention, Connected, Disabled, Full, Moved, Moving, NeverSeen, NoToken, Paused, Refused, Revoked,
+        Stuck,
+    };
+    let count = |state: DeviceState| r.area.states.get(&state.name()).copied();
+    let describe =
+        |state: DeviceState| Some(format!("{} {}", count(state).filter(|count| *count > 0)?, state.name()));
+    // An older service reports no states.
+    let connected = count(Connected).unwrap_or(r.device_connections);
+    let mut parts = vec![format!("{} known, {connected} connected", r.area.devices)];
+    parts.extend([NeverSeen, Paused, Disabled, Revoked, Moving, Moved].into_iter().filter_map(describe));
+    let mut lines = vec![("devices", parts.join(", "))];
+    if let Some(devices @ 1..) = count(Attention) {
+        let causes =
+            Vec::from_iter([Refused, Full, Stuck, NoToken].into_iter().filter_map(describe)).join(", ");
+        let devices = human::count_with(devices, "needs", "need");
+        lines.push(("", format!("{devices} attention: {causes} (`devices list --state attention`)")));
+    }
+    lines
 }
 
 fn service_lines(r: &StatusReport) -> Lines {
@@ -287,6 +305,10 @@ mod tests {
             queue_manager: "QM1".to_owned(),
             gateway: "GATE1".to_owned(),
             uptime_s: 3700,
+            area: AreaReport {
+                states: ["attention", "stuck", "paused"].map(|state| (state.to_owned(), 1)).into(),
+                ..Default::default()
+            },
             queues: vec![QueueReport { name: "DEV.QUEUE.1".to_owned(), depth: 12, ..Default::default() }],
             sources: vec![SourceReport {
                 name: "local".to_owned(),
@@ -306,6 +328,8 @@ mod tests {
             "up 1 h 1 min\n",
             "QUEUE        DEPTH  UNCOMMITTED  OPEN INPUT  OPEN OUTPUT\nDEV.QUEUE.1     12            0           0            0\n",
             "STOPPED",
+            "0 connected, 1 paused\n",
+            " 1 needs attention: 1 stuck (",
             " 1 problem\n  PROBLEM: the listener is stopped: start it\n",
         ] {
             assert!(text.contains(part), "{part:?} in:\n{text}");

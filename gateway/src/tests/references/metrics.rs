@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use clap::ValueEnum;
 use mqe::area::Counter;
 use serde_json::{from_value, json};
 
-use crate::schema::{HealthReport, StatusReport};
+use crate::schema::{DeviceState, HealthReport, StatusReport};
 
 /// Each section's heading, the prefixes of its metrics after `mqe_`, and its introduction. The longest matching
 /// prefix decides.
@@ -52,6 +53,15 @@ The metrics of `GET /metrics`. [Monitoring](../guide/monitoring.md) shows how to
 A metric that is labelled with a channel, class, group or file is absent while there is none. A histogram has the series `_bucket`, `_sum` and `_count`.
 ";
 
+const STATES: &str = "
+## Device states
+
+These are the values of the label in `mqe_devices_in_state`, and of `--state` in the `devices` commands.
+
+| State | Meaning |
+|---|---|
+";
+
 const COUNTERS: &str = "
 ## Device counters
 
@@ -74,6 +84,10 @@ pub(super) fn page() -> String {
         page.extend(
             families.iter().filter(|family| section_of(family) == *heading).map(|family| row(family)),
         );
+    }
+    page.push_str(STATES);
+    for state in DeviceState::value_variants().iter().filter_map(ValueEnum::to_possible_value) {
+        writeln!(page, "| `{}` | {}. |", state.get_name(), state.get_help().unwrap()).unwrap();
     }
     page.push_str(COUNTERS);
     for counter in Counter::ALL {
@@ -107,6 +121,7 @@ fn exposition() -> String {
         ..StatusReport::default()
     };
     status.area.classes = one();
+    status.area.states.extend(one::<(String, u64)>());
     status.exits[0].call_seconds.counts = one();
     status.store.bytes_by_kind.extend(one::<(String, u64)>());
     let health = HealthReport {
