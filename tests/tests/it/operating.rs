@@ -150,7 +150,7 @@ fn purges_parked_messages_per_device_or_globally() {
     let parked = |count: u64| (service.status()["area"]["parked"] == count).then_some(());
     wait::until("parked messages", TIMEOUT, || parked(6));
     let output = run_tool(&service, &["park", "purge", "--device", "PUMP7"]);
-    assert_eq!(output, "3 messages for device PUMP7 were purged\n");
+    assert_eq!(output, "purged 3 messages for device PUMP7\n");
     let list = run_tool(&service, &["park", "list"]);
     assert!(!list.contains("PUMP7") && list.contains("PUMP8") && list.contains("PUMP9"), "{list}");
     run_tool(&service, &["park", "purge"]);

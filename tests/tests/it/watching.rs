@@ -225,10 +225,7 @@ fn removing_in_doubt_message_requires_force() {
     ids.reverse();
     run_tool(&service, &["messages", "DEV1", "--remove", &ids[0]]);
     assert_contains(expect_refusal(&service, &["messages", "DEV1", "--remove", &ids[0]]), "has no message");
-    assert_contains(
-        run_tool(&service, &["devices", "purge", "DEV1"]),
-        "1 were kept because they are in doubt",
-    );
+    assert_contains(run_tool(&service, &["devices", "purge", "DEV1"]), "kept 1 message that is in doubt");
     assert_contains(expect_refusal(&service, &["messages", "DEV1", "--remove", &ids[2]]), "--force");
     run_tool(&service, &["messages", "DEV1", "--remove", &ids[2], "--force"]);
     assert_contains(run_tool(&service, &["devices", "purge", "DEV1"]), "0 messages");

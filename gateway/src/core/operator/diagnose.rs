@@ -339,7 +339,7 @@ fn diagnose_connection(view: &DeviceView) -> Option<String> {
         None if in_doubt > 0 => {
             format!(
                 "it is not connected; its next connection will resolve {}",
-                human::count(in_doubt, "in-doubt message")
+                count(in_doubt, "in-doubt message")
             )
         }
         None => "it is not connected".to_owned(),
@@ -347,11 +347,11 @@ fn diagnose_connection(view: &DeviceView) -> Option<String> {
         Some(_) if view.in_doubt_full => {
             format!(
                 "it has {} and receives no more until it confirms",
-                human::count(in_doubt, "unconfirmed message")
+                count(in_doubt, "unconfirmed message")
             )
         }
         Some(_) if in_doubt > 0 => {
-            format!("it was sent {} that it has not confirmed yet", human::count(in_doubt, "message"))
+            format!("it was sent {} that it has not confirmed yet", count(in_doubt, "message"))
         }
         Some(_) if view.waiting == 0 || view.standing.paused => return None,
         Some(_) if view.asking => "it has deferred the waiting messages".to_owned(),

@@ -340,7 +340,7 @@ async fn apply_recovery(
         };
         let (puts, position) = core.call(Lane::Control, cleared).await?;
         after_durable = Some(position);
-        let description = if drained { "are treated as delivered" } else { "will be put again" };
+        let description = if drained { "will be treated as delivered" } else { "will be put again" };
         summary.push(format!("{} in the outbox for {name} {description}", human::count(puts, "put")));
     }
     if new_queue_manager {
