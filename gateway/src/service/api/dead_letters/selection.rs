@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
-use mq_wire::{Coding, Feedback, Mqxqh, QMgrName, QName, Reader, Reason, Writer};
+use mq_wire::{Coding, Feedback, Mqxqh, MsgId, QMgrName, QName, Reader, Reason, Writer};
 use mqe::DeviceName;
 use mqe::area::matches;
 use mqe_exits::{DestinationRewrite, RewriteOptions};
@@ -14,7 +14,7 @@ use store::Id;
 use crate::core::RetryRoute;
 use crate::dead_letters::{ParsedDeadLetter, describe_reason, format_put_time, suggested_fix};
 use crate::message_dump::Message;
-use crate::schema::{DeadLetter, DeadLetterQuery, Problem, parse_msg_id};
+use crate::schema::{DeadLetter, DeadLetterQuery, Problem};
 use crate::service::api::backend::Backend;
 use crate::service::api::queues::{QueueCursor, QueuedMessage, put_time_ms};
 
@@ -68,7 +68,9 @@ impl<'a> Selection<'a> {
             };
             match id.parse() {
                 Ok(entry) => entries.insert(entry),
-                Err(_) => message_ids.insert(parse_msg_id(id).map_err(invalid)?.to_string()),
+                Err(_) => message_ids.insert(
+                    MsgId(hex::FromHex::from_hex(id.trim_start_matches("ID:")).map_err(invalid)?).to_string(),
+                ),
             };
         }
         let config = backend.config().await;
