@@ -20,7 +20,7 @@ fn admin(service: &Service) -> Mq {
 }
 
 /// Puts a dead letter whose data is the name of its queue.
-fn put_dead_letter(service: &Service, queue: &str, q_mgr: &str) {
+pub(crate) fn put_dead_letter(service: &Service, queue: &str, q_mgr: &str) {
     let (md, data) = as_dead_letter(Reason::Q_FULL, queue, persistent(), queue.as_bytes());
     let mut data = data.to_vec();
     // Overwrite the DestQMgrName field of the MQDLH.
