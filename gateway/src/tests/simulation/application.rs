@@ -122,9 +122,13 @@ impl Application {
         let mut session = self.connect("READER.UNITS").await?;
         let mut handles = Vec::new();
         for queue in ["SALES", "EVENTS", "REPORTS", DEAD_LETTER_QUEUE] {
-            handles.push(
-                session.connection.open(queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE).await?.handle,
-            );
+            // The operator competes for the dead letters.
+            let input = if queue == DEAD_LETTER_QUEUE {
+                OpenOptions::INPUT_SHARED
+            } else {
+                OpenOptions::INPUT_EXCLUSIVE
+            };
+            handles.push(session.connection.open(queue_descriptor(queue), input).await?.handle);
         }
         let gmo = Mqgmo { options: GetOptions::SYNCPOINT, ..Mqgmo::default() };
         loop {

@@ -22,8 +22,12 @@ pub(super) enum ReportKind {
 pub(super) enum Event {
     /// The application committed its put, or the gateway acknowledged a device's put.
     Accepted,
-    /// The gateway refused a device's put.
+    /// The gateway refused a device's put or an operator's message.
     Refused,
+    /// The operator began to send the message. Without a further event, the outcome is unknown.
+    SendStarted,
+    /// The operator tried to retry the message's dead letter.
+    LetterRetried,
     /// A device sent its put at QoS 0, which has no acknowledgement.
     SentAtQos0,
     /// The exit refused the message, failed or stalled.

@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use mq_wire::MsgId;
+use mq_wire::{MsgId, Reason};
 use mqe::area::CopyRef;
+use mqe_exits::STOPPED_BY_MSG_EXIT;
+use qmgr::TransactionalPut;
 use sha2::{Digest, Sha512};
 
-use super::application::id;
+use super::application::{id, to_mq};
 use super::context::{chance, pick, random_below, random_duration};
+use super::device::REJECTED;
 use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
@@ -22,10 +25,12 @@ use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::{CopyScan, Core};
 use crate::schema::{
-    CopyFilter, DevicePassword, DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct,
+    BatchRequest, CopyFilter, DeadLetterOutcome, DeadLetterRequest, DevicePassword, DeviceQuery, Intake,
+    MessageQuery, Operation, ParkAct, RemoveMode, SourceAct,
 };
 use crate::service::api::backend::Backend;
-use crate::service::api::messages;
+use crate::service::api::dead_letters::actions;
+use crate::service::api::{batch, messages, send};
 
 pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 const UNBLOCKED: &str = "MAXDEPTH(5000) PUT(ENABLED)";
@@ -98,6 +103,78 @@ impl Operator<'_> {
         self.operate(Operation::ImportPasswords { devices: devices.collect() }).await;
     }
 
+    async fn send_due_messages(&self) {
+        let run = &self.host.run;
+        for message in run
+            .scenario
+            .messages
+            .iter()
+            .filter(|message| message.is_from_operator && message.due <= run.now())
+        {
+            if run.history().events_for_message(message.number).any(|event| *event == Event::SendStarted) {
+                continue;
+            }
+            run.record(message.number, Event::SendStarted);
+            let (od, md, body) = to_mq(message);
+            let put =
+                TransactionalPut { queue: od.object_name.into(), q_mgr: od.object_q_mgr_name, md, body };
+            match send::submit(&self.admin, put, None).await {
+                Ok(_) => run.record(message.number, Event::Accepted),
+                Err(problem) if problem.is_unavailable() => {}
+                Err(_) => run.record(message.number, Event::Refused),
+            }
+        }
+    }
+
+    /// Retries the letters of every other message that has no reports or record, which a retry would repeat.
+    async fn retry_dead_letters(&self) {
+        let (run, mut request) = (&self.host.run, DeadLetterRequest::default());
+        for message in run.scenario.messages.iter().step_by(2).filter(|message| message.due <= run.now()) {
+            if message.recipients().len() == 1
+                && message.report.is_empty()
+                && message.key.is_none()
+                && !message.wants_summary
+            {
+                if !run
+                    .history()
+                    .events_for_message(message.number)
+                    .any(|event| *event == Event::LetterRetried)
+                {
+                    run.record(message.number, Event::LetterRetried);
+                }
+                request.ids.push(MsgId(id(b'M', message.number)).to_string());
+            }
+        }
+        if request.ids.is_empty() {
+            return;
+        }
+        // With these reasons, no device has stored the message.
+        for reason in [
+            Reason::Q_FULL,
+            Reason::PUT_INHIBITED,
+            Reason::SEGMENTS_NOT_SUPPORTED,
+            STOPPED_BY_MSG_EXIT,
+            REJECTED,
+        ] {
+            request.reason = Some(reason.0.to_string());
+            if let Ok(outcome @ DeadLetterOutcome { selected: 1.., .. }) =
+                actions::perform(&self.admin, &request).await
+            {
+                run.record_global(Event::Note(format!("{outcome:?}")));
+            }
+        }
+    }
+
+    /// Pauses or resumes every device.
+    async fn operate_in_bulk(&self, operation: fn(String) -> Operation) {
+        let request = BatchRequest {
+            operations: (0..=REMOVED_DEVICE).map(device_name).map(operation).collect(),
+            dry_run: false,
+        };
+        let outcome = batch::perform(&self.admin, &Actor::with_name("token", "operator"), request).await;
+        self.host.run.record_global(Event::Note(format!("{outcome:?}")));
+    }
+
     async fn act_at_random(&self) {
         let (run, scenario) = (&self.host.run, &self.host.run.scenario);
         if scenario.has(Reloads) && chance(30) {
@@ -108,6 +185,10 @@ impl Operator<'_> {
         if let Some(number) = last_due.filter(|_| scenario.has(Cancellations) && chance(30)) {
             run.record(number, Event::CancelRequested);
             self.operate(Operation::CancelMessage { message_id: MsgId(id(b'M', number)).to_string() }).await;
+        }
+        self.send_due_messages().await;
+        if scenario.has(LetterRetries) {
+            self.retry_dead_letters().await;
         }
         if scenario.has(Passwords) && chance(15) {
             self.import_passwords().await;
@@ -131,6 +212,8 @@ impl Operator<'_> {
         let index = random_below(scenario.devices.len() as u64) as usize;
         let device = device_name(index);
         let operation = match random_below(16) {
+            0 if chance(30) => return self.operate_in_bulk(|device| Operation::PauseDevice { device }).await,
+            2 => return self.operate_in_bulk(|device| Operation::ResumeDevice { device }).await,
             0..=1 => Operation::PauseDevice { device },
             2..=4 => Operation::ResumeDevice { device },
             5 => Operation::DisableDevice { device, intake: Intake::Keep },

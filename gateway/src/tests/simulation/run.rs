@@ -87,6 +87,7 @@ impl Run {
     /// Returns `true` if the sender of a message has finished sending it.
     pub(super) fn is_sent(&self, message: usize) -> bool {
         self.scenario.messages[message].is_emitted
+            || self.scenario.messages[message].is_from_operator
             || self
                 .history()
                 .events_for_message(message)

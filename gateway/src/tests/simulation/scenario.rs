@@ -192,6 +192,8 @@ impl Scenario {
             Releases,
             Templates,
             Passwords,
+            OperatorSends,
+            LetterRetries,
         ];
         let rare = [
             ExitStopsSource,

@@ -87,6 +87,8 @@ pub(super) struct Message {
     pub(super) exit: ExitAction,
     /// Whether an exit emits the message, instead of a sender putting it.
     pub(super) is_emitted: bool,
+    /// Whether the operator may send the message, once, instead of an application.
+    pub(super) is_from_operator: bool,
     pub(super) reaction: Reaction,
 }
 
@@ -159,6 +161,20 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
                 });
             }
         }
+    }
+    for _ in 0..if scenario.has(OperatorSends) { 8 } else { 0 } {
+        let (route, due) = (recipient(scenario), random_duration(FAULT_PERIOD.as_millis() as u64));
+        let Message { priority, has_property, exit, reaction, .. } = random_device_message(scenario);
+        messages.push(Message {
+            route,
+            due,
+            priority,
+            has_property,
+            exit,
+            reaction,
+            is_from_operator: true,
+            ..Message::default()
+        });
     }
     messages.sort_by_key(|message| message.due);
     for (number, message) in messages.iter_mut().enumerate() {

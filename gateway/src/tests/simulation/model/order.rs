@@ -23,6 +23,10 @@ impl Model<'_> {
         for entry in self.history {
             was_put_again |= entry.event == Event::ParkedReleased;
             let Some(message) = entry.message.map(|number| &self.scenario.messages[number]) else { continue };
+            // These do not pass through the transmission queue, which defines the order.
+            if message.is_from_operator || self.count(message, &Event::LetterRetried) > 0 {
+                continue;
+            }
             let stream = match (&entry.event, message.route) {
                 (Event::Read { device }, _) if self.may_be_overtaken_in_transit(*device) => continue,
                 (Event::Read { device }, _) => Stream::ToDevice(*device),

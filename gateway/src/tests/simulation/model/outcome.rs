@@ -42,6 +42,9 @@ impl Model<'_> {
         let (mut delivered_min, mut delivered_max) = (0, 0);
         for message in self.scenario.messages.iter().filter(|message| !message.recipients().is_empty()) {
             let copies = self.check_copies(message);
+            let has_effect = copies.confirmed + copies.unconfirmed + copies.dead_letters > 0;
+            let is_refused = self.count(message, &Event::Refused) > 0;
+            self.require(message, !(is_refused && has_effect), "it was refused, but stored");
             let dropped = self.check_reports(message, &copies);
             unobserved.extend(std::iter::repeat_n((message.number, CounterSet::REPORTS_DROPPED), dropped));
             let unexplained = self.count_unexplained(message, &copies);
@@ -196,6 +199,7 @@ impl Model<'_> {
         let requests = |option| message.report.contains(option) && !self.reports_may_be_lost(message);
         let (may_expire, may_be_discarded) = (self.may_expire(message), self.may_be_discarded(message));
         if self.may_be_lost_in_restart(message)
+            || message.is_from_operator && self.count(message, &Event::Accepted) == 0
             || may_expire && !requests(ReportOptions::EXPIRATION)
             || may_be_discarded && !requests(ReportOptions::EXCEPTION)
         {
