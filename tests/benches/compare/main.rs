@@ -17,6 +17,7 @@
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `presence` | The cost of presence events in a reconnect storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
+//! | `operators` | With 100,000 devices: pausing against enrolling, and the cost of consoles and a follower |
 //!
 //! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
 //! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must
@@ -28,6 +29,7 @@ mod chart;
 mod exits;
 mod fleet;
 mod jms;
+mod operators;
 mod rates;
 mod space;
 mod table;
@@ -39,7 +41,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 12] = [
+const PARTS: [&str; 13] = [
     "mqtt",
     "templates",
     "native",
@@ -52,6 +54,7 @@ const PARTS: [&str; 12] = [
     "withdrawal",
     "presence",
     "exits",
+    "operators",
 ];
 /// The number of offline devices, each of which gets `MESSAGES` messages of `BYTES` bytes in a round.
 const DEVICES: usize = 2_000;
@@ -78,6 +81,7 @@ fn main() {
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
                 "exits" => exits::run(&mut table).await,
+                "operators" => operators::run(&mut table).await,
                 _ => space::backlog(&mut table).await,
             }
         }
