@@ -12,6 +12,7 @@ tests:
           - exp_labels: {severity: critical, job: mqe-gateway}
             exp_annotations:
               summary: The gateway does not answer. See `systemctl status mqe-gateway`.
+              runbook: guide/troubleshooting.md#mqegatewaydown
   - interval: 1m
     input_series:
       - {series: 'mqe_store_short_of_room', values: 0x5 1x5}
@@ -23,6 +24,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The disk is full, so new messages are refused. Free space or purge messages.
+              runbook: guide/troubleshooting.md#mqestorefull
   - interval: 1m
     input_series:
       - {series: 'mqe_store_damaged', values: 0x5 2x5}
@@ -33,7 +35,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: Compaction found damaged records. Run `mqe-gateway store check`.
+              summary: Compaction found damaged records. Stop the service and run `mqe-gateway store check`.
+              runbook: guide/troubleshooting.md#mqestoredamaged
   - interval: 1m
     input_series:
       - {series: 'mqe_store_recoveries_total', values: 0x5 1x5}
@@ -45,6 +48,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: A write failed and the store was recovered. Check the disk.
+              runbook: guide/troubleshooting.md#mqestorewritefailed
   - interval: 1m
     input_series:
       - {series: 'mqe_source_running{source="hq"}', values: 1x20}
@@ -57,6 +61,7 @@ tests:
           - exp_labels: {severity: critical, source: hq}
             exp_annotations:
               summary: A source or outbox moves no messages. See `mqe-gateway sources list`.
+              runbook: guide/troubleshooting.md#mqesourcenotmoving
   - interval: 1m
     input_series:
       - {series: 'mqe_channel_stalled{channel="TO.HQ"}', values: 0x5 1x15}
@@ -68,6 +73,7 @@ tests:
           - exp_labels: {severity: warning, channel: TO.HQ}
             exp_annotations:
               summary: A channel has messages and does not transfer them. See DISPLAY CHSTATUS.
+              runbook: guide/troubleshooting.md#mqechannelstalled
   - interval: 1m
     input_series:
       - {series: 'mqe_problems', values: 1x5 0 1x30}
@@ -79,6 +85,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The gateway reports a problem. `mqe-gateway status` has the remedy.
+              runbook: guide/troubleshooting.md#mqeproblems
   - interval: 1m
     input_series:
       - {series: 'mqe_dead_letter_queue_messages', values: 3x20}
@@ -90,7 +97,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: Messages are being dead-lettered. See `mqe-gateway re-drive --dry-run`.
+              summary: Messages are being dead-lettered. See `mqe-gateway dead-letters list --causes`.
+              runbook: guide/troubleshooting.md#mqedeadlettersarriving
   - interval: 1m
     input_series:
       - {series: 'mqe_park_messages', values: 4x70}
@@ -102,6 +110,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: Messages are parked for unknown devices. See `mqe-gateway park list`.
+              runbook: guide/troubleshooting.md#mqemessagesparked
   - interval: 1m
     input_series:
       - {series: 'mqe_exit_failures_total{exit="audit"}', values: 0x5 1+1x15}
@@ -113,6 +122,7 @@ tests:
           - exp_labels: {severity: warning, exit: audit}
             exp_annotations:
               summary: An exit fails or times out. See the log.
+              runbook: guide/troubleshooting.md#mqeexitfailing
   - interval: 1m
     input_series:
       - {series: 'mqe_sockets', values: 900x10 950x10}
@@ -125,6 +135,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: Over 90 % of the sockets are in use. Raise LimitNOFILE.
+              runbook: guide/troubleshooting.md#mqesocketsnearlimit
   - interval: 1m
     input_series:
       - {series: 'mqe_certificate_expiring{file="server.pem"}', values: 0x5 1x5}
@@ -136,6 +147,7 @@ tests:
           - exp_labels: {severity: warning, file: server.pem}
             exp_annotations:
               summary: A certificate expires within 30 days. Replace its file.
+              runbook: guide/troubleshooting.md#mqecertificateexpiring
   - interval: 1m
     input_series:
       - {series: 'mqe_clock_jump_seconds', values: 0x5 3600x5}
@@ -147,6 +159,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The system clock jumped. Correct it within ten minutes, or messages may expire.
+              runbook: guide/troubleshooting.md#mqeclockjumped
   - interval: 1m
     input_series:
       - {series: 'mqe_ha_active{instance="a"}', values: 1x20}
@@ -163,12 +176,14 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: No standby would take over. See `mqe-gateway ha status`.
+              runbook: guide/troubleshooting.md#mqenostandby
       - alertname: MqeNodeWaiting
         eval_time: 8m
         exp_alerts:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: A node cannot follow, take over or write, or its last takeover had a problem. See `mqe-gateway ha status`.
+              runbook: guide/troubleshooting.md#mqenodewaiting
   - interval: 5m
     input_series:
       - {series: 'mqe_backup_last_success_timestamp_seconds{instance="working"}', values: 0+300x72}
@@ -182,3 +197,4 @@ tests:
           - exp_labels: {severity: warning, instance: failing}
             exp_annotations:
               summary: No backup has succeeded for hours. See `systemctl status mqe-gateway-backup`.
+              runbook: guide/troubleshooting.md#mqebackupoverdue

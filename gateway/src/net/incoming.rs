@@ -1,5 +1,5 @@
 //! The memory budget for messages that are being received, shared by all listeners
-//! (capacity.md#incoming-messages).
+//! (limits.md#incoming-messages).
 //!
 //! Bytes are charged as they arrive, so an idle upload costs only what it has sent. An upload may grow only
 //! while its full length would fit alongside the other uploads' bytes. The upload that grew last can

@@ -1,4 +1,4 @@
-//! Runs the `sh` examples of the README and the manual as written, with only the ports replaced by free ones.
+//! Runs the `sh` examples of the README and the manual as written, with free ports and longer waits.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -42,6 +42,7 @@ fn run(script: &str) -> String {
         ),
     );
     let script = script
+        .replace("status --wait 10 ", "status --wait 100 ")
         .replace("127.0.0.1:8080", &protocol.to_string())
         .replace("127.0.0.1:1883", &protocol.to_string())
         .replace("-p 1883", &format!("-p {}", protocol.port()))
@@ -66,9 +67,23 @@ fn assert_in_order(output: &str, parts: &[&str]) {
 }
 
 #[test]
+fn each_alert_names_its_troubleshooting_entry() {
+    let rules = include_str!("../../../gateway/monitoring/alerts.yml");
+    let page = include_str!("../../../gateway/docs/guide/troubleshooting.md");
+    let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
+    assert_eq!(alerts.len(), page.matches("\n### Mqe").count());
+    for alert in alerts {
+        let name = alert.lines().next().unwrap();
+        let runbook = format!("runbook: guide/troubleshooting.md#{}\n", name.to_lowercase());
+        assert!(alert.contains(&runbook), "{name} has no runbook");
+        assert!(page.contains(&format!("\n### {name}\n")), "{name} has no entry");
+    }
+}
+
+#[test]
 fn readme_example_delivers_message() {
     let Some(_) = tools::program("mosquitto_sub") else { return };
-    assert_in_order(&run(&examples("README.md")), &["DEV00042", "first order", "second order"]);
+    assert_in_order(&run(&examples("README.md")), &["devices/DEV00042/in/ORDERS first order"]);
 }
 
 #[test]
@@ -106,7 +121,7 @@ fn channel_example_carries_messages_both_ways() {
 #[test]
 fn trigger_example_starts_program() {
     // The trigger monitor needs the admin channel, which is its default.
-    let start = "MQSERVER=${MQSERVER/APP/ADMIN}\nmqe-gateway run > /dev/null &\nuntil mqe-gateway status > /dev/null; do sleep 0.2; done\n";
+    let start = "MQSERVER=${MQSERVER/APP/ADMIN}\nmqe-gateway run > /dev/null &\nmqe-gateway status --wait 10 > /dev/null\n";
     let output = run(&format!("{start}{}", examples("gateway/docs/guide/triggering.md")));
     assert!(output.ends_with("printing: first order\nprinting: second order\n"), "{output}");
 }

@@ -1,4 +1,4 @@
-//! Checks message order, as defined in fleet.md#order.
+//! Checks message order, as defined in messages.md#order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
