@@ -1,19 +1,24 @@
 //! The web console: HTML pages over the admin API.
 //!
 //! Every page and action is an in-process request to the API's router with the operator's identity, so roles
-//! and the audit trail are the API's. Pages are rendered on the server; the only script refreshes them.
+//! and the audit trail are the API's. Pages are rendered on the server; a script keeps them current.
 
 mod action;
 mod api_client;
+mod cache;
 mod chart;
+mod fields;
 mod history;
+mod job;
+mod list;
 mod pages;
 mod session;
 mod view;
+mod wording;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Extension, Path, RawQuery, State};
@@ -33,14 +38,21 @@ use crate::schema::HaReport;
 use crate::schema::Problem;
 use action::ActionOutcome;
 use api_client::ApiClient;
+use cache::Cache;
+use fields::Fields;
 use history::History;
+use job::Job;
+use list::List;
+use pages::PageRequest;
 use session::{Session, Sessions};
 use view::View;
 
 /// The origin of console requests in the audit trail.
 const AUDIT_INTERFACE: &str = "console";
-/// The largest form is that of the route tester, with its payload.
-const FORM_BYTES_MAX: usize = 256 << 10;
+/// The largest forms hold a payload, which the script limits to 1 MiB. URL encoding can triple that.
+const FORM_BYTES_MAX: usize = 4 << 20;
+/// A job that takes longer than this gets a progress page.
+const JOB_WAIT_MAX: Duration = Duration::from_secs(1);
 
 const SECURITY_HEADERS: [(&str, &str); 5] = [
     (
@@ -61,15 +73,14 @@ const ASSETS: [(&str, &str, &str); 3] = [
     ("icon.svg", "image/svg+xml", include_str!("console/assets/icon.svg")),
 ];
 
-/// The fields of a query or form.
-type Fields = BTreeMap<String, String>;
-
 struct Console {
     shared: Arc<Shared>,
     api: Router,
     sessions: Sessions,
     history: Arc<History>,
+    cache: Arc<Cache>,
     view: View,
+    stop: CancellationToken,
 }
 
 /// A logged-in operator's request.
@@ -87,12 +98,12 @@ pub(super) fn router(
     is_tls: bool,
     stop: CancellationToken,
 ) -> Router {
-    let history = Arc::new(History::default());
-    shared
-        .tracker
-        .spawn(stop.run_until_cancelled_owned(Arc::clone(&history).record(Arc::clone(&shared.backend))));
+    let (history, cache) = (Arc::new(History::default()), Arc::new(Cache::default()));
+    let sampler = Arc::clone(&history).record(Arc::clone(&shared.backend), Arc::clone(&cache));
+    shared.tracker.spawn(stop.clone().run_until_cancelled_owned(sampler));
     let sessions = Sessions::new(port, is_tls);
-    let console = Console { shared: Arc::clone(shared), api, sessions, history, view: View::new() };
+    let console =
+        Console { shared: Arc::clone(shared), api, sessions, history, cache, view: View::new(), stop };
     let overview = async |console, peer, query, headers| {
         show(console, peer, Path("overview".to_owned()), query, headers).await
     };
@@ -144,23 +155,59 @@ async fn show(
     if let Some(asset) = asset(&page) {
         return asset;
     }
-    let query = query.unwrap_or_default();
-    if page == "login" {
-        return console.view.render(StatusCode::OK, "login", &json!({}));
+    let query = Fields::parse(query.unwrap_or_default().as_bytes());
+    let here = query.to_link(&page);
+    match page.as_str() {
+        "login" => {
+            return console.view.render(StatusCode::OK, "login", &json!({ "next": query.link("next") }));
+        }
+        "act" | "logout" => return Redirect::to("./").into_response(),
+        _ => {}
     }
-    let Some(request) = console.authenticate(&headers, peer).await else {
-        let next = format!("{page}?{query}");
-        return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "next": next }));
+    let Some(mut request) = console.authenticate(&headers, peer).await else {
+        return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "next": here }));
     };
-    let query = parse_fields(query.as_bytes());
-    let data = pages::page_data(&page, &query, &request.api, &console.history).await;
-    // A background refresh does not show notices, so it must not consume them.
-    let notice = if headers.contains_key("mqe-refresh") { None } else { request.session.take_notice() };
-    let data = data.map(|mut data| {
-        (data["query"], data["notice"]) = (json!(query), json!(notice));
-        data
-    });
-    console.page(&request, &page, data)
+    if query.has("download") {
+        let file = download(&page, &query, &request.api).await;
+        return file.unwrap_or_else(|problem| console.error_page(&request, &problem));
+    }
+    request.api.is_refresh = headers.contains_key("mqe-refresh");
+    request.api.is_repeat = request.api.is_refresh && request.session.has_opened(&here);
+    let AuthenticatedRequest { session, api } = &request;
+    let cursor = headers.get("mqe-cursor").and_then(|cursor| cursor.to_str().ok()).unwrap_or_default();
+    let data = PageRequest { page: &page, query: &query, api, session, cursor }.data(&console.history).await;
+    let (template, mut context) = match data {
+        Ok(data) => {
+            session.record_opened(&here);
+            (page.as_str(), data)
+        }
+        Err(problem) => ("error", json!({ "problem": problem })),
+    };
+    (context["page"], context["query"], context["here"]) = (json!(page), json!(query), json!(here));
+    // A refresh does not show notices, so it must not consume them.
+    if !api.is_refresh {
+        context["notice"] = session.take_notice().into();
+    }
+    console.page(&request, template, context)
+}
+
+/// Returns a page's list as CSV, or the CA certificate that a device needs.
+async fn download(page: &str, query: &Fields, api: &ApiClient) -> Result<Response, Problem> {
+    let (name, kind, content) = match query.get("download") {
+        "csv" => {
+            (format!("{page}.csv"), "text/csv; charset=utf-8", List::of_page(page, query)?.to_csv(api).await?)
+        }
+        "ca" => {
+            let connection = api.get(&["devices", query.required("name")?, "connection"], &[]).await?;
+            let pem = connection["ca_pem"]
+                .as_str()
+                .ok_or_else(|| Problem::not_found("the gateway has no CA file"))?;
+            ("ca.pem".to_owned(), "application/x-pem-file", pem.to_owned())
+        }
+        _ => return Err(Problem::not_found("there is no such download")),
+    };
+    let disposition = format!("attachment; filename=\"{name}\"");
+    Ok(([(header::CONTENT_TYPE, kind), (header::CONTENT_DISPOSITION, &disposition)], content).into_response())
 }
 
 async fn submit(
@@ -170,49 +217,101 @@ async fn submit(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let (form, is_same_origin) = (parse_fields(&body), session::is_same_origin(&headers));
+    let (form, is_same_origin) = (Fields::parse(&body), session::is_same_origin(&headers));
     if page == "login" && is_same_origin {
         return console.log_in(&form, peer).await;
     }
     let Some(request) = console.authenticate(&headers, peer).await else {
         let error = "You are not logged in, so nothing was changed.";
-        return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "error": error }));
+        return console.view.render(
+            StatusCode::UNAUTHORIZED,
+            "login",
+            &json!({ "error": error, "next": form.link("back") }),
+        );
     };
-    let csrf = form.get("csrf").map_or("", String::as_str);
+    let csrf = form.get("csrf");
     if !is_same_origin || !same_token(csrf.as_bytes(), request.session.csrf.as_bytes()) {
         let reason = "the form was not sent from this console session; reload the page and try again";
         console.audit_refusal(peer, reason);
-        return console.page(&request, "error", Err(Problem::new(StatusCode::FORBIDDEN, reason)));
+        return console.error_page(&request, &Problem::new(StatusCode::FORBIDDEN, reason));
     }
     match page.as_str() {
         "logout" => {
             ([(header::SET_COOKIE, console.sessions.remove(&headers))], Redirect::to("login")).into_response()
         }
-        "route" => console.page(&request, "route", Ok(pages::test_route(&form, &request.api).await)),
-        "act" => match action::perform(&form, &request.api).await {
-            Ok(ActionOutcome::Confirm(data)) => console.page(&request, "confirm", Ok(data)),
-            Ok(ActionOutcome::Done { notice, next_page }) => {
-                request.session.set_notice(notice);
-                Redirect::to(&next_page).into_response()
-            }
-            Err(problem) => console.page(&request, "error", Err(problem)),
-        },
-        _ => console.page(&request, "error", Err(Problem::not_found("there is no such form"))),
+        "route" => console.page(&request, "route", pages::test_route(&form, &request.api).await),
+        "act" => {
+            let (notice, next_page) = match (console.act(&form, &request).await, form.link("back")) {
+                (Ok(ActionOutcome::Confirm(data)), _) => return console.page(&request, "confirm", data),
+                (Ok(ActionOutcome::Done { notice, next_page }), _) => (notice, next_page),
+                // The form's own page shows the error, with the input.
+                (Err(problem), Some(back)) if request.api.is_admin() => {
+                    (json!({ "form": form, "error": problem }), back.to_owned())
+                }
+                (Err(problem), _) => return console.error_page(&request, &problem),
+            };
+            request.session.set_notice(notice);
+            Redirect::to(&next_page).into_response()
+        }
+        _ => console.error_page(&request, &Problem::not_found("there is no such form")),
     }
 }
 
 impl Console {
+    async fn act(&self, form: &Fields, request: &AuthenticatedRequest) -> Result<ActionOutcome, Problem> {
+        let AuthenticatedRequest { session, api } = request;
+        if !api.is_admin() {
+            // The API refuses and audits the attempt.
+            api.post("/operate", &json!({})).await?;
+        }
+        let open_job = |id: &str| ActionOutcome::Done {
+            notice: Value::Null,
+            next_page: format!("job?id={}", api_client::encode(id)),
+        };
+        let id = form.get("id");
+        match form.get("do") {
+            _ if form.has("cancelled") => Ok(ActionOutcome::Done {
+                notice: json!({ "form": form }),
+                next_page: form.link("back").unwrap_or("./").to_owned(),
+            }),
+            _ if form.has("scope") => Ok(open_job(&session.add_job(Job::count(form, api).await?)?)),
+            "start-job" => {
+                let job = session.job(id)?;
+                if job.start(form, api).await? {
+                    let (job, api) = (Arc::clone(&job), api.clone());
+                    let work =
+                        self.stop.clone().run_until_cancelled_owned(async move { job.run(&api).await });
+                    let _ = tokio::time::timeout(JOB_WAIT_MAX, self.shared.tracker.spawn(work)).await;
+                }
+                if !job.is_finished() {
+                    return Ok(open_job(id));
+                }
+                Ok(ActionOutcome::Done {
+                    notice: json!({ "job": *job, "id": id }),
+                    next_page: job.next_page.clone(),
+                })
+            }
+            "stop-job" => {
+                session.job(id)?.stop();
+                Ok(open_job(id))
+            }
+            _ => action::perform(form, api).await,
+        }
+    }
+
     /// Authenticates a request by its session cookie. The session's token is checked each time, so that
     /// removing an operator ends their sessions.
     async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<AuthenticatedRequest> {
         let session = self.sessions.find(headers)?;
         let bearer = identify_operator(&self.shared, session.token.as_bytes(), AUDIT_INTERFACE).await?;
-        Some(AuthenticatedRequest { session, api: ApiClient::new(self.api.clone(), bearer, peer) })
+        Some(AuthenticatedRequest {
+            session,
+            api: ApiClient::new(self.api.clone(), bearer, peer, Arc::clone(&self.cache)),
+        })
     }
 
     async fn log_in(&self, form: &Fields, peer: SocketAddr) -> Response {
-        let token = form.get("token").map_or("", |token| token.trim());
-        let next = form.get("next").map(String::as_str).filter(|next| pages::is_page(next));
+        let (token, next) = (form.get("token"), form.link("next"));
         let Some(bearer) = identify_operator(&self.shared, token.as_bytes(), AUDIT_INTERFACE).await else {
             self.audit_refusal(peer, "invalid token");
             let context = json!({ "error": "This token is not valid.", "next": next });
@@ -240,28 +339,20 @@ impl Console {
             .record_access(&Entry::new(actor, "authenticate", Value::Null).mark_refused(reason));
     }
 
-    fn page(&self, request: &AuthenticatedRequest, name: &str, data: Result<Value, Problem>) -> Response {
-        let (status, template, mut context) = match data {
-            Ok(data) => (StatusCode::OK, name, data),
-            Err(problem) => {
-                let status =
-                    StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-                (status, "error", json!({ "problem": problem }))
-            }
-        };
+    fn error_page(&self, request: &AuthenticatedRequest, problem: &Problem) -> Response {
+        self.page(request, "error", json!({ "problem": problem }))
+    }
+
+    fn page(&self, request: &AuthenticatedRequest, template: &str, mut context: Value) -> Response {
+        let status =
+            context["problem"]["status"].as_u64().and_then(|status| StatusCode::from_u16(status as u16).ok());
+        context["is_refresh"] = request.api.is_refresh.into();
         context["session"] = json!({
             "operator": request.api.bearer.name,
             "is_admin": request.api.is_admin(),
             "csrf": request.session.csrf,
             "gateway": self.history.gateway(),
         });
-        self.view.render(status, template, &context)
+        self.view.render(status.unwrap_or(StatusCode::OK), template, &context)
     }
-}
-
-/// Parses a URL-encoded query or form. Omits empty fields, which browsers send for unused inputs.
-fn parse_fields(encoded: &[u8]) -> Fields {
-    let mut fields: Fields = serde_urlencoded::from_bytes(encoded).unwrap_or_default();
-    fields.retain(|_, value| !value.trim().is_empty());
-    fields
 }

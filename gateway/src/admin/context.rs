@@ -15,11 +15,16 @@ use super::{AdminService, Role};
 use crate::audit::{Actor, Entry};
 use crate::schema::{MessageQuery, MqscRequest, Problem};
 
+/// A request extension: whether the console repeats a listing that the audit trail already has.
+#[derive(Clone, Copy)]
+pub(super) struct IsRepeat(pub(super) bool);
+
 /// The first argument of every route's handler.
 pub(crate) struct RequestContext<S: ?Sized> {
     pub(crate) backend: Arc<S>,
     pub(crate) actor: Actor,
     role: Role,
+    is_repeat: bool,
     pub(super) tracker: TaskTracker,
 }
 
@@ -27,7 +32,8 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
     pub(super) fn new(backend: Arc<S>, shared: &Shared, request: &Request) -> Self {
         let role =
             request.extensions().get::<AuthenticatedOperator>().map_or(Role::ReadOnly, |bearer| bearer.role);
-        Self { backend, actor: request_actor(request), role, tracker: shared.tracker.clone() }
+        let is_repeat = matches!(request.extensions().get(), Some(IsRepeat(true)));
+        Self { backend, actor: request_actor(request), role, is_repeat, tracker: shared.tracker.clone() }
     }
 
     /// Refuses a read-only operator, and records the attempt.
@@ -66,6 +72,9 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
         query: &MessageQuery,
         page: Result<T, Problem>,
     ) -> Result<T, Problem> {
+        if self.is_repeat {
+            return page;
+        }
         let details = json!({ "device": path.device, "queue": query.queue, "after": query.after });
         self.backend.audit().record_unsynced(self.entry("list-messages", details).with_outcome(&page)).await;
         page

@@ -1,251 +1,240 @@
-"""Uses the web console in headless Chromium, as an operator would. `console.rs` prepares the gateway.
+"""Uses the web console as an operator would. `console.rs` prepares the gateway, and checks the effects."""
 
-The environment has CONSOLE (its address), ADMIN_TOKEN and READER_TOKEN. With SCREENSHOTS set to a directory,
-every page is saved there in light and dark.
-"""
-
+import json
 import os
-import shutil
 import unittest
+import urllib.request
 
-from selenium import webdriver
-from selenium.webdriver.chrome.service import Service
-from selenium.webdriver.common.by import By
-from selenium.webdriver.common.keys import Keys
-from selenium.webdriver.support.ui import WebDriverWait
+from selenium.webdriver.common.action_chains import ActionChains
 
-CONSOLE = os.environ["CONSOLE"]
+from console_driver import CONSOLE, PHONE, ConsoleTest
+
 MARKUP = "<script>document.title='run'</script><img src=x onerror=alert(1)><b>bold</b>"
-PATIENCE = 60
+PAGES = ["overview", "devices?name=many00", "device?name=OFF", "groups", "group?name=sale", "deliveries", "dead-letters",
+         "parked", "parked-device?name=TYPO", "queues", "queue?name=DEV.QUEUE.1", "channels", "sources", "trace?id=MARKUP",
+         "route?queue=ORDERS%25MARKUP&q_mgr=GATE1"]
 
 
-class Console(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        options = webdriver.ChromeOptions()
-        options.binary_location = shutil.which("chromium")
-        for flag in ["headless", "disable-gpu", "disable-quic", "no-first-run", "disable-background-networking",
-                     "disable-component-update", "disable-sync", "disable-dev-shm-usage", "window-size=1360,900",
-                     "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]:
-            options.add_argument("--" + flag)
-        if os.geteuid() == 0:
-            options.add_argument("--no-sandbox")
-        options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-        cls.browser = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
-        cls.addClassCleanup(cls.browser.quit)
+def operate(action: str, device: str) -> None:
+    """Changes a device as another operator would."""
+    headers = {"Authorization": "Bearer " + os.environ["ADMIN_TOKEN"], "Content-Type": "application/json"}
+    body = json.dumps({"do": action, "device": device}).encode()
+    request = urllib.request.Request(CONSOLE.replace("console/", "v1/operate"), body, headers)
+    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request).close()
 
-    def setUp(self):
-        self.browser.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
-    def tearDown(self):
-        # A violation of the content security policy or a script error would be logged.
-        logged = [entry["message"] for entry in self.browser.get_log("browser") if entry["source"] != "network"]
-        self.assertEqual([line for line in logged if "[DOM]" not in line], [])
-
-    def find(self, selector):
-        return self.browser.find_element(By.CSS_SELECTOR, selector)
-
-    def text(self, selector="main"):
-        return self.find(selector).text
-
-    def until(self, script):
-        WebDriverWait(self.browser, PATIENCE, 0.05).until(lambda browser: browser.execute_script("return " + script))
-
-    def navigate(self, act):
-        self.browser.execute_script("window.previous = true")
-        act()
-        self.until("!window.previous && document.readyState == 'complete'")
-
-    def press(self, label, row=None):
-        """Activates a link or button with the keyboard."""
-        within = f"//tr[contains(., '{row}')]" if row else "//body"
-        target = self.browser.find_element(By.XPATH, f"{within}//*[self::a or self::button][contains(., '{label}')]")
-        self.navigate(lambda: target.send_keys(Keys.ENTER))
-
-    def enter(self, field, text):
-        self.navigate(lambda: self.find(f"input[name={field}]").send_keys(text, Keys.ENTER))
-
-    def open(self, page):
-        self.browser.get(CONSOLE + page)
-
-    def log_in(self, token="ADMIN_TOKEN"):
-        self.open("")
-        self.enter("token", os.environ[token])
-
-    def test_a_wrong_token_is_refused_and_a_login_continues_to_the_requested_page(self):
-        self.open("devices?name=STUCK")
+class Tasks(ConsoleTest):
+    def test_links_survive_login(self) -> None:
+        self.assertNotIn("token", self.browser.current_url)
+        self.browser.get(f"data:text/html,<main><a href='{CONSOLE}device?name=OFF'>ticket</a>")
+        self.press("ticket")
+        self.until(lambda: self.text("h1") == "OFF")
+        self.press("Log out", "aside")
+        self.open("device?name=MARKUP#connection")
         self.enter("token", "wrong")
         self.assertEqual(self.text("[role=alert]"), "This token is not valid.")
         self.enter("token", os.environ["ADMIN_TOKEN"])
-        self.assertEqual(self.text("tbody td"), "STUCK")
-        self.assertEqual(self.browser.execute_script("return document.cookie"), "")
-        self.press("Log out")
-        self.open("devices")
-        self.assertEqual(self.browser.title, "Log in · mqe-gateway")
+        self.assertEqual(self.browser.current_url, CONSOLE + "device?name=MARKUP#connection")
+        self.assertEqual(self.script("document.cookie"), "")
 
-    def test_a_link_logs_in_and_the_overview_stays_current(self):
-        self.open("login#token=" + os.environ["ADMIN_TOKEN"])
-        self.until("document.getElementById('path')")
-        self.assertNotIn("token", self.browser.current_url)
-        self.browser.execute_script("document.getElementById('path').dataset.old = 'yes'")
-        self.until("!document.getElementById('path').dataset.old && document.querySelectorAll('#charts svg').length == 3")
+    def test_stuck_device_gets_a_message(self) -> None:
+        self.press("STUCK", "#attention")
+        self.assertEqual(self.text("#why p"), "It is paused.")
+        self.fill("data", "from the console")
+        self.enter("queue", "NOT VALID")
+        self.assertEqual(self.find("[aria-invalid]:focus").get_property("value"), "NOT VALID")
+        self.enter("queue", "ORDERS")
+        self.assertIn("Queued the message for STUCK.", self.text("#result"))
+        message = self.find("#messages tr:last-child a").get_dom_attribute("href")
+        self.fill("data", "a draft")
+        operate("resume-device", "STUCK")
+        self.until(lambda: self.text("#history").count("Delivered") == 3 and "No messages are waiting" in self.text())
+        self.assertEqual(self.count("#why"), 0)
+        self.assertEqual(self.find("textarea:focus").get_property("value"), "a draft")
+        self.open(message)
+        self.assertIn("Delivered", self.text("#history"))
 
-    def test_a_stuck_device_is_found_and_resumed(self):
-        self.log_in()
-        self.press("Devices")
-        self.press("Waiting")
-        self.assertEqual(self.text("tbody td"), "STUCK")
-        self.press("STUCK")
-        self.assertIn("it is paused", self.text("#why"))
-        self.press("Resume")
-        self.assertEqual(self.text("#state"), "offline")
-
-    def test_devices_are_paged_enrolled_revoked_and_purged(self):
-        self.log_in()
-        self.open("devices?name=MANY")
-        self.assertEqual(len(self.browser.find_elements(By.CSS_SELECTOR, "tbody tr")), 50)
-        self.press("Next page")
-        self.assertEqual(self.text("tbody td"), "MANY50")
-        self.enter("device", "SHOP-0001")
-        self.press("Confirm")
-        print("token", self.text("#token"))
-        self.navigate(self.browser.refresh)
-        self.assertEqual(self.browser.find_elements(By.ID, "token"), [])
-
-        self.open("device?name=SHOP_0001")
-        self.assertEqual(self.text("h1"), "SHOP-0001")
+    def test_only_obstacles_are_warnings(self) -> None:
+        self.open("device?name=MARKUP")
         self.press("Pause")
-        self.press("Resume")
+        self.press("Resume", "#why")
+        self.assertEqual((self.text("#result"), self.count("#why")), ("Resumed MARKUP.", 0))
 
+    def test_counted_devices_are_paused(self) -> None:
+        self.enter_search("till-")
+        self.press("Pause", "#bulk")
+        self.assertIn("Tick at least one row", self.text("#error-scope"))
+        self.choose("scope", "all")
+        self.press("Pause", "#bulk")
+        operate("add-device", "TILL-LATE")
+        self.assertEqual(self.confirm("Pause 500 devices"), "Paused 500 devices.")
+        self.assertEqual(self.text("#total"), "1–50 of 501 devices")
+        self.choose("state", "paused")
+        self.press("Search")
+        self.assertEqual(self.text("#total"), "1–50 of 500 devices")
+
+    def test_list_is_paged_and_sorted(self) -> None:
+        self.enter_search("many")
+        for link, first in [("Next", "MANY050"), ("Next", "MANY100"), ("Previous", "MANY050"), ("Name", "MANY119")]:
+            self.press(link)
+            self.assertEqual(self.text("tbody a"), first)
+
+    def test_ticked_rows_survive_and_failures_are_listed(self) -> None:
+        self.enter_search("many02")
+        for name in ["MANY022", "MANY023"]:
+            self.find(f"#row-{name} input").click()
+        self.refresh()
+        self.assertEqual((self.count("tbody :checked"), self.count("#row-MANY023 :focus")), (2, 1))
+        self.press("Add to a group")
+        self.enter("group", "not valid")
+        self.assertTrue(self.text("#error-group"))
+        self.fill("group", "pilot")
+        operate("remove-device", "MANY023")
+        self.assertIn("1 device could not be changed. Added 1 device to the group. MANY023: ", self.confirm("Add 2 devices"))
+        operate("add-device", "MANY023")
+        self.open("group?name=pilot")
+        self.enter("devices", "MANY010, MANY011")
+        self.find("#tick-all").click()
+        self.press("Remove from a group")
+        self.assertEqual(self.confirm("Remove 3 devices"), "Removed 3 devices from the group.")
+
+    def test_device_is_enrolled(self) -> None:
+        self.open("devices")
+        self.enter("device", "A1 A2")
+        self.assertEqual(self.find("[aria-invalid]").get_property("value"), "A1 A2")
+        self.enter("device", "SHOP-0001")
+        self.confirm("Enrol SHOP-0001")
+        self.refresh()
+        print("token", self.text("#token code"))
+        self.find("#token button").click()
+        self.until(lambda: self.text("#token button") == "Copied")
+        self.open("device?name=SHOP_0001")
+        self.assertEqual((self.text("h1"), self.count("#token")), ("SHOP-0001", 0))
+
+    def test_destructive_actions_are_confirmed(self) -> None:
         self.open("device?name=DOOMED")
-        self.press("Purge")
-        self.assertIn("Messages to delete: 1;", self.text("#preview"))
-        self.press("Cancel")
-        self.assertNotIn("No messages are waiting", self.text())
-        for action in ["Purge", "Revoke"]:
+        self.press("Delete 1 message")
+        self.press("Go back")
+        for action in ["Delete 1 message", "Revoke access", "Remove"]:
             self.press(action)
-            self.press("Confirm")
-        self.assertIn("No messages are waiting", self.text())
-        self.assertIn("revoked", self.text("#state"))
+            self.assertIn(action, self.text(".primary.danger"))
+            self.assertIn("DOOMED.", self.confirm(action))
+        self.assertEqual(self.count("#row-DOOMED"), 0)
 
-    def test_a_dead_letter_is_re_driven_after_a_dry_run(self):
-        self.log_in()
-        self.press("Dead letters")
-        self.assertIn("MQRC_Q_FULL", self.text("tbody"))
-        self.press("Re-drive", row="DEV.QUEUE.2")
-        self.assertIn("1 for DEV.QUEUE.2", self.text("#preview"))
-        self.press("Confirm")
-        self.assertIn("1 put, 0 discarded, 1 left", self.text("[role=status]"))
-        self.assertNotIn("DEV.QUEUE.2", self.text("tbody"))
+    def test_dead_letters_are_cleared(self) -> None:
+        self.press("Review dead letters")
+        self.press("Retry", "#cause-2051")
+        self.assertIn("1 letter would fail again", self.text("#forecast"))
+        self.press("Retry 1 dead letter")
+        self.until(lambda: "1 dead letter failed again" in self.text("#result.bad"))
+        self.press("OFF", "#result")
+        self.assertIn("The destination was disabled", self.text("#letters"))
+        self.open("dead-letters")
+        self.press("Retry", "#cause-2053")
+        self.assertEqual(self.confirm("Retry"), "Retried 1 dead letter successfully.")
+        self.open("dead-letters?reason=2085")
+        self.press("Redirect", "tbody")
+        self.enter("to_device", "not valid")
+        self.assertTrue(self.text("#error-to_device"))
+        self.fill("to_device", "MANY099")
+        self.assertEqual(self.confirm("Redirect"), "Redirected 1 dead letter.")
+        self.press("Discard 3 letters")
+        self.assertEqual(self.confirm("Discard 3 dead letters"), "Discarded 3 dead letters.")
+        self.press("Clear")
+        self.enter("name", "of")
+        self.assertEqual(self.text("#total"), "1 letter")
 
-    def test_group_members_are_added_and_removed(self):
-        self.log_in()
-        self.press("Groups")
-        self.find("input[name=group]").send_keys("pilot")
-        self.enter("devices", "MANY10, MANY11")
-        self.assertEqual(self.text("[role=status]"), "2 devices added to the new group pilot")
-        self.press("Remove", row="MANY10")
-        self.press("Confirm")
-        self.open("device?name=MANY11")
-        self.press("pilot")
-        self.assertEqual(self.text("tbody td"), "MANY11")
-        self.open("group?name=all")
-        self.press("Next page")
-        self.assertIn("STUCK", self.text("tbody"))
-
-    def test_delivery_is_followed_and_cancelled(self):
-        self.log_in()
-        self.press("Deliveries")
-        self.press("OFFERS%/sale")
-        self.assertIn("0 of 2 delivered", self.text("#progress"))
-        self.assertIn(MARKUP, self.text("#progress"))
-        self.assertIn("MANY21 waiting", self.text("#devices"))
+    def test_group_message_is_sent_and_cancelled(self) -> None:
+        self.open("group?name=sale")
+        self.enter("queue", "PRICES")
+        self.press("Go back")
+        self.press("Send")
+        self.confirm("Send to 2 devices in sale")
+        self.press("Follow it")
+        self.until(lambda: "MANY021 waiting" in self.text("#devices"))
         self.press("Cancel message")
-        self.assertIn("would be cancelled", self.text("#preview"))
-        self.press("Confirm")
-        self.assertIn("2 of the 2 copies", self.text("[role=status]"))
-        self.press("2")
-        self.assertIn("MANY21 cancelled", self.text("#devices"))
+        self.assertIn("2 of the 2 copies", self.confirm("Delete 2 messages"))
 
-    def test_parked_messages_are_read_and_released(self):
-        self.log_in()
-        self.press("Parked")
+    def test_parked_messages_are_read_and_released(self) -> None:
+        self.open("parked?name=unk")
         self.press("UNKNOWN")
-        self.navigate(lambda: self.find("tbody a").click())
+        self.press("", "tbody")
         self.assertEqual(self.text("#text"), "parked")
         self.press("UNKNOWN")
+        self.press("Enrol and release")
+        self.confirm("Enrol UNKNOWN")
+        self.open("parked?name=stray")
+        self.choose("scope", "all")
         self.press("Release")
-        self.assertIn("Messages affected: 1 ", self.text("#preview"))
-        self.press("Confirm")
-        self.assertIn("No parked messages", self.text())
+        self.assertEqual(self.confirm("Release 1 message"), "Released the messages for STRAY.")
 
-    def test_queues_channels_and_sources_are_stopped_and_started(self):
-        self.log_in()
-        for page, row, stopped in [("queues", "DEV.QUEUE.3", "disabled"), ("channels", "SPARE", "stopped"),
-                                   ("sources", "local", "stopped")]:
+    def test_objects_are_stopped_and_started(self) -> None:
+        for page, stop, start in [("queue?name=DEV.QUEUE.3", "Stop", "Start"), ("channels?name=spare", "Stop", "Start"),
+                                  ("sources", "Pause", "Resume")]:
             self.open(page)
-            self.press("Stop", row)
-            self.press("Confirm")
-            state = lambda: self.browser.find_element(By.XPATH, f"//tr[contains(., '{row}')]").text
-            WebDriverWait(self.browser, PATIENCE).until(lambda _: stopped in state() or self.open(page))
-            self.press("Start", row)
-            WebDriverWait(self.browser, PATIENCE).until(lambda _: stopped not in state() or self.open(page))
+            self.press(stop)
+            self.confirm(stop)
+            self.until(lambda: start in self.text())
+            self.press(start)
+            self.assertTrue(self.text("#result"))
 
-    def test_routes_and_traces(self):
-        self.log_in()
-        self.press("Route tester")
-        self.find("[name=data]").send_keys("</textarea>" + MARKUP)
+    def test_read_only_operator_has_no_controls(self) -> None:
+        self.log_in("READER_TOKEN")
+        for page in PAGES:
+            self.open(page)
+            self.assertEqual((self.count("h1"), self.count("main :is([method=post], [type=checkbox], .menu, [role=alert])")), (1, 0), page)
+
+    def test_markup_stays_text(self) -> None:
+        elements = "main :is(script, img)"
+        for page, link in [("device?name=MARKUP", ""), ("dead-letters?device=OFF", "Open"), ("queue?name=DEV.QUEUE.1", ""),
+                           ("deliveries", "OFFERS")]:
+            self.open(page)
+            self.press(link, "tbody")
+            self.assertIn(MARKUP, self.text())
+            self.assertEqual(self.count(elements), 0)
+        for page, field in [("devices", "name"), ("devices", "device"), ("dead-letters", "id"), ("trace", "id"), ("route", "queue")]:
+            self.open(page)
+            self.enter(field, '"><img src=x>')
+            self.assertEqual((self.count(elements), self.find(f"#field-{field}").get_property("value")), (0, '"><img src=x>'))
+        self.fill("data", "</textarea><img src=x>")
         self.enter("queue", "ORDERS%MARKUP")
         self.assertIn("MARKUP", self.text("#ends"))
-        self.assertEqual(self.find("[name=data]").get_property("value"), "</textarea>" + MARKUP)
-        self.press("Trace")
-        self.enter("id", "MARKUP")
-        self.assertIn("stored", self.text("tbody"))
+        self.assertEqual(self.count(elements), 0)
 
-    def test_a_read_only_operator_cannot_act(self):
-        self.log_in("READER_TOKEN")
-        for page in ["devices", "device?name=MARKUP", "groups", "dead-letters", "parked", "queues", "channels", "sources"]:
-            self.open(page)
-            self.assertEqual(self.browser.find_elements(By.CSS_SELECTOR, "form[action=act], [role=alert]"), [], page)
-        # The logout form has a valid CSRF token, so only the role stands in the way.
-        self.navigate(lambda: self.browser.execute_script("""
-            const form = document.querySelector('form.account');
-            form.setAttribute('action', 'act');
-            for (const [name, value] of [['do', 'purge-device'], ['device', 'MARKUP'], ['confirmed', 'yes']]) {
-                form.append(Object.assign(document.createElement('input'), {name, value}));
-            }
-            form.submit();"""))
-        self.assertIn("this token is read-only", self.text("[role=alert]"))
-        self.open("message?device=MARKUP&id=1-1")
-        self.assertIn("this token is read-only", self.text("[role=alert]"))
+    def test_values_are_read_from_a_chart(self) -> None:
+        self.until(lambda: self.count("#charts svg") == 3)
+        ActionChains(self.browser, 0).move_to_element(self.find("#charts svg")).perform()
+        self.assertRegex(self.text("output:not([hidden])"), r"UTC accepted: \d")
 
-    def test_markup_stays_text(self):
-        self.log_in()
-        for page, link in [("device?name=MARKUP", "tbody a"), ("dead-letters", "tbody tr:last-child a")]:
-            self.open(page)
-            self.navigate(lambda: self.find(link).click())
-            self.assertEqual(self.text("#text"), MARKUP)
-            self.assertEqual(self.browser.find_elements(By.CSS_SELECTOR, "main script, main img, main b"), [])
-        for page, field in [("devices", "name"), ("trace", "id"), ("route", "queue")]:
-            self.open(page)
-            self.enter(field, '">' + MARKUP)
-            self.assertEqual(self.browser.find_elements(By.CSS_SELECTOR, "main script, main img, main b"), [])
+    def enter_search(self, text: str) -> None:
+        self.open("devices")
+        self.enter("name", text)
 
-    def test_every_page_has_both_themes_and_loads_only_its_own_files(self):
-        self.log_in()
-        for page in ["", "devices", "device?name=MARKUP", "dead-letters", "parked", "queues", "channels", "sources",
-                     "groups", "group?name=all", "deliveries", "trace", "route", "login", "nothing"]:
+
+class Appearance(ConsoleTest):
+    def test_pages(self) -> None:
+        for page in [*PAGES, "nothing", "login"]:
             self.open(page)
-            backgrounds = set()
-            for theme in ["dark", "light"]:
-                features = [{"name": "prefers-color-scheme", "value": theme}]
-                self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
-                backgrounds.add(self.find("body").value_of_css_property("background-color"))
-                if "SCREENSHOTS" in os.environ:
-                    self.browser.save_screenshot(f"{os.environ['SCREENSHOTS']}/{page.split('?')[0]}-{theme}.png")
-            self.assertEqual(len(backgrounds), 2, page)
-            loaded = self.browser.execute_script("return performance.getEntriesByType('resource').map(r => r.name)")
-            self.assertEqual([address for address in loaded if not address.startswith(CONSOLE)], [])
+            self.inspect(page.split("?")[0])
+
+    def test_details_and_dialogs(self) -> None:
+        for name, page, link, within in [
+                ("message", "device?name=MARKUP", "", "tbody"), ("dead-letter", "dead-letters?device=OFF", "Open", "tbody"),
+                ("queue-message", "queue?name=DEV.QUEUE.1", "", "tbody"), ("delivery", "deliveries", "OFFERS", "tbody"),
+                ("confirm", "device?name=MARKUP", "Delete", "main"), ("job", "dead-letters", "Retry", "#cause-2051")]:
+            self.open(page)
+            self.press(link, within)
+            self.inspect(name)
+        job = self.browser.current_url
+        self.confirm("Retry")
+        self.browser.get(job)
+        self.inspect("job-result")
+
+    def test_menu_on_a_phone(self) -> None:
+        self.resize(PHONE)
+        self.assertFalse(self.find("#menu").is_displayed())
+        self.find("aside > button").click()
+        self.press("Queues", "#menu")
 
 
 if __name__ == "__main__":

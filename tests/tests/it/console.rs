@@ -1,5 +1,6 @@
 //! The web console, tested in a browser and over plain HTTP.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -34,52 +35,122 @@ fn audited_actions(service: &Service, file: &str) -> Vec<String> {
     lines.filter(|line| line["who"]["via"] == "console").map(describe).collect()
 }
 
-#[test]
-fn operator_fixes_faults_in_chromium() {
+/// Returns the command that runs a class of browser tests, or `None` if a tool is missing.
+fn browser_tests(class: &str) -> Option<Command> {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let axe = tests.join("../target/lint/node_modules/axe-core/axe.min.js");
     let has_selenium = Command::new("/usr/bin/python3").args(["-c", "import selenium"]).output();
-    if !has_selenium.is_ok_and(|output| output.status.success()) {
-        return tools::skip_or_fail("python3-selenium is not installed");
+    if !has_selenium.is_ok_and(|output| output.status.success()) || !axe.exists() {
+        tools::skip_or_fail("python3-selenium or axe-core is missing; .ci/run installs both");
+        return None;
     }
-    let (Some(_), Some(_)) = (tools::program("chromium"), tools::program("chromedriver")) else { return };
-    let mut service = Service::prepare(GATEWAY).with_config("[devices]\nonboarding = \"listed\"\n");
+    tools::program("chromium").and(tools::program("chromedriver"))?;
+    let mut command = Command::new("/usr/bin/python3");
+    command.arg("-B").arg(tests.join("interop/python/console_browser.py")).arg(class).env("AXE", axe);
+    Some(command)
+}
+
+fn run_browser(mut browser: Command, service: &Service) -> String {
+    browser
+        .env("CONSOLE", format!("http://{}/console/", service.admin()))
+        .env("ADMIN_TOKEN", add_operator(service, "ann", "admin"))
+        .env("READER_TOKEN", add_operator(service, "helpdesk", "read-only"));
+    Process::run("browser", browser, service.folder(), TIMEOUT).assert_success().stdout
+}
+
+fn enrol(service: &Service, prefix: &str, count: usize) {
+    let names: String = (0..count).map(|number| format!("{prefix}{number:03}\n")).collect();
+    std::fs::write(service.folder().join("names"), names).unwrap();
+    run_tool(service, &["devices", "enrol", "--file", "names"]);
+}
+
+fn fleet_with_faults() -> Service {
+    let mut service =
+        Service::prepare(GATEWAY).with_protocols().with_config("[devices]\nonboarding = \"listed\"\n");
     service.restart();
-    let many: String = (0..60).map(|number| format!("MANY{number:02}\n")).collect();
-    std::fs::write(service.folder().join("names"), many + "MARKUP\nDOOMED\n").unwrap();
-    run_tool(&service, &["devices", "enrol", "--file", "names"]);
-    run_tool(&service, &["devices", "add", "STUCK"]);
-    run_tool(&service, &["devices", "pause", "STUCK"]);
+    enrol(&service, "MANY", 120);
+    enrol(&service, "TILL-", 500);
     service.mqsc("DEFINE CHANNEL(SPARE) CHLTYPE(SVRCONN)");
-    let mut mq = app(&service);
-    run_tool(&service, &["groups", "add", "sale", "MANY20", "MANY21"]);
-    crate::inputs::assert_shell(
-        &service,
-        &format!("echo x | gw amqsput OFFERS%/sale GATE1 --property \"mqe_replace={MARKUP}\""),
-        true,
-        "",
+    let script = format!(
+        "gw devices add STUCK MARKUP DOOMED OFF && gw devices pause STUCK && gw devices disable OFF --intake refuse && \
+         gw groups add sale MANY020 MANY021 && echo x | gw amqsput OFFERS%/sale GATE1 --property \"mqe_replace={MARKUP}\""
     );
-    for (device, text) in
-        [("STUCK", "one"), ("STUCK", "two"), ("MARKUP", MARKUP), ("DOOMED", "x"), ("UNKNOWN", "parked")]
+    crate::inputs::assert_shell(&service, &script, true, "");
+    let mut mq = app(&service);
+    for (devices, text) in
+        [("STUCK STUCK DOOMED", "x"), ("MARKUP OFF", MARKUP), ("UNKNOWN STRAY TYPO", "parked")]
     {
-        mq.put_one(&format!("ORDERS%{device}"), "GATE1", text).unwrap();
+        for device in devices.split(' ') {
+            mq.put_one(&format!("ORDERS%{device}"), "GATE1", text).unwrap();
+        }
     }
-    for (queue, text) in [("DEV.QUEUE.2", "retried"), ("NO.SUCH.QUEUE", MARKUP)] {
-        let (md, data) = as_dead_letter(Reason::Q_FULL, queue, persistent(), text.as_bytes());
+    mq.put_one("DEV.QUEUE.1", "", MARKUP).unwrap();
+    let unknown = [(Reason::UNKNOWN_OBJECT_NAME, "NO.SUCH.QUEUE"); 4];
+    for (reason, queue) in unknown.into_iter().chain([(Reason::Q_FULL, "DEV.QUEUE.2")]) {
+        let (md, data) = as_dead_letter(reason, queue, persistent(), b"retried");
         mq.put_md("DEV.DEAD.LETTER.QUEUE", "", md, data).unwrap();
     }
     service.wait_until_transferred();
+    service
+}
 
-    let mut browser = Command::new("/usr/bin/python3");
-    browser
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/python/console_browser.py"))
-        .env("CONSOLE", format!("http://{}/console/", service.admin()))
-        .env("ADMIN_TOKEN", add_operator(&service, "ann", "admin"))
-        .env("READER_TOKEN", add_operator(&service, "helpdesk", "read-only"));
-    let output = Process::run("browser", browser, service.folder(), TIMEOUT).assert_success().stdout;
+/// A console session without a browser.
+struct Operator {
+    address: SocketAddr,
+    cookie: String,
+}
 
-    assert_eq!(Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder()).pull(2).len(), 2);
-    assert_eq!(mq.drain("DEV.QUEUE.2")[0].data, "retried");
-    assert_eq!(service.device("MARKUP").unwrap()["waiting"], 1);
-    assert_eq!(service.device("UNKNOWN").unwrap()["waiting"], 1);
+impl Operator {
+    fn new(service: &Service, role: &str) -> Self {
+        Self {
+            address: service.admin(),
+            cookie: log_in(service.admin(), &add_operator(service, "ann", role)),
+        }
+    }
+
+    fn open(&self, page: &str) -> String {
+        request(self.address, &format!("/console/{page}"), &[&self.cookie], "")
+    }
+
+    fn submit(&self, form: &str) -> String {
+        let form = format!("{form}&csrf={}", between(&self.open("trace"), "name=\"csrf\" value=\"", '"'));
+        request(self.address, "/console/act", &[&self.cookie], &form)
+    }
+
+    /// Counts the rows of a list for an action, and returns the id of the job.
+    fn count(&self, action: &str, list: &str) -> String {
+        between(&self.submit(&format!("do={action}&scope=all&list={list}")), "location: job?id=", '\r')
+            .to_owned()
+    }
+
+    /// Confirms a job, and returns its page when it has finished.
+    fn finish(&self, job: &str, options: &str) -> String {
+        self.submit(&format!("do=start-job&id={job}&{options}"));
+        let page = || Some(self.open(&format!("job?id={job}"))).filter(|page| page.contains("id=\"result\""));
+        wait::until("the result", TIMEOUT, page)
+    }
+}
+
+#[test]
+fn pages_are_accessible_in_chromium() {
+    let Some(browser) = browser_tests("Appearance") else { return };
+    run_browser(browser, &fleet_with_faults());
+}
+
+#[test]
+fn operator_fixes_faults_in_chromium() {
+    let Some(browser) = browser_tests("Tasks") else { return };
+    let service = fleet_with_faults();
+    let stuck = Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder());
+    let mut stuck = stuck.start_pull(&["--max", "3", "--wait", "300"]);
+    let output = run_browser(browser, &service);
+
+    assert!(stuck.wait(TIMEOUT).assert_success().stdout.contains("from the console"));
+    assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1);
+    assert_eq!(app(&service).drain("DEV.QUEUE.2")[0].data, "retried");
+    for device in ["MARKUP", "UNKNOWN", "STRAY", "MANY099"] {
+        assert_eq!(service.device(device).unwrap()["waiting"], 1, "{device}");
+    }
     let token = service.folder().join("token");
     std::fs::write(&token, between(&output, "token ", '\n')).unwrap();
     let enrolled = Device::new(DEVICE_SIM, service.devices(), "SHOP-0001", service.folder());
@@ -93,16 +164,78 @@ fn operator_fixes_faults_in_chromium() {
         "enrol-devices",
         "purge-device",
         "revoke-device",
-        "re-drive",
+        "dead-letters",
+        "send",
         "read-message",
         "mqsc",
     ] {
         assert!(actions.contains(&format!("ann {act} done")), "{act}: {actions:?}");
     }
-    let refusal = "helpdesk operate refused".to_owned();
+}
+
+#[test]
+fn read_only_operator_is_refused() {
+    let service = fleet_with_faults();
+    let reader = Operator::new(&service, "read-only");
+    for form in [
+        "do=resume-device&device=STUCK&back=devices",
+        "do=purge-device&device=STUCK&confirmed=yes",
+        "do=send&to=STUCK&queue=ORDERS&data=x",
+        "do=pause-device&scope=all&list=devices",
+        "do=discard&scope=all&list=dead-letters",
+        "do=start-job&id=1",
+    ] {
+        assert_eq!(&reader.submit(form)[9..12], "403", "{form}");
+    }
+    for page in
+        ["message?device=MARKUP&id=1-1", "dead-letter?id=1-1", "queue-message?queue=DEV.QUEUE.1&id=1-1"]
+    {
+        assert_eq!(&reader.open(page)[9..12], "403", "{page}");
+    }
+    let refusal = "ann operate refused".to_owned();
     wait::until("the refusal", TIMEOUT, || {
         audited_actions(&service, "audit-access.jsonl").contains(&refusal).then_some(())
     });
+}
+
+#[test]
+fn jobs_and_exports_span_batches() {
+    let service = Service::start(GATEWAY);
+    enrol(&service, "TILL-", 1_001);
+    let admin = Operator::new(&service, "admin");
+    assert!(admin.finish(&admin.count("pause-device", "devices"), "").contains("Paused 1,001 devices."));
+    let export = admin.open("devices?state=paused&download=csv");
+    assert_eq!((export.matches("\nTILL-").count(), export.matches("id,name,").count()), (1_001, 1));
+    let page = admin.finish(&admin.count("move-device", "devices?name=till-00"), "to=GATE2");
+    assert!(
+        page.contains("10 devices could not be changed") && page.contains("GATE2 is not known"),
+        "{page}"
+    );
+}
+
+#[test]
+fn discard_spares_uncounted_letters() {
+    let service = Service::start(GATEWAY);
+    let put = || app(&service).put_one("DEV.DEAD.LETTER.QUEUE", "", "x").unwrap();
+    let admin = Operator::new(&service, "admin");
+    put();
+    let job = admin.count("discard", "dead-letters");
+    put();
+    for _ in 0..2 {
+        assert!(admin.finish(&job, "").contains("Discarded 1 dead letter."));
+    }
+    assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1);
+}
+
+#[test]
+fn refreshes_are_audited_once() {
+    let service = Service::start(GATEWAY);
+    run_tool(&service, &["devices", "add", "PUMP7"]);
+    let admin = Operator::new(&service, "admin");
+    for _ in 0..3 {
+        request(admin.address, "/console/device?name=PUMP7", &[&admin.cookie, "Mqe-Refresh: 1"], "");
+    }
+    assert_eq!(audited_actions(&service, "audit.jsonl"), ["ann list-messages done"]);
 }
 
 #[test]
@@ -146,11 +279,9 @@ fn finds_parked_messages_by_device_id() {
     app(&service).put_one("ORDERS%NEW_4", "GATE1", "x").unwrap();
     service.wait_until_transferred();
     assert!(run_tool(&service, &["park", "list", "--device", "NEW-4"]).contains("NEW_4"));
-    let (address, cookie) =
-        (service.admin(), log_in(service.admin(), &add_operator(&service, "ann", "admin")));
-    let page = request(address, "/console/parked-device?name=NEW-4", &[&cookie], "");
-    let form = format!("do=purge-parked&device=NEW-4&csrf={}", between(&page, "name=\"csrf\" value=\"", '"'));
-    assert!(request(address, "/console/act", &[&cookie], &form).contains("Messages affected: 1 "));
+    let admin = Operator::new(&service, "admin");
+    assert!(admin.open("parked-device?name=NEW-4").contains("ORDERS"));
+    assert!(admin.submit("do=purge-parked&device=NEW-4").contains("Delete 1 message?"));
 }
 
 #[test]
@@ -202,9 +333,9 @@ fn demo_serves_fleet_and_cleans_up() {
     let cookie = log_in(address, between(&output, "#token=", '\n'));
     let page = |page: &str| request(address, &format!("/console/{page}"), &[&cookie], "");
     for (name, text) in [
-        ("device?name=SHOP0007", "it is paused"),
+        ("device?name=SHOP0007", "It is paused"),
         ("dead-letters", "SHOP0003"),
-        ("device?name=PUMP0001", "Delivered"),
+        ("device?name=PUMP0001", "Delivered</span>"),
         ("parked", "KIOSK1"),
         ("deliveries", "PRICES%"),
     ] {

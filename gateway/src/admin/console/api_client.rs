@@ -1,6 +1,8 @@
 //! Calls the admin API within the process, as the logged-in operator.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -10,32 +12,63 @@ use hyper_util::service::TowerToHyperService;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use super::cache::Cache;
 use crate::admin::access::AuthenticatedOperator;
+use crate::admin::context::IsRepeat;
 use crate::admin::{API, Role};
 use crate::schema::Problem;
 
+#[derive(Clone)]
 pub(super) struct ApiClient {
     service: TowerToHyperService<Router>,
     pub(super) bearer: AuthenticatedOperator,
     peer: SocketAddr,
+    cache: Arc<Cache>,
+    /// Whether the requests are for the background refresh of a page.
+    pub(super) is_refresh: bool,
+    /// Whether they refresh a page whose opening is already in the audit trail.
+    pub(super) is_repeat: bool,
 }
 
 impl ApiClient {
-    pub(super) fn new(api: Router, bearer: AuthenticatedOperator, peer: SocketAddr) -> Self {
-        Self { service: TowerToHyperService::new(api), bearer, peer }
+    pub(super) fn new(
+        api: Router,
+        bearer: AuthenticatedOperator,
+        peer: SocketAddr,
+        cache: Arc<Cache>,
+    ) -> Self {
+        Self {
+            service: TowerToHyperService::new(api),
+            bearer,
+            peer,
+            cache,
+            is_refresh: false,
+            is_repeat: false,
+        }
     }
 
     pub(super) fn is_admin(&self) -> bool {
         self.bearer.role == Role::Admin
     }
 
-    /// Sends a GET request to the route with these path segments. Query parameters with an empty value are
-    /// omitted.
     pub(super) async fn get(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Value, Problem> {
-        let path: String = path.iter().map(|segment| format!("/{}", encode(segment))).collect();
-        let given = query.iter().filter(|(_, value)| !value.is_empty());
-        let query: Vec<_> = given.map(|(name, value)| format!("{name}={}", encode(value))).collect();
-        self.call(Method::GET, &format!("{path}?{}", query.join("&")), Body::empty()).await
+        self.fetch(&target(path, query)).await
+    }
+
+    pub(super) async fn fetch(&self, target: &str) -> Result<Value, Problem> {
+        self.call(Method::GET, target, Body::empty()).await
+    }
+
+    /// Like [`Self::fetch`], but a refresh reuses a recent response to any operator.
+    pub(super) async fn get_shared(&self, target: String, age_max: Duration) -> Result<Value, Problem> {
+        if self.is_refresh
+            && let Some(response) = self.cache.get(&target, age_max)
+        {
+            return Ok(response);
+        }
+        let response = self.fetch(&target).await?;
+        self.cache.insert(target, response.clone());
+        Ok(response)
     }
 
     pub(super) async fn post(&self, path: &str, body: &Value) -> Result<Value, Problem> {
@@ -49,6 +82,7 @@ impl ApiClient {
             .header(header::CONTENT_TYPE, "application/json")
             .extension(self.bearer.clone())
             .extension(self.peer)
+            .extension(IsRepeat(self.is_repeat))
             .body(body)
             .map_err(|error| Problem::malformed(error.to_string()))?;
         let Ok(response) = self.service.call(request).await;
@@ -58,9 +92,17 @@ impl ApiClient {
         if status.is_success() {
             Ok(json)
         } else {
-            Err(Problem::new(status, json["detail"].as_str().unwrap_or_default()))
+            Err(serde_json::from_value(json).unwrap_or_else(|_| Problem::new(status, status)))
         }
     }
+}
+
+/// Returns the request target for these path segments. Query parameters with an empty value are omitted.
+pub(super) fn target(path: &[&str], query: &[(&str, &str)]) -> String {
+    let path: String = path.iter().map(|segment| format!("/{}", encode(segment))).collect();
+    let given = query.iter().filter(|(_, value)| !value.is_empty());
+    let query: Vec<_> = given.map(|(name, value)| format!("{name}={}", encode(value))).collect();
+    format!("{path}?{}", query.join("&"))
 }
 
 /// Escapes a path segment or query value.

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
 
+use super::api_client::{ApiClient, target};
+use super::cache::Cache;
 use super::chart::{self, Series};
 use super::session::lock;
 use crate::admin::AdminService;
 use crate::clock;
-use crate::schema::StatusReport;
+use crate::schema::{Problem, StatusReport};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of samples, which covers 15 minutes.
@@ -20,6 +22,7 @@ const SAMPLES_MAX: usize = 181;
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     at: Instant,
+    wall_ms: u64,
     backlog: u64,
     connected: u64,
     exit_calls: u64,
@@ -33,6 +36,7 @@ impl Sample {
         let count = |name: &str| status.area.ends.get(name).copied().unwrap_or(0);
         Self {
             at: clock::instant(),
+            wall_ms: clock::now().wall_ms,
             backlog: status.area.messages,
             connected: status.device_connections,
             exit_calls: status.exits.first().map_or(0, |exit| exit.calls),
@@ -43,6 +47,11 @@ impl Sample {
     }
 }
 
+/// Returns the service's status. A refresh gets the latest sample, so that open pages do not scan the devices.
+pub(super) async fn status(api: &ApiClient) -> Result<Value, Problem> {
+    api.get_shared(target(&["status"], &[]), 2 * INTERVAL).await
+}
+
 #[derive(Default)]
 pub(super) struct History {
     samples: Mutex<VecDeque<Sample>>,
@@ -51,12 +60,13 @@ pub(super) struct History {
 
 impl History {
     /// Takes samples until the future is dropped.
-    pub(super) async fn record(self: Arc<Self>, backend: Arc<dyn AdminService>) {
+    pub(super) async fn record(self: Arc<Self>, backend: Arc<dyn AdminService>, cache: Arc<Cache>) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let Ok((status, _)) = backend.status_and_health().await else { continue };
+            cache.insert(target(&["status"], &[]), json!(status));
             let mut samples = lock(&self.samples);
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
@@ -88,6 +98,15 @@ impl History {
         };
         let rates = [rate(|s| s.accepted), rate(|s| s.delivered), rate(|s| s.from_devices)];
         let latest = |series: &Series| series.last().map(|(_, value)| *value);
+        // The script shows the values under the pointer. Each point is its time followed by its values.
+        let chart = |lines: &[Series]| {
+            let point = |(index, sample): (usize, &Sample)| {
+                let values = lines.iter().map(|line| (line[index].1 * 10.0).round() / 10.0);
+                Value::from_iter([sample.wall_ms as f64].into_iter().chain(values))
+            };
+            let points = samples[samples.len() - lines[0].len()..].iter().enumerate().map(point);
+            json!({ "svg": chart::line_chart(lines), "points": Value::from_iter(points).to_string() })
+        };
         json!({
             "rates": {
                 "accepted": latest(&rates[0]),
@@ -96,9 +115,9 @@ impl History {
                 "exits": latest(&rate(|s| s.exit_calls)),
             },
             "charts": {
-                "rates": chart::line_chart(&rates),
-                "backlog": chart::line_chart(&[level(|s| s.backlog)]),
-                "connected": chart::line_chart(&[level(|s| s.connected)]),
+                "rates": chart(&rates),
+                "backlog": chart(&[level(|s| s.backlog)]),
+                "connected": chart(&[level(|s| s.connected)]),
             },
         })
     }

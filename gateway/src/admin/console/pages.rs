@@ -1,161 +1,190 @@
 //! The data of each page, gathered from the admin API.
 
+use std::time::Duration;
+
+use axum::http::StatusCode;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::{Ccsid, DataDescription, Encoding, FormatName};
 use serde_json::{Value, json};
 
-use super::Fields;
-use super::api_client::ApiClient;
-use super::history::History;
+use super::action::{parked_for, quote_name};
+use super::api_client::{ApiClient, target};
+use super::fields::Fields;
+use super::history::{self, History};
+use super::list::{COSTLY_AGE_MAX, List};
+use super::session::Session;
 use crate::message_dump::{as_text, dump::dump};
-use crate::schema::MessageContent;
-use crate::schema::Problem;
+use crate::schema::{MessageContent, Problem};
 
-const PAGE_ROWS: &str = "50";
-/// The number of messages listed on a device's page. It is small so that the device's history is visible
-/// without much scrolling.
-const DEVICE_ROWS: &str = "15";
+/// The number of messages listed for a device. It is small so that the device's history is visible without
+/// much scrolling.
+const MESSAGE_ROWS: &str = "10";
+/// Listing a message reads all of it, so the list is refreshed less often if the mean size is above this.
+const LARGE_MESSAGE_BYTES: u64 = 256 << 10;
+/// The age up to which a refresh reuses a device's dead letters, which take a pass over all letters to find.
+const LETTERS_AGE_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of bytes of message data that are shown.
 const CONTENT_BYTES_MAX: usize = 64 << 10;
 
-/// Returns whether `link` is a relative link to a console page, and therefore a safe redirect target.
-pub(super) fn is_page(link: &str) -> bool {
-    let name = link.split('?').next().unwrap_or_default();
-    let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    is_name && link.bytes().all(|byte| byte.is_ascii_graphic())
+pub(super) struct PageRequest<'a> {
+    pub(super) page: &'a str,
+    pub(super) query: &'a Fields,
+    pub(super) api: &'a ApiClient,
+    pub(super) session: &'a Session,
+    /// For a refresh, the position after the last event that the browser has.
+    pub(super) cursor: &'a str,
 }
 
-/// Returns the context for the template of the same name.
-pub(super) async fn page_data(
-    page: &str,
-    query: &Fields,
-    api: &ApiClient,
-    history: &History,
-) -> Result<Value, Problem> {
-    let field = |name: &str| query.get(name).map_or("", |value| value.trim());
-    let required = |name: &str| match field(name) {
-        "" => Err(Problem::malformed(format!("the address of this page lacks `{name}`"))),
-        value => Ok(value),
-    };
-    let paging = [("limit", PAGE_ROWS), ("after", field("after"))];
-    Ok(match page {
-        "overview" => json!({ "status": api.get(&["status"], &[]).await?, "history": history.summary() }),
-        "devices" => {
-            let name = device_pattern(field("name"));
-            let filter = match field("show") {
-                "connected" => ("connected", "true"),
-                "offline" => ("connected", "false"),
-                "waiting" => ("waiting", "true"),
-                "unseen" => ("unseen_for_s", "86400"),
-                _ => ("waiting", ""),
-            };
-            let query = [("name", &*name), ("class", field("class")), ("sort", field("sort")), filter];
-            json!({ "devices": api.get(&["devices"], &[&query[..], &paging].concat()).await? })
-        }
-        "device" => {
-            let name = required("name")?;
-            json!({
-                "device": api.get(&["devices", name], &[]).await?,
-                "identity": page_section(api.get(&["devices", name, "identity"], &[]).await),
-                "messages": page_section(api.get(&["devices", name, "messages"], &[("limit", DEVICE_ROWS), paging[1]]).await),
-                "trace": page_section(api.get(&["trace", name], &[]).await),
-            })
-        }
-        "groups" => json!({ "groups": api.get(&["groups"], &[]).await? }),
-        "group" => {
-            let name = required("name")?;
-            json!({
-                "group": api.get(&["groups", name], &[]).await?,
-                "members": api.get(&["groups", name, "members"], &paging).await?,
-            })
-        }
-        "deliveries" => json!({ "deliveries": api.get(&["deliveries"], &paging).await? }),
-        "delivery" => {
-            let id = required("id")?;
-            let delivery = api.get(&["deliveries", id], &[]).await?;
-            let state = required("state").unwrap_or(if delivery["is_cancelled"] == true {
-                "too_late"
-            } else {
-                "missing"
-            });
-            let devices =
-                api.get(&["deliveries", id, "devices"], &[paging[0], paging[1], ("state", state)]).await?;
-            json!({ "delivery": delivery, "devices": devices, "selection": state })
-        }
-        "message" => {
-            let collection = if field("parked").is_empty() { "devices" } else { "park" };
-            message_page_data(
-                api.get(&[collection, required("device")?, "messages", required("id")?], &[]).await?,
-            )?
-        }
-        "dead-letters" => json!({ "letters": page_section(api.get(&["dead-letters"], &paging).await) }),
-        "dead-letter" => json!({ "letter": api.get(&["dead-letters", required("id")?], &[]).await? }),
-        "parked" => json!({ "devices": api.get(&["park"], &[]).await? }),
-        "parked-device" => {
-            json!({ "messages": api.get(&["park", required("name")?, "messages"], &paging).await? })
-        }
-        "queues" => {
-            let command = format!("DISPLAY QUEUE({}) ALL", name_prefix(field("name"))?);
-            json!({ "queues": api.get(&["display"], &[("command", &command), paging[1]]).await? })
-        }
-        "channels" => {
-            let prefix = name_prefix(field("name"))?;
-            let command = format!("DISPLAY CHANNEL({prefix}) ALL");
-            let mut channels = api.get(&["display"], &[("command", &command), paging[1]]).await?;
-            for channel in channels["items"].as_array_mut().into_iter().flatten() {
-                let command =
-                    format!("DISPLAY CHSTATUS('{}') MSGS", channel["CHANNEL"].as_str().unwrap_or("*"));
-                channel["instances"] = api.get(&["display"], &[("command", &command)]).await?;
+impl PageRequest<'_> {
+    /// Returns the context for the template of the page's name.
+    pub(super) async fn data(&self, history: &History) -> Result<Value, Problem> {
+        let Self { page, query, api, .. } = *self;
+        Ok(match page {
+            "overview" => json!({ "status": history::status(api).await?, "history": history.summary() }),
+            "devices" => json!({
+                "list": section(self.list().await),
+                "states": history::status(api).await?["area"]["states"],
+                "groups": self.once(&["groups"]).await?,
+            }),
+            "device" => self.device().await?,
+            "group" => {
+                json!({ "group": self.once(&["groups", query.required("name")?]).await?, "list": self.list().await? })
             }
-            json!({ "channels": channels })
+            "groups" | "deliveries" | "parked" | "queues" => json!({ "list": self.list().await? }),
+            "delivery" => section(self.delivery().await),
+            "message" => self.message().await?,
+            "dead-letters" => json!({
+                "list": section(self.list().await),
+                "summary": section(List::of_page(page, query)?.causes(api).await),
+                "unfiltered": section(self.once(&["dead-letters", "causes"]).await),
+            }),
+            "dead-letter" => {
+                json!({ "letter": api.get(&["dead-letters", query.required("id")?], &[]).await? })
+            }
+            "parked-device" => {
+                let parked = parked_for(query.required("name")?, api).await?;
+                json!({ "messages": self.messages("park", &parked["bytes"], &parked["messages"]).await?, "parked": parked })
+            }
+            "queue" => {
+                let command = format!("DISPLAY QUEUE({}) ALL", quote_name(query.required("name")?)?);
+                let found = api.get(&["display"], &[("command", &command)]).await?;
+                let queue =
+                    found["items"].get(0).ok_or_else(|| Problem::not_found("there is no such queue"))?;
+                json!({ "queue": queue, "list": section(self.list().await) })
+            }
+            "queue-message" => {
+                json!({ "message": api.get(&["queues", query.required("queue")?, "messages", query.required("id")?], &[]).await? })
+            }
+            "channels" => self.channels().await?,
+            "sources" => {
+                json!({ "sources": api.get(&["sources"], &[]).await?, "exits": api.get(&["exits"], &[]).await? })
+            }
+            "job" => self.job().await?,
+            "trace" | "route" if query.0.is_empty() => json!({}),
+            "trace" => json!({ "trace": self.events(query.get("id")).await }),
+            "route" => {
+                let address = [("queue", query.get("queue")), ("q_mgr", query.get("q_mgr"))];
+                json!({ "route": section(api.get(&["route"], &address).await) })
+            }
+            _ => return Err(Problem::not_found("the console has no such page")),
+        })
+    }
+
+    async fn list(&self) -> Result<Value, Problem> {
+        List::of_page(self.page, self.query)?.page(self.api).await
+    }
+
+    /// Gets the data of a part that the browser keeps, so that a refresh does not need it.
+    async fn once(&self, path: &[&str]) -> Result<Value, Problem> {
+        if self.api.is_refresh { Ok(json!({})) } else { self.api.get(path, &[]).await }
+    }
+
+    /// Returns the history of a device or message. A refresh gets only the new events, which are in memory.
+    async fn events(&self, id: &str) -> Value {
+        section(match self.api.is_refresh {
+            true => self.api.get(&["events"], &[("id", id), ("after", self.cursor)]).await,
+            false => self.api.get(&["trace", id], &[]).await,
+        })
+    }
+
+    async fn device(&self) -> Result<Value, Problem> {
+        let (api, name) = (self.api, self.query.required("name")?);
+        let device = api.get(&["devices", name], &[]).await?;
+        Ok(json!({
+            "identity": section(api.get(&["devices", name, "identity"], &[]).await),
+            "connection": section(api.get(&["devices", name, "connection"], &[]).await),
+            "letters": section(api.get_shared(target(&["dead-letters", "causes"], &[("device", name)]), LETTERS_AGE_MAX).await),
+            "messages": section(self.messages("devices", &device["bytes"], &device["waiting"]).await),
+            "trace": self.events(name).await,
+            "device": device,
+        }))
+    }
+
+    async fn messages(&self, collection: &str, bytes: &Value, count: &Value) -> Result<Value, Problem> {
+        let is_large = bytes.as_u64().unwrap_or(0) / count.as_u64().unwrap_or(0).max(1) > LARGE_MESSAGE_BYTES;
+        let age_max = if is_large && self.api.is_repeat { COSTLY_AGE_MAX } else { Duration::ZERO };
+        let paging = [("limit", MESSAGE_ROWS), ("after", self.query.get("after"))];
+        self.api.get_shared(target(&[collection, self.query.get("name"), "messages"], &paging), age_max).await
+    }
+
+    async fn message(&self) -> Result<Value, Problem> {
+        let collection = if self.query.has("parked") { "park" } else { "devices" };
+        let id = self.query.required("id")?;
+        let mut data = match self.once(&[collection, self.query.required("device")?, "messages", id]).await {
+            Ok(nothing) if self.api.is_refresh => nothing,
+            // A message that has been delivered still has a history.
+            Err(problem) if problem.status == StatusCode::NOT_FOUND.as_u16() => json!({}),
+            content => message_page_data(content?)?,
+        };
+        data["trace"] = self.events(id).await;
+        Ok(data)
+    }
+
+    async fn delivery(&self) -> Result<Value, Problem> {
+        let delivery = self.api.get(&["deliveries", self.query.required("id")?], &[]).await?;
+        let mut query = self.query.clone();
+        let state = if delivery["is_cancelled"] == true { "too_late" } else { "missing" };
+        query.0.entry("state".to_owned()).or_insert_with(|| state.to_owned());
+        let list = List::of_page(self.page, &query)?.page(self.api).await?;
+        Ok(json!({ "delivery": delivery, "list": list, "selection": query.get("state") }))
+    }
+
+    async fn channels(&self) -> Result<Value, Problem> {
+        let mut list = self.list().await?;
+        for channel in list["items"].as_array_mut().into_iter().flatten() {
+            let command = format!("DISPLAY CHSTATUS('{}') MSGS", channel["CHANNEL"].as_str().unwrap_or("*"));
+            channel["instances"] = self.api.get(&["display"], &[("command", &command)]).await?;
         }
-        "sources" => {
-            json!({ "sources": api.get(&["sources"], &[]).await?, "exits": api.get(&["exits"], &[]).await? })
+        Ok(json!({ "list": list }))
+    }
+
+    async fn job(&self) -> Result<Value, Problem> {
+        let mut data = json!({ "job": *self.session.job(self.query.get("id"))? });
+        match data["job"]["action"].as_str() {
+            Some("move-device") => data["peers"] = self.once(&["peers"]).await?,
+            Some("add-to-group" | "remove-from-group") => data["groups"] = self.once(&["groups"]).await?,
+            _ => {}
         }
-        "trace" | "route" if query.is_empty() => json!({}),
-        "trace" => json!({ "trace": page_section(api.get(&["trace", required("id")?], &[]).await) }),
-        "route" => {
-            let address = [("queue", required("queue")?), ("q_mgr", field("q_mgr"))];
-            json!({ "route": page_section(api.get(&["route"], &address).await) })
-        }
-        _ => return Err(Problem::not_found("the console has no such page")),
-    })
+        Ok(data)
+    }
 }
 
 /// Returns the route tester's context for a submitted test message.
 pub(super) async fn test_route(form: &Fields, api: &ApiClient) -> Value {
-    let field = |name: &str| form.get(name).map_or("", String::as_str);
     let request = json!({
-        "queue": field("queue").trim(),
-        "q_mgr": field("q_mgr"),
-        "direction": form.get("direction").map_or("from-mq", String::as_str),
-        "from": form.get("from").map(|from| from.trim()),
-        // Browsers submit every line break as CRLF.
-        "data_base64": BASE64_STANDARD.encode(field("data").replace("\r\n", "\n")),
-        "properties": Vec::from_iter(field("properties").lines().filter(|line| !line.trim().is_empty())),
+        "queue": form.get("queue"),
+        "q_mgr": form.get("q_mgr"),
+        "direction": form.optional("direction").unwrap_or("from-mq"),
+        "from": form.optional("from"),
+        "data_base64": BASE64_STANDARD.encode(form.text("data")),
+        "properties": form.lines("properties"),
     });
-    json!({ "query": form, "route": page_section(api.post("/route/test", &request).await) })
+    json!({ "query": form, "route": section(api.post("/route/test", &request).await) })
 }
 
 /// Converts a result into a page section that shows its own error, so that the rest of the page stays usable.
-fn page_section(result: Result<Value, Problem>) -> Value {
-    result.unwrap_or_else(|problem| json!({ "error": problem.detail }))
-}
-
-/// Converts a search term into a device name pattern. A term without `*` matches anywhere in a name. A
-/// device's MQ name has `_` in place of the `-` and `:` in its id.
-fn device_pattern(search: &str) -> String {
-    let name = search.replace(['-', ':'], "_");
-    if name.is_empty() || name.contains('*') { name } else { format!("*{name}*") }
-}
-
-/// Returns the generic MQSC name that matches the objects whose names begin with `input`.
-fn name_prefix(input: &str) -> Result<String, Problem> {
-    let prefix = input.trim_end_matches('*');
-    if prefix.len() < 48 && prefix.bytes().all(mq_wire::is_name_byte) {
-        return Ok(format!("'{prefix}*'"));
-    }
-    Err(Problem::malformed("enter the beginning of a name, which can have A-Z a-z 0-9 . / _ and %"))
+fn section(result: Result<Value, Problem>) -> Value {
+    result.unwrap_or_else(|problem| json!({ "error": problem }))
 }
 
 fn message_page_data(content: Value) -> Result<Value, Problem> {

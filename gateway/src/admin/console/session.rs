@@ -1,6 +1,6 @@
 //! Console sessions, which live in memory and are identified by a cookie.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,12 +8,16 @@ use std::time::{Duration, Instant};
 use axum::http::{HeaderMap, header};
 use serde_json::Value;
 
+use super::job::Job;
 use crate::admin::token::new_token;
 use crate::clock;
+use crate::schema::Problem;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// The maximum number of sessions per token. A further login ends the token's oldest session.
 const SESSIONS_PER_TOKEN_MAX: usize = 20;
+const JOBS_MAX: usize = 8;
+const OPENED_PAGES_MAX: usize = 64;
 
 pub(super) struct Session {
     /// The operator's token, which is never sent back to the browser.
@@ -23,9 +27,38 @@ pub(super) struct Session {
     expires_at: Instant,
     /// The outcome of the last action, until a page has shown it.
     notice: Mutex<Option<Value>>,
+    /// The latest jobs with their ids, newest first.
+    jobs: Mutex<VecDeque<(String, Arc<Job>)>>,
+    /// The links of the latest pages, newest first.
+    opened: Mutex<VecDeque<String>>,
 }
 
 impl Session {
+    /// Keeps a job, and returns its id.
+    pub(super) fn add_job(&self, job: Job) -> Result<String, Problem> {
+        let id = new_token().map_err(Problem::unavailable)?;
+        let mut jobs = lock(&self.jobs);
+        jobs.push_front((id.clone(), Arc::new(job)));
+        jobs.truncate(JOBS_MAX);
+        Ok(id)
+    }
+
+    pub(super) fn job(&self, id: &str) -> Result<Arc<Job>, Problem> {
+        let job = lock(&self.jobs).iter().find(|(known, _)| known == id).map(|(_, job)| Arc::clone(job));
+        job.ok_or_else(|| Problem::not_found("this selection has expired; select the rows again"))
+    }
+
+    pub(super) fn has_opened(&self, link: &str) -> bool {
+        lock(&self.opened).iter().any(|known| known == link)
+    }
+
+    pub(super) fn record_opened(&self, link: &str) {
+        let mut opened = lock(&self.opened);
+        opened.retain(|known| known != link);
+        opened.push_front(link.to_owned());
+        opened.truncate(OPENED_PAGES_MAX);
+    }
+
     pub(super) fn set_notice(&self, notice: Value) {
         *lock(&self.notice) = Some(notice);
     }
@@ -59,8 +92,14 @@ impl Sessions {
         {
             sessions.remove(&oldest);
         }
-        let session =
-            Session { token: token.to_owned(), csrf, expires_at: now + LIFETIME, notice: Mutex::default() };
+        let session = Session {
+            token: token.to_owned(),
+            csrf,
+            expires_at: now + LIFETIME,
+            notice: Mutex::default(),
+            jobs: Mutex::default(),
+            opened: Mutex::default(),
+        };
         sessions.insert(id.clone(), Arc::new(session));
         Ok(self.cookie(&id))
     }

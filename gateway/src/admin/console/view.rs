@@ -4,11 +4,12 @@
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use minijinja::value::Serde;
-use minijinja::{AutoEscape, Environment};
+use minijinja::{AutoEscape, Environment, UndefinedBehavior};
 use serde_json::Value;
 
-use super::Fields;
 use super::api_client::encode;
+use super::fields::Fields;
+use super::wording;
 use crate::clock;
 use crate::schema::Problem;
 use crate::schema::human;
@@ -22,6 +23,15 @@ macro_rules! templates {
 const TEMPLATES: &[(&str, &str)] = templates![
     "layout",
     "parts",
+    "forms",
+    "lists",
+    "actions",
+    "causes",
+    "device-list",
+    "connection",
+    "job",
+    "queue",
+    "queue-message",
     "login",
     "error",
     "standby",
@@ -51,23 +61,31 @@ impl View {
     pub(super) fn new() -> Self {
         let mut environment = Environment::new();
         environment.set_auto_escape_callback(|_| AutoEscape::Html);
+        environment.set_undefined_behavior(UndefinedBehavior::Chainable);
         environment.set_loader(|name| {
             Ok(TEMPLATES.iter().find(|(known, _)| *known == name).map(|(_, source)| (*source).to_owned()))
         });
-        environment.add_filter("number", format_count);
+        environment.add_filter("number", wording::number);
+        environment
+            .add_filter("counted", |count: u64, noun: &str| human::count(wording::number(count), noun));
+        environment.add_filter("sentence", wording::sentence);
+        environment.add_filter("has_command", |text: &str| wording::find_command(text).is_some());
         environment.add_filter("bytes", human::bytes);
-        environment.add_filter("date_time", human::date_time);
+        environment.add_filter("date_time", wording::time);
         environment.add_filter("age", |at_ms: u64| human::age(at_ms, clock::now().wall_ms));
         environment.add_filter("duration", |seconds: u64| human::age(0, seconds.saturating_mul(1_000)));
         environment.add_filter("reason", |code: i32| mq_wire::Reason(code).to_string());
         environment.add_filter("visible", |text: &str| user_input::escape(text).into_owned());
         environment.add_filter("url", encode);
-        // Returns the current page's query string with one field replaced and the paging cursor removed.
-        environment.add_filter("with", |Serde(mut query): Serde<Fields>, name: String, value: String| {
-            query.remove("after");
-            query.insert(name, value);
-            format!("?{}", serde_urlencoded::to_string(query).unwrap_or_default())
-        });
+        // Returns the link to a page, with some fields of the query replaced and the paging cursors removed.
+        environment.add_filter(
+            "with",
+            |page: String, Serde(mut query): Serde<Fields>, Serde(changes): Serde<Fields>| {
+                query.0.retain(|name, _| name != "after" && name != "trail");
+                query.0.extend(changes.0);
+                query.to_link(&page)
+            },
+        );
         Self(environment)
     }
 
@@ -79,13 +97,5 @@ impl View {
                 Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
             }
         }
-    }
-}
-
-/// Formats a count with thousands separators.
-fn format_count(count: u64) -> String {
-    match count {
-        ..1_000 => count.to_string(),
-        _ => format!("{},{:03}", format_count(count / 1_000), count % 1_000),
     }
 }
