@@ -22,6 +22,9 @@ pub(crate) struct DeadLetterQuery {
     pub(crate) id: Option<String>,
     /// Only letters for this device or /group; `*` matches any characters.
     pub(crate) device: Option<String>,
+    /// Match `device` without regard to case.
+    #[serde(default)]
+    pub(crate) ignore_case: bool,
     /// Only letters with this reason, as a number or name. 0 selects messages without a dead-letter header.
     pub(crate) reason: Option<String>,
 }
@@ -132,6 +135,9 @@ pub(crate) struct DeadLetterRequest {
     pub(crate) ids: Vec<String>,
     /// Only letters for this device or /group; `*` matches any characters.
     pub(crate) device: Option<String>,
+    /// Match `device` without regard to case.
+    #[serde(default)]
+    pub(crate) ignore_case: bool,
     /// Only letters with this reason, as a number or name.
     pub(crate) reason: Option<String>,
     /// Must be true if there is no filter.

@@ -61,7 +61,11 @@ impl Problem {
 
     /// Reports an invalid value in a field of the request.
     pub(crate) fn invalid(field: &str, detail: impl Display) -> Self {
-        Self { field: Some(field.to_owned()), ..Self::malformed(detail) }
+        Self::malformed(detail).with_field(field)
+    }
+
+    pub(crate) fn with_field(self, field: &str) -> Self {
+        Self { field: Some(field.to_owned()), ..self }
     }
 
     pub(crate) fn with_reason(self, reason: impl Into<Option<Reason>>) -> Self {

@@ -64,7 +64,8 @@ impl RouteContext {
             Some(name) if self.sources.iter().any(|known| known == name) => Ok(new(name, Direction::FromMq)),
             Some(name) => {
                 let sources = self.sources.join(", ");
-                Err(Problem::refused(format!("there is no source {name:?}; the sources are {sources}")))
+                Err(Problem::refused(format!("there is no source {name:?}; the sources are {sources}"))
+                    .with_field("from"))
             }
         }
     }
@@ -79,15 +80,18 @@ impl RouteContext {
         let queue = QName::new(queue).map_err(|error| {
             let advice = crate::schema::mq_spelling_advice(queue);
             Problem::refused(advice.unwrap_or_else(|| format!("invalid queue name {queue:?}: {error}")))
+                .with_field("queue")
         })?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,
-            name => QMgrName::new(name)
-                .map_err(|error| Problem::refused(format!("invalid queue manager name {name:?}: {error}")))?,
+            name => QMgrName::new(name).map_err(|error| {
+                Problem::refused(format!("invalid queue manager name {name:?}: {error}")).with_field("q_mgr")
+            })?,
         };
         let (mut content, now_ms) = (test_message(request, queue)?, clock::now().wall_ms);
         if request.direction == MessageDirection::FromDevice {
-            let device = super::messages::device_name(request.from.as_deref().unwrap_or("DEV00001"))?;
+            let device = super::messages::device_name(request.from.as_deref().unwrap_or("DEV00001"))
+                .map_err(|problem| problem.with_field("from"))?;
             let origin = Origin::dry_run(device.as_str(), Direction::FromDevice);
             let (body, message) = wrap_message(origin, &device, content, q_mgr, self.device_rules, now_ms);
             let step = format!("Device {device} puts the message to {queue} at {}.", body.q_mgr);

@@ -82,17 +82,11 @@ pub(in crate::service) async fn apply_to(
         Operation::DropEntry { source, entry } => {
             StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
         }
-        Operation::Park { act, device } => {
-            StateMutation::new(move |core, turn| core.release_or_purge_parked(act, device.as_deref(), turn))
+        Operation::Park { act, device: None } => {
+            StateMutation::new(move |core, turn| core.release_or_purge_parked(act, None, turn))
         }
-        Operation::AddToGroup { group, devices } => {
-            let request = MemberRequest { group, devices, is_member: true };
-            StateMutation::new(move |core, turn| core.change_members(&request, turn))
-        }
-        Operation::RemoveFromGroup { group, devices } => {
-            let request = MemberRequest { group, devices, is_member: false };
-            StateMutation::new(move |core, turn| core.change_members(&request, turn))
-        }
+        Operation::AddToGroup { group, devices } => member_mutation(group, devices, true),
+        Operation::RemoveFromGroup { group, devices } => member_mutation(group, devices, false),
         Operation::ImportPasswords { devices } => {
             StateMutation::new(move |core, turn| core.import_passwords(&devices, turn))
         }
@@ -148,8 +142,22 @@ pub(super) fn device_mutation(operation: Operation) -> Result<StateMutation, Pro
         Operation::ResetDevice { device } => {
             StateMutation::new(move |core, turn| core.reset_device(&device, turn))
         }
+        Operation::Park { act, device: Some(device) } => {
+            StateMutation::new(move |core, turn| core.release_or_purge_parked(act, Some(&device), turn))
+        }
+        Operation::AddToGroup { group, devices } if devices.len() == 1 => {
+            member_mutation(group, devices, true)
+        }
+        Operation::RemoveFromGroup { group, devices } if devices.len() == 1 => {
+            member_mutation(group, devices, false)
+        }
         _ => return Err(Problem::invalid("operations", "each operation in a batch must concern one device")),
     })
+}
+
+fn member_mutation(group: String, devices: Vec<String>, is_member: bool) -> StateMutation {
+    let request = MemberRequest { group, devices, is_member };
+    StateMutation::new(move |core, turn| core.change_members(&request, turn))
 }
 
 /// Applies a change, and returns its effects and the position at which it is durable.

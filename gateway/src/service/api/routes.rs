@@ -36,6 +36,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/status", "status", "Get the service status", status);
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
     api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha);
+    api.get("/peers", "peers", "List the gateways to which devices can move", peers);
     api.get("/sources", "sources", "List sources and outboxes", sources);
     super::exits::routes(api);
     super::connection::routes(api);
@@ -108,6 +109,10 @@ async fn health(context: Context, _: NoParams, _: NoParams) -> Response<HealthRe
 
 async fn ha(context: Context, _: NoParams, _: NoParams) -> Response<HaReport> {
     context.backend.ha().ok_or_else(|| Problem::not_found("the configuration has no [ha] postgres"))
+}
+
+async fn peers(context: Context, _: NoParams, _: NoParams) -> Response<Vec<String>> {
+    Ok(context.backend.config().await.peers.iter().map(|peer| peer.name.to_string()).collect())
 }
 
 async fn sources(context: Context, _: NoParams, _: NoParams) -> Response<Vec<SourceReport>> {

@@ -73,6 +73,7 @@ impl<'a> Batch<'a> {
             queue,
             ids,
             device,
+            ignore_case,
             reason,
             all,
             through,
@@ -97,7 +98,7 @@ impl<'a> Batch<'a> {
         let id = (!ids.is_empty()).then(|| ids.join(","));
         let mut selection = Selection::open(
             backend,
-            &DeadLetterQuery { queue, id, device, reason, ..DeadLetterQuery::default() },
+            &DeadLetterQuery { queue, id, device, ignore_case, reason, ..DeadLetterQuery::default() },
         )
         .await?;
         let invalid =

@@ -49,6 +49,7 @@ pub(super) struct Selection<'a> {
     entries: BTreeSet<Id>,
     message_ids: BTreeSet<String>,
     device_pattern: Option<String>,
+    ignore_case: bool,
     reason: Option<i32>,
     gateway_names: Arc<[QMgrName]>,
     rewrites: Vec<RewriteOptions>,
@@ -82,6 +83,7 @@ impl<'a> Selection<'a> {
             entries,
             message_ids,
             device_pattern: query.device.as_deref().map(parse_device_pattern).transpose()?,
+            ignore_case: query.ignore_case,
             reason: query.reason.as_deref().map(parse_reason).transpose()?,
             gateway_names: config.gateway_names(),
             rewrites,
@@ -115,7 +117,12 @@ impl<'a> Selection<'a> {
         }
         let letter = self.summary(message).await?;
         let is_for = |pattern: &String| {
-            letter.device.as_ref().is_some_and(|name| matches(pattern.as_bytes(), name.as_bytes()))
+            letter.device.as_ref().is_some_and(|name| match self.ignore_case {
+                true => {
+                    matches(pattern.to_ascii_uppercase().as_bytes(), name.to_ascii_uppercase().as_bytes())
+                }
+                false => matches(pattern.as_bytes(), name.as_bytes()),
+            })
         };
         Ok((is_named || self.message_ids.contains(&letter.message_id))
             && self.device_pattern.as_ref().is_none_or(is_for)
