@@ -19,6 +19,9 @@ from selenium.webdriver.support.wait import WebDriverWait
 CONSOLE = os.environ["CONSOLE"]
 PATIENCE = 60
 DESKTOP, PHONE = 1360, 390
+VIEWS = [(PHONE, "dark"), (DESKTOP, "light")]
+if os.environ.get("MQE_TESTS") == "full" or "SCREENSHOTS" in os.environ:
+    VIEWS += [(PHONE, "light"), (DESKTOP, "dark")]
 
 
 class ConsoleTest(unittest.TestCase):
@@ -113,15 +116,16 @@ class ConsoleTest(unittest.TestCase):
 
     def inspect(self, name: str) -> None:
         """Checks the open page at both widths and in both themes, and saves pictures if SCREENSHOTS names a directory."""
-        headings = "[...main.querySelectorAll('h1, h2, label')].map(heading => heading.firstChild.data.replace(/\\d+/, ''))"
+        headings = "[...main.querySelectorAll('h1, h2, label')].map(heading => heading.firstChild.textContent.replace(/\\d+/, ''))"
         with self.subTest(name):
             before = self.script(headings)
             self.refresh()
             self.assertEqual(self.script(headings), before)
             self.assertNotRegex(self.text(), r"`|GMT|mqe-gateway [a-z-]+ -|\b1 (message|device|letter|dead letter)s\b")
-            self.script("document.querySelector('#live')?.removeAttribute('checked')")
+            # A hidden page does not refresh, so it holds still while it is checked.
+            self.script("Object.defineProperty(document, 'hidden', {value: true}).hidden")
             self.browser.execute_script(Path(os.environ["AXE"]).read_text())
-            for width, theme in [(PHONE, "dark"), (PHONE, "light"), (DESKTOP, "dark"), (DESKTOP, "light")]:
+            for width, theme in VIEWS:
                 self.resize(width)
                 features = [{"name": "prefers-color-scheme", "value": theme}]
                 self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
@@ -129,10 +133,8 @@ class ConsoleTest(unittest.TestCase):
                     self.save_picture(Path(os.environ["SCREENSHOTS"], f"{name}-{width}-{theme}.png"), width)
                 self.assertEqual(self.script("""[...document.querySelectorAll('html, .table')]
                     .filter(part => part.scrollWidth > part.clientWidth).map(part => part.id)"""), [], f"overflow at {width}")
-                # The themes differ only in their colours.
-                rules = {"runOnly": ["cat.color"], "rules": {"color-contrast-enhanced": {"enabled": False}}} if theme == "dark" else {}
-                self.assertEqual(self.script("""axe.run({...arguments[0], preload: false, resultTypes: ['violations']})
-                    .then(found => found.violations.map(rule => rule.id + ': ' + rule.nodes[0].html))""", rules), [], (width, theme))
+                self.assertEqual(self.script("""axe.run({preload: false, resultTypes: ['violations']})
+                    .then(found => found.violations.map(rule => rule.id + ': ' + rule.nodes[0].html))"""), [], (width, theme))
 
     def save_picture(self, file: Path, width: int) -> None:
         self.resize(width, self.script("document.documentElement.scrollHeight"))

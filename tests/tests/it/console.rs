@@ -72,7 +72,8 @@ fn fleet_with_faults() -> Service {
     enrol(&service, "TILL-", 500);
     service.mqsc("DEFINE CHANNEL(SPARE) CHLTYPE(SVRCONN)");
     let script = format!(
-        "gw devices add STUCK MARKUP DOOMED OFF && gw devices pause STUCK && gw devices disable OFF --intake refuse && \
+        "for name in STUCK MARKUP DOOMED OFF; do gw devices add $name; done && \
+         gw devices pause STUCK && gw devices disable OFF --intake refuse && \
          gw groups add sale MANY020 MANY021 && echo x | gw amqsput OFFERS%/sale GATE1 --property \"mqe_replace={MARKUP}\""
     );
     crate::inputs::assert_shell(&service, &script, true, "");
@@ -142,7 +143,7 @@ fn operator_fixes_faults_in_chromium() {
     let Some(browser) = browser_tests("Tasks") else { return };
     let service = fleet_with_faults();
     let stuck = Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder());
-    let mut stuck = stuck.start_pull(&["--max", "3", "--wait", "300"]);
+    let stuck = stuck.start_pull(&["--max", "3", "--wait", "300"]);
     let output = run_browser(browser, &service);
 
     assert!(stuck.wait(TIMEOUT).assert_success().stdout.contains("from the console"));
@@ -307,7 +308,7 @@ fn dead_letters_support_paging_and_dry_run() {
     let content =
         |page: &Value| get(&format!("/dead-letters/{}", page["items"][0]["message_id"].as_str().unwrap()));
     assert_eq!(content(&first)["text"], Value::Null);
-    assert_eq!(content(&second)["text"].as_str().unwrap().len(), 65_536 - 172);
+    assert_eq!(content(&second)["text"].as_str().unwrap().len(), 65_536);
     assert_eq!(service.get(&format!("/dead-letters/{}", "0".repeat(48))).0, 404);
 
     let bearer = format!("Authorization: Bearer {}", add_operator(&service, "ann", "admin"));

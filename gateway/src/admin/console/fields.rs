@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::schema::Problem;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
 pub(super) struct Fields(pub(super) BTreeMap<String, String>);
 
 impl Fields {

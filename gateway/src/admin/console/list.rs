@@ -97,7 +97,14 @@ impl<'a> List<'a> {
     /// Returns the rows that the query's `sort`, `reverse` and `after` select.
     pub(super) async fn page(&self, api: &ApiClient) -> Result<Value, Problem> {
         let (query, limit) = (self.query, PAGE_ROWS.to_string());
-        let paging = [("limit", &*limit), ("after", query.get("after"))];
+        let after = match query.get("after") {
+            // Saved links to a group's page have a bare name as their cursor.
+            name if self.path == ["devices"] && !name.is_empty() && !name.contains(':') => {
+                &format!("0:{name}")
+            }
+            cursor => cursor,
+        };
+        let paging = [("limit", &*limit), ("after", after)];
         if self.path == ["devices"] {
             let order = [("sort", query.get("sort")), ("reverse", query.get("reverse")), ("count", "true")];
             return api.get_shared(self.target(&[&paging[..], &order].concat()), LIST_AGE_MAX).await;

@@ -32,7 +32,7 @@ pub(super) fn sentence(message: &str) -> String {
     if text.split_once(' ').is_some_and(|(word, _)| word.bytes().all(|byte| byte.is_ascii_lowercase())) {
         text[..1].make_ascii_uppercase();
     }
-    if text.is_empty() || text.ends_with(['.', '?']) { text } else { text + "." }
+    if text.is_empty() || text.ends_with(['.', '?', ':']) { text } else { text + "." }
 }
 
 pub(super) fn find_command(text: &str) -> Option<usize> {

@@ -90,8 +90,8 @@ fn device_name(number: u32) -> String {
     format!("{}{:04}", if number.is_multiple_of(4) { "PUMP" } else { "SHOP" }, number + 1)
 }
 
-/// Creates problems to find in the console: a paused device, dead letters whose cause has been fixed, and
-/// messages for an unknown device.
+/// Creates problems to find in the console: a paused device, dead letters whose cause has been fixed, one
+/// to redirect, and messages for an unknown device.
 async fn inject_faults(service: &Service, application: &mut Connection) -> anyhow::Result<()> {
     let (paused, refusing) = (device_name(6), device_name(2));
     service.operate(Operation::AddDevice { device: paused.clone() }).await?;
@@ -103,7 +103,8 @@ async fn inject_faults(service: &Service, application: &mut Connection) -> anyho
     {
         put_order(application, device, order).await?;
     }
-    service.wait_for_dead_letters(2).await?;
+    put(application, "ORDERS", "an order without a device".to_owned()).await?;
+    service.wait_for_dead_letters(3).await?;
     service.operate(Operation::EnableDevice { device: refusing }).await
 }
 
