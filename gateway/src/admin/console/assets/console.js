@@ -213,7 +213,7 @@ async function copy({ target }) {
   if (target instanceof HTMLElement && target.matches("[data-copy]") && target.previousSibling) {
     getSelection()?.selectAllChildren(target.previousSibling);
     // The clipboard API needs HTTPS or a loopback address.
-    const isCopied = await navigator.clipboard?.writeText(String(getSelection())).then(() => true, () => false);
+    const isCopied = await navigator.clipboard?.writeText(target.previousSibling.textContent ?? "").then(() => true, () => false);
     target.textContent = isCopied || document.execCommand("copy") ? "Copied" : "Selected";
     target.addEventListener("blur", () => (target.textContent = "Copy"), { once: true });
   }
