@@ -34,7 +34,7 @@ systemctl() {
   sed -i "s|/var/lib/mqe-gateway|$PWD/data|" etc/mqe-gateway.toml
   "$G" check
   sed -i -E "s/0\.0\.0\.0/127.0.0.1/; s/:(1414|7414|941.)/:0/; s/:8883/:$PORT/" etc/mqe-gateway.toml
-  "$G" run > gateway.log 2>&1 &
+  "$G" run --config "$MQE_SYSTEM_CONFIG" > gateway.log 2>&1 &
   "$G" status --wait 60
 }
 "#;
