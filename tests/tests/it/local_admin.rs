@@ -84,7 +84,7 @@ fn early_connection_close_fails_command() {
     run(service.folder(), "mkdir data; (umask 077; echo token > data/admin.token)");
     let listener = std::os::unix::net::UnixListener::bind(service.data().join("admin.sock")).unwrap();
     for (response, expected) in
-        [("HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\nno", "403"), ("", "no response")]
+        [("HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\nno", "mqe-gateway: no\n"), ("", "no response")]
     {
         let error = std::thread::scope(|scope| {
             scope.spawn(|| listener.accept().unwrap().0.write_all(response.as_bytes()).unwrap());

@@ -178,7 +178,10 @@ impl ActionArgs {
             let batch = match sum.selected {
                 0 => batch?,
                 done => batch.with_context(|| {
-                    format!("stopped after {done} of {total} letters; repeat the command to continue")
+                    format!(
+                        "stopped after {done} of {}; repeat the command to continue",
+                        count(total, "letter")
+                    )
                 })?,
             };
             add_batch(&mut sum, batch);

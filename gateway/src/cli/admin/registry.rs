@@ -251,7 +251,7 @@ impl TokenArgs {
         for (applied, chunk) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
             let result = self.devices.apply(&operation(chunk.to_vec()));
             let result = result.with_context(|| {
-                format!("the command would stop after {applied} of {} devices", devices.len())
+                format!("the command would stop after {applied} of {}", count(devices.len(), "device"))
             })?;
             self.devices.report_result(result, &mut report, &mut io::stderr())?;
         }
