@@ -145,7 +145,7 @@ fn receiver_retries_only_transient_put_failures() {
         (channel_counter(&pair.two, "message_retries"), channel_counter(&pair.two, "dead_letters")),
         (4, 6)
     );
-    wait_for_log(&pair.two, "fix the cause, then see `mqe-gateway re-drive`");
+    wait_for_log(&pair.two, "fix the cause, then see `mqe-gateway dead-letters list`");
 }
 
 #[test]

@@ -220,8 +220,8 @@ impl TokenArgs {
                 devices.iter().filter_map(|token| Some((&token.device, long_name_warning(&token.device)?)));
             if let Some((device, warning)) = warnings.next() {
                 eprintln!(
-                    "warning: device {device}: {warning}; {} more names are similarly long",
-                    warnings.count()
+                    "warning: device {device}: {warning}; this also applies to {}",
+                    count(warnings.count(), "more name")
                 );
             }
         }

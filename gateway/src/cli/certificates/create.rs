@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
@@ -51,8 +51,7 @@ pub(in crate::cli) fn run(args: &CreateArgs) -> anyhow::Result<()> {
     }
     crate::cli::owner::adopt_file_owner(directory, &[]);
     let write = || {
-        let authority = Authority::create_with_key_file(directory)?;
-        authority.server(&args.host)?;
+        let authority = create_ca_and_server(directory, &args.host)?;
         authority.client("client")?;
         devices.iter().try_for_each(|device| authority.client(device).map(drop))
     };
@@ -70,6 +69,14 @@ pub(in crate::cli) fn run(args: &CreateArgs) -> anyhow::Result<()> {
         ca = path("ca.pem"),
     )?;
     Ok(())
+}
+
+/// Writes a new CA, and a server certificate for `hosts` and the loopback names.
+pub(in crate::cli) fn create_ca_and_server(directory: &Path, hosts: &[String]) -> io::Result<Authority> {
+    let (authority, mut seen) =
+        (Authority::create_with_key_file(directory)?, BTreeSet::from(["localhost", "127.0.0.1", "::1"]));
+    authority.server(&Vec::from_iter(hosts.iter().filter(|host| seen.insert(host.as_str())).cloned()))?;
+    Ok(authority)
 }
 
 pub(in crate::cli) fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use anyhow::Context;
-use mqe_tls::issue::{Authority, CA_YEARS, DAYS};
+use mqe_tls::issue::{CA_YEARS, DAYS};
 
 use super::{InitArgs, write_new};
-use crate::cli::certificates::create::check_hosts;
+use crate::cli::certificates::create::{check_hosts, create_ca_and_server};
 use crate::cli::location::system_file;
 use crate::command_line::quote;
 use crate::settings::DEFAULT_FILE;
@@ -36,7 +36,7 @@ pub(super) fn write(args: &InitArgs) -> anyhow::Result<()> {
     if tls.symlink_metadata().is_ok() {
         writeln!(out, "kept {}, which must have server.pem and server.key", tls.display())?;
     } else {
-        let issued = Authority::create_with_key_file(&tls).and_then(|authority| authority.server(hosts));
+        let issued = create_ca_and_server(&tls, hosts);
         issued.with_context(|| format!("cannot write to {}", tls.display()))?;
         writeln!(
             out,
