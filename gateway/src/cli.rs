@@ -49,7 +49,7 @@ const PROGRAM: &str = "mqe-gateway";
     name = PROGRAM,
     version = program::version(),
     propagate_version = true,
-    about = "A store-and-forward gateway between IBM MQ applications and a fleet of devices that are mostly offline",
+    about = "Reliable messaging between business applications and a fleet of devices that are mostly offline",
     after_help = "Example:\n  mqe-gateway run\n  echo hello | mqe-gateway send DEV00042 ORDERS\n  mqe-gateway devices show DEV00042"
 )]
 struct Cli {
