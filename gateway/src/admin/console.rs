@@ -34,8 +34,7 @@ use super::access::identify_operator;
 use super::router::Shared;
 use super::token::same_token;
 use crate::audit::{Actor, Entry};
-use crate::schema::HaReport;
-use crate::schema::Problem;
+use crate::schema::{HaReport, Problem};
 use action::ActionOutcome;
 use api_client::ApiClient;
 use cache::Cache;
@@ -202,7 +201,11 @@ async fn download(page: &str, query: &Fields, api: &ApiClient) -> Result<Respons
             let pem = connection["ca_pem"]
                 .as_str()
                 .ok_or_else(|| Problem::not_found("the gateway has no CA file"))?;
-            ("ca.pem".to_owned(), "application/x-pem-file", pem.to_owned())
+            (
+                connection["ca_file"].as_str().unwrap_or_default().to_owned(),
+                "application/x-pem-file",
+                pem.to_owned(),
+            )
         }
         _ => return Err(Problem::not_found("there is no such download")),
     };

@@ -79,7 +79,7 @@ fn fleet_with_faults() -> Service {
     crate::inputs::assert_shell(&service, &script, true, "");
     let mut mq = app(&service);
     for (devices, text) in
-        [("STUCK STUCK DOOMED", "x"), ("MARKUP OFF", MARKUP), ("UNKNOWN STRAY TYPO", "parked")]
+        [("STUCK STUCK DOOMED", "x"), ("MARKUP OFF", MARKUP), ("UNKNOWN_1 STRAY TYPO", "parked")]
     {
         for device in devices.split(' ') {
             mq.put_one(&format!("ORDERS%{device}"), "GATE1", text).unwrap();
@@ -149,7 +149,7 @@ fn operator_fixes_faults_in_chromium() {
     assert!(stuck.wait(TIMEOUT).assert_success().stdout.contains("from the console"));
     assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1);
     assert_eq!(app(&service).drain("DEV.QUEUE.2")[0].data, "retried");
-    for device in ["MARKUP", "UNKNOWN", "STRAY", "MANY099"] {
+    for device in ["MARKUP", "UNKNOWN-1", "STRAY", "MANY099"] {
         assert_eq!(service.device(device).unwrap()["waiting"], 1, "{device}");
     }
     let token = service.folder().join("token");

@@ -4,20 +4,11 @@ use jiff::Timestamp;
 
 use crate::schema::human;
 
-/// The beginnings of MQSC commands and flags, and the commands that consist of one word.
-const COMMAND_MARKS: [&str; 11] = [
-    "ALTER ",
-    "DEFINE ",
-    "DELETE ",
-    "DISPLAY ",
-    "RESET ",
-    "RESOLVE ",
-    "START ",
-    " --",
-    "`trace`",
-    "`status`",
-    "`delivery`",
-];
+/// The beginning of a flag, and the commands that consist of one word.
+const COMMAND_MARKS: [&str; 4] = [" --", "`trace`", "`status`", "`delivery`"];
+const MQSC_VERBS: [&str; 7] = ["ALTER ", "DEFINE ", "DELETE ", "DISPLAY ", "RESET ", "RESOLVE ", "START "];
+/// What can precede an MQSC command. Anywhere else its verb is a name, such as that of a device.
+const MQSC_LEAD_INS: [&str; 8] = [": ", "; ", " or ", "with ", "run ", "use ", "see ", "then "];
 
 /// Converts a message of the service into a sentence, without the clauses that suggest commands.
 pub(super) fn sentence(message: &str) -> String {
@@ -38,7 +29,9 @@ pub(super) fn sentence(message: &str) -> String {
 pub(super) fn find_command(text: &str) -> Option<usize> {
     let mut quotes = text.match_indices('`').step_by(2).map(|(at, _)| at);
     let quoted = quotes.find(|at| text[at + 1..].split_once('`').is_some_and(|(code, _)| code.contains(' ')));
-    COMMAND_MARKS.iter().filter_map(|mark| text.find(mark)).chain(quoted).min()
+    let verbs = MQSC_VERBS.iter().flat_map(|verb| text.match_indices(verb)).map(|(at, _)| at);
+    let mqsc = verbs.filter(|at| *at == 0 || MQSC_LEAD_INS.iter().any(|words| text[..*at].ends_with(words)));
+    COMMAND_MARKS.iter().filter_map(|mark| text.find(mark)).chain(quoted).chain(mqsc).min()
 }
 
 pub(super) fn time(ms: u64) -> String {
@@ -72,6 +65,7 @@ mod tests {
         check("refused at 2026-01-02T03:04:05Z: no token", "Refused at 2026-01-02 03:04:05 UTC: no token.");
         check("shop1 has an invalid `after`", "shop1 has an invalid `after`.");
         check("run `ha upgrade`", "Run `ha upgrade`.");
+        check("it failed: device DISPLAY is full", "It failed: device DISPLAY is full.");
         check("é `", "é `.");
         check("", "");
     }
