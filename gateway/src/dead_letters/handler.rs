@@ -528,14 +528,23 @@ fn match_any_descriptor() -> Mqmd {
 /// Returns the name and meaning of a dead letter's reason, which can also be a feedback code.
 pub(crate) fn describe_reason(reason: Reason) -> (&'static str, &'static str) {
     let feedback = Feedback(reason.0);
-    let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
+    // The gateway also uses these codes for devices.
+    let meaning = match reason {
+        Reason::PUT_INHIBITED => "the device is disabled, or puts are inhibited for the queue",
+        Reason::Q_FULL => "the device or queue is full",
+        Reason::Q_DELETED => "the device was removed, or the queue was deleted",
+        Reason::UNKNOWN_REMOTE_Q_MGR => "the device or queue manager is unknown",
+        _ => reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason"),
+    };
     (reason.name().or(feedback.name()).unwrap_or_default(), meaning)
 }
 
 /// Returns advice on what to fix before retrying dead letters with this reason.
 pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
     match reason {
-        Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
+        Reason::Q_FULL => {
+            "drain the queue or device, or raise its limit (MAXDEPTH, or messages_max and bytes_max)"
+        }
         Reason::PUT_INHIBITED => "enable the device, or ALTER the queue with PUT(ENABLED)",
         Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_ALIAS_BASE_Q => {
             "DEFINE the queue, or redirect the messages; the queue name for a device is QUEUE%DEVICE"
@@ -551,6 +560,12 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
         }
         Reason::MSG_TOO_BIG_FOR_CHANNEL => "raise MAXMSGL at both ends of the channel, and restart it",
         Reason::UNKNOWN_OBJECT_Q_MGR => "create the group, or redirect the messages",
+        Reason::Q_DELETED => "redirect the messages to a replacement, or discard them",
+        Reason::BACKOUT_THRESHOLD_REACHED => "find out why the receiver keeps failing on these messages",
+        Reason::OUTCOME_PENDING => {
+            "check whether the device already has them, because a retry could deliver them twice"
+        }
+        mqe_exits::STOPPED_BY_MSG_EXIT => "correct the exit or its configuration, or discard the messages",
         Reason::STORAGE_MEDIUM_FULL => "free disk space",
         _ => "check the log for that time; a letter's descriptor shows which application put it",
     }
