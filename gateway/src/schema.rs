@@ -25,6 +25,8 @@ mod registry;
 mod send;
 mod store;
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,11 +49,11 @@ pub(crate) use fleet::{
 pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, PageQuery};
 pub(crate) use ha::node_problems;
 pub use ha::{HaReport, NodeReport, NodeRole};
-pub(crate) use health::PresenceReport;
 pub use health::{
     CertificateHealth, ChannelHealth, HealthReport, IncomingReport, LastBackup, ListenerReport, ListenerTls,
     StalledSource,
 };
+pub(crate) use health::{PresenceReport, ProblemKind};
 pub use index::IndexReport;
 pub(crate) use messages::NEVER_SEEN;
 pub(crate) use messages::{
@@ -115,6 +117,9 @@ pub(crate) struct StatusReport {
     pub(crate) apply_us: HistogramReport,
     /// Current problems, each with a suggested fix.
     pub(crate) problems: Vec<String>,
+    /// What problems are about, by their text. Not every problem has an entry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) problem_kinds: BTreeMap<String, ProblemKind>,
     /// Every open listener.
     #[serde(default)]
     pub(crate) listening: Vec<ListenerReport>,
@@ -127,6 +132,15 @@ pub(crate) struct StatusReport {
     /// Memory used by messages that are being received.
     #[serde(default)]
     pub(crate) incoming: IncomingReport,
+}
+
+impl StatusReport {
+    pub(crate) fn add_problems(&mut self, kind: ProblemKind, problems: impl IntoIterator<Item = String>) {
+        for problem in problems {
+            self.problem_kinds.insert(problem.clone(), kind);
+            self.problems.push(problem);
+        }
+    }
 }
 
 /// The addresses of the listeners.

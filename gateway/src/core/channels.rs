@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::command::{LockedBody, MqscResult};
 use super::event_loop::{Core, Turn, reply};
 use crate::clock;
-use crate::schema::{ChannelsReport, StatusReport, human};
+use crate::schema::{ChannelsReport, ProblemKind, StatusReport, human};
 
 /// A command from a channel task, or from the task that starts channels.
 #[derive(Debug)]
@@ -279,7 +279,7 @@ impl Core {
             let seconds = at.saturating_duration_since(clock::instant()).as_secs();
             format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
         });
-        report.problems.extend(stopped.chain(retrying).take(LISTED_CHANNELS_MAX));
+        report.add_problems(ProblemKind::Channel, stopped.chain(retrying).take(LISTED_CHANNELS_MAX));
     }
 
     /// Fetches a channel's next messages, or keeps the request until some arrive.

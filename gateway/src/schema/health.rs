@@ -3,6 +3,24 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// What a problem is about. Later versions can add kinds.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ProblemKind {
+    Channel,
+    ClockJump,
+    DeadLetters,
+    Delivery,
+    Exit,
+    Move,
+    Parked,
+    Queue,
+    RefusedDevices,
+    Source,
+    #[serde(other)]
+    Other,
+}
+
 /// The response to `GET /v1/health`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

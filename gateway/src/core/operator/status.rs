@@ -6,7 +6,7 @@ use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::event_loop::Core;
 use crate::core::storage::history::HistoryRecorder;
 use crate::core::storage::offload::OffloadStats;
-use crate::schema::{AreaReport, ChannelHealth, QueueReport, StatusReport, StoreReport, human};
+use crate::schema::{AreaReport, ChannelHealth, ProblemKind, QueueReport, StatusReport, StoreReport, human};
 
 /// The time without progress after which a source, outbox or channel is reported as stalled.
 pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
@@ -98,16 +98,20 @@ impl Core {
         if self.queue_manager.dead_letter_queue().is_none() {
             let description = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
                  source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";
-            report.problems.push(description.to_owned());
+            report.add_problems(ProblemKind::Queue, [description.to_owned()]);
         } else if let Some(reason) = self.dead_letter_refusal {
-            report.problems.push(format!(
-                "the dead-letter queue refused the last dead letter ({reason}: {}); the affected message \
+            report.add_problems(
+                ProblemKind::Queue,
+                [format!(
+                    "the dead-letter queue refused the last dead letter ({reason}: {}); the affected message \
                  is waiting",
-                reason.meaning().unwrap_or("see the reason code")
-            ));
+                    reason.meaning().unwrap_or("see the reason code")
+                )],
+            );
         }
-        report.problems.extend(self.last_report_refusal.filter(|_| report.area.owed > 0).map(
-            |(_, reason)| {
+        report.add_problems(
+            ProblemKind::Queue,
+            self.last_report_refusal.filter(|_| report.area.owed > 0).map(|(_, reason)| {
                 format!(
                     "{} waiting to be put; the last was refused with {reason}: free space on its \
                  reply-to queue, the dead-letter queue or the outbox",
@@ -117,17 +121,17 @@ impl Core {
                         "reports or dead letters are"
                     )
                 )
-            },
-        ));
-        report.problems.extend(self.area.blocked_fan_outs().map(|(class, copies)| {
+            }),
+        );
+        report.add_problems(ProblemKind::Delivery, self.area.blocked_fan_outs().map(|(class, copies)| {
             format!(
                 "a message to {class} has reached {} and waits for space: raise [devices] total_bytes_max or \
                  total_messages_max, free disk space, or wait for devices to pull their messages",
                 human::count(copies, "member")
             )
         }));
-        report.problems.extend(self.copy_exits.problem.clone());
-        report.problems.extend(self.unroutable_parked_problem());
+        report.add_problems(ProblemKind::Exit, self.copy_exits.problem.clone());
+        report.add_problems(ProblemKind::Parked, self.unroutable_parked_problem());
         report.problems.extend(self.presence_problem());
         report.problems.extend(self.tracking_problems());
         self.add_channel_status(&mut report);
@@ -160,11 +164,12 @@ impl Core {
             let problem = "the queue index cannot be written, so memory grows with the backlog: see the log for the reason";
             report.problems.push(problem.to_owned());
         }
-        report.problems.extend(self.describe_stalled_moves());
-        report
-            .problems
-            .extend(self.outbox.targets().filter_map(|source| self.restored_outbox_notice(source)));
-        report.problems.extend(self.inspector.refusals.describe_lockouts());
+        report.add_problems(ProblemKind::Move, self.describe_stalled_moves());
+        report.add_problems(
+            ProblemKind::Source,
+            self.outbox.targets().filter_map(|source| self.restored_outbox_notice(source)),
+        );
+        report.add_problems(ProblemKind::RefusedDevices, self.inspector.refusals.describe_lockouts());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.queue_manager.unmatchable_rules());
         report

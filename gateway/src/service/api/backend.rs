@@ -23,7 +23,7 @@ use crate::mq::{self, MqServer};
 use crate::net::{AcceptedConnection, Pipe, Stream};
 use crate::schema::{
     BackupReport, BackupRequest, DeviceDiagnosis, GroupReport, HaReport, HealthReport, LastBackup, Listeners,
-    MqscAnswer, MqscRequest, NodeRole, Problem, SourceReport, StatusReport, StoreReport,
+    MqscAnswer, MqscRequest, NodeRole, Problem, ProblemKind, SourceReport, StatusReport, StoreReport,
 };
 use crate::service::listeners::OpenListeners;
 use crate::service::node::NodeState;
@@ -108,13 +108,14 @@ impl AdminService for Backend {
             .problems
             .extend(self.reloader.problem().into_iter().chain(self.open_listeners.problem.get().cloned()));
         report.problems.extend(account_problems(&self.directory));
-        report.problems.extend(report.exits.iter().filter_map(super::exits::problem));
-        for source in &report.sources {
-            if let Some(reason) = source.reason.as_ref().filter(|reason| !report.problems.contains(reason)) {
-                let (name, kind, queue) = (&source.name, &source.kind, &source.queue);
-                report.problems.push(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state));
-            }
-        }
+        let failing_exits = Vec::from_iter(report.exits.iter().filter_map(super::exits::problem));
+        report.add_problems(ProblemKind::Exit, failing_exits);
+        let blocked_sources = Vec::from_iter(report.sources.iter().filter_map(|source| {
+            let reason = source.reason.as_ref().filter(|reason| !report.problems.contains(reason))?;
+            let (name, kind, queue) = (&source.name, &source.kind, &source.queue);
+            Some(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state))
+        }));
+        report.add_problems(ProblemKind::Source, blocked_sources);
         let core = self.core.query(Core::health).await?;
         let incoming = self.mq_server.incoming.report();
         let (listening, last_backup) = (self.open_listeners.report(), last_backup::read(&self.directory));

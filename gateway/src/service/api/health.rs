@@ -9,7 +9,7 @@ use mqsc::{Name, Pattern};
 
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, Certificates, DESCRIPTORS};
-use crate::schema::{CertificateHealth, HealthReport, StalledSource, StatusReport, human};
+use crate::schema::{CertificateHealth, HealthReport, ProblemKind, StalledSource, StatusReport, human};
 use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
@@ -67,27 +67,28 @@ impl HealthMonitor {
         channels.sort_by_key(|channel| (!channel.stalled, channel.state == "INACTIVE"));
         channels.truncate(CHANNELS_MAX);
         let mut report = HealthReport { channels, index, presence, deliveries, ..HealthReport::default() };
-        let mut problems = Vec::new();
-        self.check_progress(&mut report, &mut problems);
-        self.check_dead_letters(dead_letter_queue, status, &mut report, &mut problems);
+        self.check_progress(status, &mut report);
+        self.check_dead_letters(dead_letter_queue, status, &mut report);
         report.reports_dropped = dropped_reports.total;
         if let Some(last) =
             dropped_reports.last.filter(|_| self.recently_increased("reports", dropped_reports.since_start))
         {
-            problems.push(format!(
-                "{} dropped since the start because the reply-to queue and the dead-letter queue refused \
+            status.add_problems(
+                ProblemKind::Queue,
+                [format!(
+                    "{} dropped since the start because the reply-to queue and the dead-letter queue refused \
                  the put, most recently {last}: free space on these queues, or correct the reply-to queue",
-                human::count_with(dropped_reports.since_start, "report was", "reports were")
-            ));
+                    human::count_with(dropped_reports.since_start, "report was", "reports were")
+                )],
+            );
         }
-        self.check_undrained_queues(&outboxes, status, &mut report, &mut problems);
-        self.check_resources(&mut report, &mut problems);
-        self.check_certificates(&mut report, &mut problems);
-        status.problems.extend(problems);
+        self.check_undrained_queues(&outboxes, status, &mut report);
+        self.check_resources(status, &mut report);
+        self.check_certificates(&mut report, &mut status.problems);
         report
     }
 
-    fn check_progress(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
+    fn check_progress(&self, status: &mut StatusReport, report: &mut HealthReport) {
         for control in self.sources.iter_including_hidden() {
             let Some(idle) = control.stalled_for() else { continue };
             let (name, kind, seconds) = (control.name(), control.kind().name(), idle.as_secs());
@@ -95,16 +96,17 @@ impl HealthMonitor {
                 SourceKind::Local => "the exits and the disk",
                 SourceKind::Remote | SourceKind::Outbox => "the queue manager, the network and the disk",
             };
-            problems.push(format!(
-                "source {name} ({kind}) has made no progress for {seconds} s: check {suspects}"
-            ));
+            status.add_problems(
+                ProblemKind::Source,
+                [format!("source {name} ({kind}) has made no progress for {seconds} s: check {suspects}")],
+            );
             report.stalled_sources.push(StalledSource { name, kind: kind.to_owned(), seconds });
         }
         // The core already reports the RETRYING and STOPPED states, in more detail.
         let is_reported = |state: &str| matches!(state, "RETRYING" | "STOPPED");
         let stalled =
             report.channels.iter().filter(|channel| channel.stalled && !is_reported(&channel.state));
-        problems.extend(stalled.take(LISTED_MAX).map(|channel| {
+        status.add_problems(ProblemKind::Channel, stalled.take(LISTED_MAX).map(|channel| {
             let (name, state, waiting) = (&channel.name, channel.state.as_str(), channel.waiting);
             match state {
                 "PAUSED" => {
@@ -125,27 +127,29 @@ impl HealthMonitor {
     fn check_dead_letters(
         &self,
         queue: Option<String>,
-        status: &StatusReport,
+        status: &mut StatusReport,
         report: &mut HealthReport,
-        problems: &mut Vec<String>,
     ) {
         let found = status.queues.iter().find(|found| Some(&found.name) == queue.as_ref());
         if let Some(found) = found.filter(|found| found.depth > 0) {
             report.dead_letters = found.depth;
-            problems.push(format!(
-                "{} on {}: `mqe-gateway dead-letters list --causes` shows why",
-                human::count_with(found.depth, "dead letter is", "dead letters are"),
-                found.name
-            ));
+            status.add_problems(
+                ProblemKind::DeadLetters,
+                [format!(
+                    "{} on {}: `mqe-gateway dead-letters list --causes` shows why",
+                    human::count_with(found.depth, "dead letter is", "dead letters are"),
+                    found.name
+                )],
+            );
         }
         for control in self.sources.iter_including_hidden() {
             let (source, count) = (control.report(), control.remote_dead_letters());
             if self.recently_increased(&format!("{} {}", source.name, source.kind), count) {
-                problems.push(format!(
+                status.add_problems(ProblemKind::Source, [format!(
                     "source {} ({}) recently put dead letters on the dead-letter queue of {}, {count} since the start: handle them \
                      there",
                     source.name, source.kind, source.queue_manager
-                ));
+                )]);
             }
         }
     }
@@ -153,9 +157,8 @@ impl HealthMonitor {
     fn check_undrained_queues(
         &self,
         outboxes: &[(String, u64)],
-        status: &StatusReport,
+        status: &mut StatusReport,
         report: &mut HealthReport,
-        problems: &mut Vec<String>,
     ) {
         let redrive = redrive_queue().to_string();
         let unread = status.queues.iter().filter(|queue| queue.depth > 0 && queue.open_input == 0);
@@ -174,7 +177,7 @@ impl HealthMonitor {
             report.undrained_messages += queue.depth;
             listed += 1;
             if listed <= LISTED_MAX {
-                problems.push(format!(
+                status.problems.push(format!(
                     "{} on the gateway's queue {}, which nothing drains: {remedy}",
                     human::count_with(queue.depth, "message is", "messages are"),
                     queue.name
@@ -184,7 +187,7 @@ impl HealthMonitor {
         for (name, waiting) in outboxes.iter().filter(|(_, waiting)| *waiting > 0) {
             if !self.sources.find_by_name(Some(name)).any(|control| control.kind() == SourceKind::Outbox) {
                 report.undrained_messages += waiting;
-                problems.push(format!(
+                status.problems.push(format!(
                     "{} in the outbox of source {name}, which nothing drains: configure a [[source]] of that \
                      name with a sync_queue",
                     human::count_with(waiting, "message is", "messages are")
@@ -193,17 +196,17 @@ impl HealthMonitor {
         }
     }
 
-    fn check_resources(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
+    fn check_resources(&self, status: &mut StatusReport, report: &mut HealthReport) {
         (report.log_lines_dropped, report.log_lines_suppressed) = telemetry::lost_lines();
         if self.recently_increased("log", report.log_lines_dropped) {
-            problems.push(format!(
+            status.problems.push(format!(
                 "{} dropped because standard error is closed, full or not being read: check the log collector", human::count_with(report.log_lines_dropped, "log line was", "log lines were")));
         }
         let usage = DESCRIPTORS.usage();
         (report.sockets, report.sockets_max) = (usage.used, usage.capacity);
         (report.connections_refused, report.connections_empty) = (usage.refused, net::empty_connections());
         if self.recently_increased("refused", usage.refused) {
-            problems.push(format!(
+            status.problems.push(format!(
                 "{} refused because the limit of {} open files allows only {} sockets: raise it (ulimit -n, \
                  LimitNOFILE)",
                 human::count_with(usage.refused, "connection was", "connections were"),
@@ -213,12 +216,12 @@ impl HealthMonitor {
         }
         if let Some(jump) = clock::pending_jump() {
             report.clock_jump_s = jump.delta_ms / 1_000;
-            problems.push(format!(
+            status.add_problems(ProblemKind::ClockJump, [format!(
                 "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
                  run `mqe-gateway clock accept` if it is right",
                 report.clock_jump_s,
                 jump.hold_until.saturating_duration_since(clock::instant()).as_secs()
-            ));
+            )]);
         }
     }
 
