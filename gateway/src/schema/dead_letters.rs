@@ -66,7 +66,7 @@ impl DeadLetter {
     /// Returns the address that the message was put to.
     pub(crate) fn destination(&self) -> String {
         match (&*self.queue, &*self.q_mgr) {
-            ("", "") => "an unknown destination".to_owned(),
+            ("", _) => "an unknown destination".to_owned(),
             (queue, "") => queue.to_owned(),
             (queue, q_mgr) => format!("{queue} at {q_mgr}"),
         }

@@ -32,7 +32,7 @@ pub(crate) async fn run(table: &mut Table) {
     let config = "[[class]]\nname = 'shops'\npattern = 'DEV*'\n[[group]]\nname = 'north'\npattern = 'DEV*1'";
     let mut service = Service::prepare(&program()).with_config(config);
     service.restart();
-    let (id, bulk) = (service.process().id(), scaled(DEVICES / 10));
+    let bulk = scaled(DEVICES / 10);
     shell(&service, &format!("seq -f DEV%06g {} | gw devices enrol --file - >/dev/null", scaled(DEVICES)));
     shell(&service, &format!("seq -f NEW%05g {bulk} >new; gw devices enrol --file new >/dev/null"));
 
@@ -62,7 +62,7 @@ pub(crate) async fn run(table: &mut Table) {
     ];
     let watch = async |pages: &mut Vec<String>| {
         // The application's client blocks, and has a runtime of its own.
-        vec![std::thread::scope(|scope| scope.spawn(|| watch(&service, id, pages)).join().unwrap())]
+        vec![std::thread::scope(|scope| scope.spawn(|| watch(&mut service, pages)).join().unwrap())]
     };
     table
         .once(
@@ -88,7 +88,8 @@ fn shell(service: &Service, line: &str) {
 }
 
 /// Refreshes each page as its script does. Returns the share of a core that the service and the follower use.
-fn watch(service: &Service, id: u32, pages: &[String]) -> f64 {
+fn watch(service: &mut Service, pages: &[String]) -> f64 {
+    let id = service.process().id();
     let token = std::fs::read_to_string(service.data().join("admin.token")).unwrap();
     let mut consoles = Vec::from_iter(pages.iter().zip(0..).map(|(page, number)| {
         let (cookie, path) = (console::log_in(service.admin(), token.trim()), format!("/console/{page}"));

@@ -53,7 +53,7 @@ fn retry_reports_real_outcome() {
     service.restart();
     let messages = get(&service, "/devices/OFF-1/messages");
     (0..3).for_each(|index| {
-        assert_eq!(messages["items"][index]["message_id"], before["items"][index]["message_id"])
+        assert_eq!(messages["items"][index]["message_id"], before["items"][index]["message_id"]);
     });
     assert_eq!(service.problems(), "");
 }
@@ -131,6 +131,19 @@ fn redirect_uses_rewrite_options() {
     assert_eq!(
         get(&service, &format!("/queues/DEV.QUEUE.1/messages/{}", entry.as_str().unwrap()))["text"],
         "NOWHERE"
+    );
+}
+
+#[test]
+fn letter_without_destination_needs_redirect() {
+    let service = start("");
+    put_dead_letter(&service, "", "QM1");
+    assert_eq!(service.status()["problem_kinds"][service.problems().trim()], "dead-letters");
+    fails(&service, "gw dead-letters retry --all", "an unknown destination: its header names no queue");
+    succeeds(
+        &service,
+        "gw dead-letters redirect --all --to-device DEV1 --to-queue Q",
+        "1 dead letter queued",
     );
 }
 

@@ -127,7 +127,7 @@ fn list(device: &str, filter: &MessageFilter, output: &ListingArgs) -> anyhow::R
     if MessagesCommand::has_subcommand(device) && service.get(&path)?.status == 404 {
         let id = if device == "list" { "" } else { " ID" };
         anyhow::bail!(
-            "name a device: `mqe-gateway messages {device} DEVICE{id}`; `devices list --waiting` lists those with messages"
+            "name a device: `mqe-gateway messages {device} DEVICE{id}`; `devices list --state waiting` lists those with messages"
         );
     }
     let heading = &["ID", "QUEUE", "AGE", "PRIORITY", "STATE", "DELIVERIES", "BYTES"];

@@ -116,7 +116,7 @@ fn wait_for_all(args: &MoveArgs, outcome: &mut BulkOutcome) -> anyhow::Result<()
             )),
             (_, true, true) => outcome.failed.push(format!("too late: device {device} has already moved")),
             (_, false, false) => {
-                outcome.failed.push(format!("another operator abandoned the move of device {device}"))
+                outcome.failed.push(format!("another operator abandoned the move of device {device}"));
             }
             _ => outcome.succeeded.push(device),
         }

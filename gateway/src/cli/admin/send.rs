@@ -88,7 +88,7 @@ fn read_data(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
             .context("cannot read standard input")?;
         anyhow::ensure!(
             data.len() <= BYTES_MAX,
-            "the input is longer than {SEND_DATA_MIB_MAX} MiB; use `amqsput --file`"
+            "the input is longer than {SEND_DATA_MIB_MAX} MiB, so nothing was sent"
         );
     }
     // Empty input usually means that an earlier command of the pipeline has failed.

@@ -159,7 +159,7 @@ fn message_lines(a: &AreaReport) -> Lines {
     if a.devices_with_messages > 0 {
         let (devices, oldest) = (a.devices_with_messages, format_duration(a.oldest_age_s));
         let text = format!(
-            "{}, oldest message {oldest} (`devices list --waiting`)",
+            "{}, oldest message {oldest} (`devices list --state waiting`)",
             human::count(devices, "device")
         );
         lines.push(("backlog", text));

@@ -141,7 +141,7 @@ impl Core {
             match moving.role {
                 Role::Home | Role::Leaving => {}
                 Role::Away => {
-                    found.note("moved", &format!("it has moved to gateway {peer}"), "; query that gateway")
+                    found.note("moved", &format!("it has moved to gateway {peer}"), "; query that gateway");
                 }
                 _ => found.note(
                     "moving",
@@ -204,7 +204,7 @@ impl Core {
                     Some(_) if is_stuck => found.obstacle("not-receiving", &text, ""),
                     Some(_) => found.note("not-receiving", &text, ""),
                     None if view.incarnation.0 == 0 && view.last_seen_ms.is_none() => {
-                        found.note("never-connected", &text, "")
+                        found.note("never-connected", &text, "");
                     }
                     None => found.note("offline", &text, ""),
                 }

@@ -137,7 +137,7 @@ impl Core {
         self.check_removal(replaced, turn)?;
         match submission {
             Submission::Transfers(transfers) => {
-                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery))?
+                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery))?;
             }
             Submission::Put(put, _) => self.predict_put(put.queue, put.q_mgr, put.body.len())?,
             Submission::Nothing => {}

@@ -52,7 +52,7 @@ impl Submitter {
                 }
                 None => return Ok(resolved.deliveries),
                 Some(Interruption::Retry { after, .. }) if clock::instant() + after < deadline => {
-                    tokio::time::sleep(after).await
+                    tokio::time::sleep(after).await;
                 }
                 Some(Interruption::Retry { detail, .. } | Interruption::Stop(detail)) => {
                     return Err(Problem::refused(format!("the exits do not pass it now ({detail})")));

@@ -215,7 +215,7 @@ impl Operator<'_> {
             0 if chance(30) => return self.operate_in_bulk(|device| Operation::PauseDevice { device }).await,
             2 => return self.operate_in_bulk(|device| Operation::ResumeDevice { device }).await,
             0..=1 => Operation::PauseDevice { device },
-            2..=4 => Operation::ResumeDevice { device },
+            3..=4 => Operation::ResumeDevice { device },
             5 => Operation::DisableDevice { device, intake: Intake::Keep },
             6 => {
                 run.record_global(Event::RefuseNewMessages { device: index });

@@ -242,6 +242,9 @@ impl<'a> Batch<'a> {
             (None, _, None) => {
                 return Err(Problem::refused("it has no dead-letter header; redirect it, and name a queue"));
             }
+            (None, _, Some(letter)) if letter.header.dest_q_name.is_blank() => {
+                return Err(Problem::refused("its header names no queue; redirect it, and name a queue"));
+            }
             (None, _, Some(letter)) => {
                 self.selection.resolve(letter.header.dest_q_name, letter.header.dest_q_mgr_name).await?
             }
