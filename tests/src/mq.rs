@@ -206,7 +206,7 @@ pub fn reason<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Reason {
 pub fn as_dead_letter(reason: Reason, queue: &str, md: Mqmd, data: &[u8]) -> (Mqmd, Bytes) {
     let header = Mqdlh {
         reason,
-        dest_q_name: queue.parse().unwrap(),
+        dest_q_name: mq_wire::QName(Chars::truncated(queue)),
         dest_q_mgr_name: "QM1".parse().unwrap(),
         encoding: md.encoding,
         ccsid: md.ccsid,

@@ -107,6 +107,8 @@ pub(crate) struct Core {
     pub(super) last_report_refusal: Option<(Id, Reason)>,
     /// The message that is being copied to a group, so that not every step reads it.
     pub(super) cached_original: Option<(Id, store::ShareableRecord)>,
+    /// Closes when the last message to be dead-lettered or retried has been read and queued for the core.
+    pub(super) last_returned_read: Option<oneshot::Receiver<()>>,
     pub(super) copy_exits: super::delivery::copies::CopyExits,
     /// The last summary that could not be put, and the reason.
     pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
@@ -248,6 +250,7 @@ impl Core {
             dead_letter_refusal: None,
             last_report_refusal: None,
             cached_original: None,
+            last_returned_read: None,
             copy_exits: Default::default(),
             last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),

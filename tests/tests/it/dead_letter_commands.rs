@@ -148,6 +148,22 @@ fn letter_without_destination_needs_redirect() {
 }
 
 #[test]
+fn returned_backlog_keeps_its_order() {
+    let service = start("[devices]\nonboarding = 'listed'\nlisted = ['PUMP7']");
+    succeeds(&service, "seq 300 | gw amqsput ORDERS%PMUP7 GATE1", "");
+    service.wait_until_transferred();
+    let msg_ids = |owner| {
+        let page = get(&service, &format!("/{owner}/messages?limit=300"));
+        Vec::from_iter(page["items"].as_array().unwrap().iter().map(|message| message["message_id"].clone()))
+    };
+    let parked = msg_ids("park/PMUP7");
+    succeeds(&service, "gw park release PMUP7 && gw devices remove PMUP7 --mode return", "");
+    wait::until("the letters", Duration::from_secs(30), || (service.depth(DEAD) == 300).then_some(()));
+    succeeds(&service, "gw dead-letters redirect --device PMUP7 --to-device PUMP7", "300 dead letters");
+    assert!(parked.len() >= 100 && parked == msg_ids("devices/PUMP7"));
+}
+
+#[test]
 fn retry_reaches_remote_source() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();

@@ -10,6 +10,7 @@ use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
 use store::{BodyRef, Commit, Id, ShareableRecord, StoreError};
+use tokio::sync::oneshot;
 
 use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
@@ -68,7 +69,18 @@ impl Core {
     ) {
         let (sender, bodies) = (self.sender(), self.context.bodies.clone());
         let cached = self.cached_original.take_if(|(original, _)| *original == id);
+        // Dead letters and retries can be delivered later, so their reads must finish in order.
+        let (reading, finished) = oneshot::channel();
+        let previous = match pending {
+            PendingReport::DeadLetter(_) | PendingReport::Again => self.last_returned_read.replace(finished),
+            _ => None,
+        };
         self.context.tasks.spawn_job("reader for a pending report", async move {
+            let _reading = reading;
+            // Wait without a permit, which the previous job may need.
+            if let Some(previous) = previous {
+                _ = previous.await;
+            }
             let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
             let record = match cached {
                 Some((_, record)) => Ok(record),
