@@ -67,6 +67,7 @@ pub(crate) use operator::inspect::TraceResult;
 pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOperation, MessageOwner};
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};
+pub(crate) use operator::refusals::RefusedAction;
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitError};
 pub(crate) use presence::PresenceSettings;

@@ -262,7 +262,7 @@ pub(crate) struct AreaReport {
     /// Messages sent but not yet confirmed; included in `messages`.
     pub(crate) in_doubt: u64,
     /// Message outcomes by kind since the data directory was created.
-    pub(crate) ends: std::collections::BTreeMap<String, u64>,
+    pub(crate) ends: BTreeMap<String, u64>,
     /// Approximate memory used by the message index, in bytes.
     pub(crate) index_bytes: u64,
     /// Index size above which idle devices are evicted from memory (`index_bytes_max` in the `store`
@@ -285,7 +285,7 @@ pub(crate) struct AreaReport {
     /// Loads that rebuilt the index from the journal.
     pub(crate) rebuilds: u64,
     /// The number of devices in each state.
-    pub(crate) states: std::collections::BTreeMap<String, u64>,
+    pub(crate) states: BTreeMap<String, u64>,
     /// Of the devices that need attention, the ten with the most messages.
     pub(crate) attention: Vec<DeviceReport>,
 }
@@ -320,7 +320,7 @@ pub(crate) struct DeviceReport {
     /// The current incarnation of the device's local store.
     pub(crate) incarnation: u32,
     /// Message outcomes and puts by kind since the device was created.
-    pub(crate) counters: std::collections::BTreeMap<String, u64>,
+    pub(crate) counters: BTreeMap<String, u64>,
     /// The id that the device logs in with. Its name has `_` for each `-` and `:` in it.
     #[serde(default)]
     pub(crate) id: String,

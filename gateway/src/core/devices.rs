@@ -21,7 +21,7 @@ use super::command::{
 };
 use super::event_loop::{Core, Turn};
 use super::lanes::Lane;
-use crate::core::DeviceCommand;
+use crate::core::{DeviceCommand, RefusedAction};
 use crate::settings::QueueAddress;
 
 /// The property with the authenticated id of the device that put a message.
@@ -98,7 +98,11 @@ impl Core {
     /// Applies one put. Returns `false`, without responding, if it was refused temporarily and is still undecided.
     fn apply_device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
         let DevicePut { request, sequence, device, body, mut options } = put;
+        let to = body.as_ref().ok().map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
         let mut written = self.write_or_dead_letter(device, body, &mut options, true, turn);
+        if let Some(to) = to {
+            self.inspector.refusals.record_put(device, to, written.outcome.err());
+        }
         let entry = match written.outcome {
             Ok(entry) => entry,
             Err(reason) => {
@@ -106,7 +110,7 @@ impl Core {
                 if is_temporary(reason) {
                     return false;
                 }
-                self.record_refused_put(device, "a put", &written.msg_id, reason);
+                self.record_refused_put(device, RefusedAction::Put, &written.msg_id, reason);
                 self.area.put_refused(
                     conn,
                     request,
@@ -236,12 +240,7 @@ impl Core {
     fn commit_put(&mut self, device: DeviceName, mut written: UncommittedPut, turn: &mut Turn) {
         match written.dead_letter_reason {
             Some(reason) => {
-                self.record_refused_put(
-                    device,
-                    "a put, which is now a dead letter,",
-                    &written.msg_id,
-                    reason,
-                );
+                self.record_refused_put(device, RefusedAction::DeadLetteredPut, &written.msg_id, reason);
             }
             None => {
                 self.area.note_put(&device, &written.msg_id, None);
@@ -321,7 +320,7 @@ impl Core {
     fn record_refused_put(
         &mut self,
         device: DeviceName,
-        action: &'static str,
+        action: RefusedAction,
         msg_id: &MsgId,
         reason: Reason,
     ) {

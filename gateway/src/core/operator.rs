@@ -9,6 +9,7 @@ pub(super) mod listing;
 mod name_suggestion;
 pub(super) mod operate;
 mod predict;
+pub(super) mod refusals;
 mod route;
 pub(super) mod scan;
 mod states;

@@ -43,7 +43,7 @@ pub(super) use wills::put_wills;
 use super::core_connection::{ClientOrigin, CoreConnection, Failure, ProtocolOutput};
 use super::pending_logins::PendingLogin;
 use super::{DeviceServer, handshake};
-use crate::core::{Command, CoreHandle, Lane, SessionCommand};
+use crate::core::{Command, CoreHandle, Lane, RefusedAction, SessionCommand};
 use crate::net::{AcceptedConnection, Pipe, PipeIo};
 use crate::settings::{DeviceListener, IdentitySource};
 use crate::{clock, telemetry};
@@ -329,7 +329,7 @@ async fn accept<'a>(
 
 /// Returns the command that records a refusal for `devices show`. Use it only for an authenticated client.
 fn refusal_command(id: DeviceId, detail: String) -> SessionCommand {
-    SessionCommand::Refused { device: id.name(), action: "an MQTT connection with this name", detail }
+    SessionCommand::Refused { device: id.name(), action: RefusedAction::MqttConnection, detail }
 }
 
 /// Reports the reason for closing to the client, the log and `devices show`, and closes the connection.
@@ -373,7 +373,8 @@ async fn close_connection(
         Err(CloseReason::Fault(fault)) => {
             tracing::info!(device, why = fault.text, "connection closed");
             wire.refuse(&fault, None);
-            if let Some(id) = id.filter(|_| wire.is_accepted()) {
+            // A busy gateway is no fault of the device, and the core records which put has to wait.
+            if let Some(id) = id.filter(|_| wire.is_accepted() && fault.code != reason::SERVER_BUSY) {
                 let refused = refusal_command(id, fault.text);
                 // Ignore the error: if the core has stopped, the refusal cannot be recorded.
                 let _ = core.send(Lane::Control, Command::Session(refused)).await;

@@ -15,7 +15,7 @@ pub(crate) const BATCH_OPERATIONS_MAX: usize = 1_000;
 pub(crate) enum DeviceState {
     /// Refused, full, stuck or no-token.
     Attention,
-    /// Its last login or subscription was refused.
+    /// Its last login, subscription or delivery was refused.
     Refused,
     /// At its message limit, or within a tenth of its byte limit.
     Full,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use integration_tests::mqtt::{Client, Packet, QoS, connect, publish};
 use integration_tests::peers::Peers;
 use integration_tests::service::Service;
 use integration_tests::wait;
@@ -152,4 +153,36 @@ fn group_move_resumes_after_outage() {
         "echo forwarded | gw send DEV8 Q && sim pull --device DEV8 --state s --limit 1 --wait 30",
         "forwarded",
     );
+}
+
+#[test]
+fn refused_puts_are_reported_without_changing_state() {
+    let mut service = Service::prepare(GATEWAY).with_protocols();
+    service.restart();
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    for (block, unblock, reason) in
+        [("MAXDEPTH(0)", "MAXDEPTH(9)", "2053"), ("PUT(DISABLED)", "PUT(ENABLED)", "2051")]
+    {
+        service.mqsc(&format!("ALTER QLOCAL(DEV.QUEUE.1) {block}"));
+        client.send(Packet::Publish(publish("devices/DEV1/out/DEV.QUEUE.1", QoS::AtLeastOnce, 1, "sale")));
+        service.wait_until_problem("device DEV1 could not send to DEV.QUEUE.1");
+        succeeds(&service, "gw devices show DEV1", &format!("{reason} (MQRC"));
+        service.mqsc(&format!("ALTER QLOCAL(DEV.QUEUE.1) {unblock}"));
+        assert!(matches!(client.receive(), Packet::PubAck(_)));
+        assert_eq!(service.problems(), "");
+    }
+    let dead_letter = |client: &mut Client, depth| {
+        client.send(Packet::Publish(publish("devices/DEV1/out/NOWHERE", QoS::AtMostOnce, 0, "sale")));
+        wait::until("the letter", Duration::from_secs(30), || {
+            (service.depth("DEV.DEAD.LETTER.QUEUE") == depth).then_some(())
+        });
+    };
+    dead_letter(&mut client, 1);
+    assert_eq!(in_state(&service, "refused"), "");
+    client.subscribe("devices/DEV1/in/#", QoS::AtMostOnce);
+    client.sync();
+    dead_letter(&mut client, 2);
+    assert_eq!(in_state(&service, "refused"), "DEV1");
+    client.subscribe("devices/DEV1/in/orders", QoS::AtLeastOnce);
+    succeeds(&service, "gw devices show DEV1", r#""devices/DEV1/in/orders" at QoS 1"#);
 }

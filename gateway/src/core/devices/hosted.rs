@@ -8,6 +8,7 @@ use store::{Commit, DiskSpace, Position};
 use tokio::sync::oneshot;
 
 use super::is_temporary;
+use crate::core::RefusedAction;
 use crate::core::command::DevicePut;
 use crate::core::event_loop::{Core, Turn, reply};
 
@@ -35,7 +36,7 @@ pub(crate) enum SessionCommand {
     /// [`mqe::area::Area::select_put_incarnation`].
     SetPutNumbering { conn: ConnId, reserved: Option<Incarnation>, responder: oneshot::Sender<bool> },
     /// Records a refusal that happened outside the core, for `devices show`.
-    Refused { device: DeviceName, action: &'static str, detail: String },
+    Refused { device: DeviceName, action: RefusedAction, detail: String },
     /// Requests the wills that are due.
     DueWills { responder: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
     /// Requests the wills that must be processed before a device's new connection publishes.
@@ -136,7 +137,7 @@ impl Core {
         }
         self.record_refused_put(
             device,
-            if will.is_some() { "its will" } else { "a put" },
+            if will.is_some() { RefusedAction::Will } else { RefusedAction::Put },
             &written.msg_id,
             reason,
         );

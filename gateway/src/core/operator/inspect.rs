@@ -10,8 +10,8 @@ use mqe::area::{
 use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
 
-use super::diagnose::RefusalLog;
 use super::listing::DeviceListBuilder;
+use super::refusals::RefusalLog;
 use super::scan::DeviceScan;
 use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn, reply};

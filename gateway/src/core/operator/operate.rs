@@ -115,7 +115,7 @@ impl Core {
         let device = self.resolve_device(device)?;
         self.area.reset_device(&device, &mut turn.batch)?;
         self.inspector.refusals.clear_reset_needed(&device);
-        Ok(vec![format!("the next login of device {device} will be accepted with a new incarnation")])
+        Ok(vec![format!("the next login of device {device} will be accepted, whatever state it has stored")])
     }
 
     /// Releases or purges the messages parked for one device, or for all.

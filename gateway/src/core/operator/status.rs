@@ -170,6 +170,7 @@ impl Core {
             self.outbox.targets().filter_map(|source| self.restored_outbox_notice(source)),
         );
         report.add_problems(ProblemKind::RefusedDevices, self.inspector.refusals.describe_lockouts());
+        report.add_problems(ProblemKind::Queue, self.inspector.refusals.describe_blocked_put());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.queue_manager.unmatchable_rules());
         report

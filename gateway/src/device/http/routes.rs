@@ -28,7 +28,7 @@ use super::headers::{MediaType, content_encoding, if_match};
 use super::session::{Call, Reply, Sessions, unavailable};
 use super::{Connection, origin};
 use crate::clock;
-use crate::core::{Command, Lane, MemoryPermit, SessionCommand};
+use crate::core::{Command, Lane, MemoryPermit, RefusedAction, SessionCommand};
 use crate::device::DeviceServer;
 use crate::device::core_connection::Refusal;
 use crate::device::metadata::{self, Metadata};
@@ -358,7 +358,7 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
             tracing::info!(device = %device.id, why = problem.text, "a put was refused");
             let refused = SessionCommand::Refused {
                 device: device.id.name(),
-                action: "a put",
+                action: RefusedAction::Put,
                 detail: problem.text.clone(),
             };
             // Ignore the error: if the core has stopped, the refusal cannot be recorded.

@@ -26,7 +26,7 @@ use super::takeover::{TakeoverTicket, TakeoverWaiter};
 use super::topics::TopicMapper;
 use super::wire::{PacketStream, ack, release_ack};
 use crate::clock;
-use crate::core::{Command, DeviceOutput, Lane, SessionCommand, Stopped, SubscriptionUpdate};
+use crate::core::{Command, DeviceOutput, Lane, RefusedAction, SessionCommand, Stopped, SubscriptionUpdate};
 use crate::device::core_connection::{
     COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, wait_for_puts,
 };
@@ -65,7 +65,7 @@ pub(super) struct Session<'a> {
     get: RequestId,
     is_get_due: bool,
     /// The last refusal, until it is reported to the core.
-    last_refusal: Option<(&'static str, String)>,
+    last_refusal: Option<(RefusedAction, String)>,
     /// The keep-alive timeout: one and a half keep-alive intervals.
     keep_alive_timeout: Option<Duration>,
     had_expiry: bool,
@@ -455,7 +455,7 @@ impl<'a> Session<'a> {
         let (refusal_mode, topic, payload) =
             (self.inbound.refusal_mode, publish.topic.clone(), publish.payload.clone());
         let put = publish::to_put(&self.topics, publish, clock::now().wall_ms).or_else(|fault| {
-            self.record_refusal("a publication", &fault);
+            self.record_refusal(RefusedAction::Publication, &fault);
             let is_reported = refusal_mode.has_reason_code(qos) || refusal_mode == RefusalMode::Disconnect;
             if is_reported { Err(fault) } else { publish::to_dead_letter(&topic, payload, fault) }
         });
@@ -545,7 +545,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn record_refusal(&mut self, action: &'static str, fault: &MqttError) {
+    fn record_refusal(&mut self, action: RefusedAction, fault: &MqttError) {
         tracing::info!(device = %self.topics.id, why = fault.text, "{action} was refused");
         self.last_refusal = Some((action, fault.text.clone()));
     }

@@ -5,20 +5,24 @@ use super::list::{format_last_seen, format_state};
 use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, format_pairs, time_and_age};
+use crate::schema::connection::ConnectionReport;
 use crate::schema::{DeviceDiagnosis, DeviceIdentity};
 
 pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };
     let path = format!("/devices/{}", percent_encode(device));
-    // Ignore errors, because an older service lacks this route and the main request reports any other
+    // Ignore errors, because an older service lacks these routes and the main request reports any other
     // failure.
     let identity = output.service.get_json(&format!("{path}/identity")).and_then(|json| parse(&json)).ok();
-    output.print(&path, |diagnosis| format_device(diagnosis, identity))
+    let connection =
+        output.service.get_json(&format!("{path}/connection")).and_then(|json| parse(&json)).ok();
+    output.print(&path, |diagnosis| format_device(diagnosis, identity, connection))
 }
 
 fn format_device(
     DeviceDiagnosis { device, why, .. }: DeviceDiagnosis,
     identity: Option<DeviceIdentity>,
+    connection: Option<ConnectionReport>,
 ) -> String {
     let format_time = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
@@ -29,6 +33,9 @@ fn format_device(
         lines.extend(address.map(|address| ("last address", address)));
         lines.extend((!groups.is_empty()).then(|| ("groups", groups.join(", "))));
     }
+    let subscriptions = connection.into_iter().flat_map(|connection| connection.subscriptions);
+    lines
+        .extend(subscriptions.map(|each| ("subscription", format!("{:?} at QoS {}", each.filter, each.qos))));
     lines.extend(device.class.clone().map(|class| ("class", class)));
     lines.extend([
         ("state", format_state(&device)),
@@ -48,7 +55,7 @@ fn format_device(
     lines.extend(counted.map(|(kind, count)| (kind.as_str(), count.to_string())));
     let mut text = format_pairs(&lines);
     if !why.is_empty() {
-        text += "\nWhy it is not receiving messages:\n";
+        text += "\nDiagnosis:\n";
         text += &format_pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
     }
     text

@@ -12,6 +12,7 @@ use rmqtt_codec::v5::Packet;
 use super::Session;
 use super::selection::AddressedMessage;
 use crate::clock;
+use crate::core::RefusedAction;
 use crate::device::mqtt::publish;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::wire::PacketStream;
@@ -76,7 +77,7 @@ impl Session<'_> {
     /// Rejects a message that cannot be sent.
     fn dead_letter(&mut self, slot: InFlightSlot, head: &MessageHead, reason: Reason, cause: &str) {
         let text = format!("message {} {cause}, and is a dead letter", head.uid);
-        self.record_refusal("a delivery", &MqttError::new(reason::UNSPECIFIED, text));
+        self.record_refusal(RefusedAction::Delivery, &MqttError::new(reason::UNSPECIFIED, text));
         self.complete_delivery(slot.packet, Some(frame::Refusal::Rejected(reason)));
     }
 }

@@ -11,7 +11,7 @@ use rmqtt_codec::v5::{
 use store::Id;
 
 use super::Session;
-use crate::core::{self, Candidate, MemoryPermit, SubscriptionUpdate};
+use crate::core::{self, Candidate, MemoryPermit, RefusedAction, SubscriptionUpdate};
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::replies;
 use crate::device::mqtt::template::TopicError;
@@ -60,7 +60,7 @@ impl Session<'_> {
         for (filter, options) in topic_filters {
             let code = self.topics.subscribe(&filter, options.qos.value()).unwrap_or_else(|fault| {
                 if ack.reason_string.is_none() {
-                    self.record_refusal("a subscription", &fault);
+                    self.record_refusal(RefusedAction::Subscription, &fault);
                     ack.reason_string = Some(fault.text.into());
                 }
                 fault.code
