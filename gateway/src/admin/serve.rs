@@ -191,7 +191,7 @@ async fn serve_socket(
         tracing::warn!(%peer, "refused an admin connection without TLS");
         let refuse = async || {
             let problem = Problem::malformed(
-                "this listener requires TLS; use https, or pass --ca FILE or the service's --config",
+                "this listener requires TLS; use https in a browser, or pass --ca FILE or the service's --config to a command",
             );
             ([(header::CONNECTION, "close")], problem)
         };

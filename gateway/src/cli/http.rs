@@ -123,7 +123,7 @@ impl Response {
         match self.status {
             200 => Ok(self.body),
             401 => anyhow::bail!(
-                "{}; if the service uses another data directory, pass --data DIR",
+                "{}; commands take the token from MQE_ADMIN_TOKEN; if the service uses another data directory, pass --data DIR",
                 self.body.trim()
             ),
             _ => anyhow::bail!(self.detail()),

@@ -77,6 +77,9 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
         None => "kept at this gateway".to_owned(),
     };
     let Some(list) = selection.read_devices(&verb, ListPurpose::Select, &[])? else { return Ok(()) };
+    if let Some(to) = args.to.as_ref().filter(|_| !output.json) {
+        eprintln!("note: messages to groups are not forwarded; send them to gateway {to} as well");
+    }
     let mut outcome = selection.apply_in_batches(&list.devices, operation)?;
     if waits {
         wait_for_all(args, &mut outcome)
@@ -129,7 +132,7 @@ fn report_move(args: &MoveArgs, device: &str) -> anyhow::Result<()> {
     let summary = match (wait_for_move(args, device)?, args.abandon) {
         (Some(gateway), false) => format!(
             "device {device} was moved to gateway {gateway}; messages that still arrive here are \
-             forwarded"
+             forwarded, except those to groups"
         ),
         (None, true) => {
             format!("the move was abandoned: device {device} is served here, with all its messages")

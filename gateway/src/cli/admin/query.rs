@@ -17,7 +17,7 @@ pub(in crate::cli) struct QueryArgs {
 }
 
 pub(in crate::cli) fn run(args: &QueryArgs) -> anyhow::Result<()> {
-    let route = args.route.trim_start_matches('/');
+    let route = args.route.trim_start_matches('/').trim_start_matches("v1/");
     anyhow::ensure!(
         route.bytes().all(|byte| byte.is_ascii_graphic()),
         "the route must be URL-encoded: write a space as %20"

@@ -180,11 +180,17 @@ impl TokenArgs {
             save_tokens(file, secrets.concat().as_bytes())
                 .with_context(|| format!("cannot create {}", file.display()))?;
         }
+        let regroup = match groups.is_empty() {
+            true => "",
+            false => {
+                ", without --group-column; then run `groups import` with the original --file and --group-column"
+            }
+        };
         let progress = |applied| match &self.out {
             // The tokens of an unanswered request may already be in effect, so the same ones must be sent again.
             Some(file) if file.exists() => {
                 format!(
-                    "{applied} of {} (to resume, use --file {}, which has their tokens)",
+                    "{applied} of {} (to resume, use --file {}, which has their tokens{regroup})",
                     count(lines.len(), "device"),
                     file.display()
                 )

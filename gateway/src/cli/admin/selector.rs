@@ -163,7 +163,10 @@ fn find(service: &ServiceArgs, query: DeviceQuery) -> anyhow::Result<Vec<Selecte
     }
 }
 
-fn name_or_pattern(text: &str) -> Result<String, InvalidDeviceId> {
+fn name_or_pattern(text: &str) -> anyhow::Result<String> {
+    if let Some(group) = text.strip_prefix('/') {
+        anyhow::bail!("select a group with --group {group}");
+    }
     let id = DeviceId::new(&text.replace('*', "_"))?;
     Ok(if text.contains('*') { text.to_owned() } else { id.to_string() })
 }

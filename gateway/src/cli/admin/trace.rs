@@ -69,8 +69,8 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     }
     anyhow::ensure!(
         report.held_for.is_some() || !report.events.is_empty(),
-        "no record of {id}: {history_note}; the message may be older (try `messages list DEVICE`), or on a transmission \
-         or dead-letter queue (try `amqsbcg`)"
+        "no record of {id}: {history_note}; the message may be older (try `messages list DEVICE`), or still on the \
+         transmission queue (try `sources list`), or a dead letter (try `dead-letters list`)"
     );
     Ok(())
 }

@@ -181,7 +181,7 @@ fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
             plan.passwords.iter().collect(),
         ),
         (
-            "These devices were moved to another gateway, but the restore brought them back",
+            "These devices were moved to another gateway, but the restore brought them back; remove them here (`devices remove`)",
             plan.moved.iter().collect(),
         ),
         ("Add these operators again (`operators add`)", plan.added_operators.iter().collect()),

@@ -167,7 +167,7 @@ pub(super) fn parse_trace_subject(name: &str) -> (Option<TraceKey>, Option<Devic
 pub(super) fn unknown_trace_subject(name: &str) -> Problem {
     Problem::malformed(format!(
         "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
-         a uid or a MsgId (48 hexadecimal digits)"
+         a uid or a MsgId (48 hexadecimal digits); trace the messages of a removed device by their ids"
     ))
 }
 

@@ -228,7 +228,7 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         }
         Operation::AbandonMove { device } => Arc::new(move |core| core.predict_abandonment(&device)),
         Operation::ResetDevice { device } => {
-            change(device, "accepted with a new incarnation at its next login")
+            change(device, "accepted at its next login, whatever state it has stored")
         }
     };
     Ok(backend.core.query(move |core| prediction(core)).await??)
