@@ -29,7 +29,7 @@ const MIXED_PAGES: [&str; 10] = [
 ];
 
 pub(crate) async fn run(table: &mut Table) {
-    let config = "[[class]]\nname = 'shops'\npattern = 'DEV*'\n[[group]]\nname = 'north'\npattern = 'DEV*1'";
+    let config = "[[class]]\nname = 'shops'\npattern = 'DEV*'\n[[group]]\nname = 'north'\npattern = 'DEV01*'";
     let mut service = Service::prepare(&program()).with_config(config);
     service.restart();
     let bulk = scaled(DEVICES / 10);

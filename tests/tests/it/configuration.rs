@@ -123,6 +123,6 @@ fn api_errors_and_enrolment_summary_are_informative() {
     let output = command(&service, &["devices", "enrol", "--file", "names", "--out", "tokens"]);
     assert_eq!(
         String::from_utf8(output.stderr).unwrap(),
-        "11 devices are enrolled; their tokens are in tokens\n"
+        "11 devices will be enrolled: PUMP0, PUMP1, ... PUMP10\n11 devices are enrolled; their tokens are in tokens\n"
     );
 }

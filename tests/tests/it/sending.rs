@@ -4,6 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::device::Device;
+use integration_tests::ha::{Nodes, Role};
+use integration_tests::postgres::Cluster;
 use integration_tests::process::Process;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
@@ -40,7 +42,11 @@ pub(crate) fn get(service: &Service, path: &str) -> Value {
 fn follow(service: &Service, args: &[&str]) -> Process {
     let mut command = Command::new(GATEWAY);
     command.args(["trace", "--follow", "--json"]).args(args).arg("--data").arg(service.data());
-    let follower = Process::start(&format!("follower{}", args.concat()), command, service.folder());
+    start_follower(&format!("follower{}", args.concat()), command, service)
+}
+
+fn start_follower(name: &str, command: Command, service: &Service) -> Process {
+    let follower = Process::start(name, command, service.folder());
     wait::until("the follower", TIMEOUT, || follower.log().contains("following").then_some(()));
     follower
 }
@@ -155,4 +161,31 @@ fn slow_follower_is_told_of_gap() {
     assert!(page["missed"] == true && page["events"].as_array().unwrap().len() == 4, "{page}");
     let page = after(page);
     assert!(page["missed"] == false && page["events"][0].is_null(), "{page}");
+}
+
+#[test]
+fn daily_work_continues_through_takeover() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = Nodes::start(GATEWAY, &cluster, 2, "");
+    let token = succeeds(&nodes[0], "gw operators add olga --role admin 2>/dev/null", "");
+    let all = nodes.list(Service::admin);
+    let mut command = Command::new("env");
+    command.arg(format!("MQE_ADMIN_TOKEN={}", token.trim()));
+    command.args([GATEWAY, "trace", "--follow", "--json", "--admin", &all]);
+    let mut follower = start_follower("follower", command, &nodes[1]);
+    crate::redrive::put_dead_letter(&nodes[0], "Q%DEV2", "GATE1");
+    succeeds(
+        &nodes[0],
+        "gw send DEV1 Q --empty && gw dead-letters retry --all && gw devices pause 'DEV*' --yes",
+        "",
+    );
+    expect_events(&mut follower, &[("DEV1", "stored"), ("DEV2", "stored")]);
+
+    nodes[0].destroy();
+    nodes[1].wait_until(Role::Active);
+    succeeds(&nodes[1], &format!("gw send DEV3 Q --empty --admin {all}"), "");
+    expect_events(&mut follower, &[("DEV3", "stored")]);
+    let area = &nodes[1].status()["area"];
+    assert!(area["messages"] == 3 && area["states"]["paused"] == 2, "{area}");
+    assert_eq!(nodes[1].depth("DEV.DEAD.LETTER.QUEUE"), 0);
 }
