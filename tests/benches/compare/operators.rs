@@ -120,5 +120,6 @@ fn watch(service: &mut Service, pages: &[String]) -> f64 {
         }
         wait::pause((PUT_INTERVAL * step).saturating_sub(started.elapsed()));
     }
+    assert!(follower.iter().all(|follower| follower.log().trim_end().ends_with("Ctrl-C to stop")));
     100.0 * (used() - before).div_duration_f64(started.elapsed())
 }

@@ -141,6 +141,14 @@ struct OffloadedQueue {
     loading: bool,
 }
 
+/// A device's offloaded messages. Those that are not waiting are being purged.
+#[derive(Default)]
+pub(super) struct OffloadedBacklog {
+    pub(super) count: usize,
+    pub(super) waiting: usize,
+    pub(super) first_id: Option<Id>,
+}
+
 impl OffloadedQueue {
     fn new(&Summary { messages, bytes, first, last, next_expiry_ms }: &Summary) -> Self {
         Self {
@@ -200,14 +208,16 @@ impl OffloadedQueues {
             .map_or(0, |offloaded| offloaded.count)
     }
 
-    /// Returns the number of offloaded messages that are being purged.
-    pub(super) fn purging_count(&self, number: u32) -> usize {
-        self.count(number) - self.waiting_count(number)
+    /// Returns the counts for a device's view in one lookup, because scans need them for every device.
+    pub(super) fn backlog(&self, number: u32) -> Option<OffloadedBacklog> {
+        let &OffloadedQueue { count, first, is_purging, .. } = self.queues.get(&number)?;
+        let waiting = if is_purging { 0 } else { count };
+        Some(OffloadedBacklog { count, waiting, first_id: (waiting > 0).then_some(first) })
     }
 
     /// Returns the lowest offloaded id, unless the messages are being purged.
     pub(super) fn first_id(&self, number: u32) -> Option<Id> {
-        self.queues.get(&number).filter(|_| self.waiting_count(number) > 0).map(|offloaded| offloaded.first)
+        self.backlog(number)?.first_id
     }
 
     /// Returns the highest offloaded id, unless the messages are being purged.

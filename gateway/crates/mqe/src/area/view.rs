@@ -194,23 +194,22 @@ impl Area {
     }
 
     fn view(&self, device: &Device) -> DeviceView {
-        let first = device.queue.first().filter(|_| !self.offloaded.contains(device.number));
+        let offloaded = self.offloaded.backlog(device.number);
+        let first = device.queue.first().filter(|_| offloaded.is_none());
+        let offloaded = offloaded.unwrap_or_default();
         let in_doubt = device.active.as_ref().and_then(|active| active.in_doubt.keys().next().copied());
-        let oldest = [in_doubt, device.queue.first_id(), self.offloaded.first_id(device.number)]
-            .into_iter()
-            .flatten()
-            .min();
+        let oldest = [in_doubt, device.queue.first_id(), offloaded.first_id].into_iter().flatten().min();
         DeviceView {
             name: device.name,
             listed: device.flags.contains(Flags::LISTED),
             class: self.classes().class_for(&device.name).map(|class| class.name.clone()),
             standing: device.access_state(),
             rotating: self.previous_tokens.contains_key(&device.number),
-            waiting: device.queue.len() + self.offloaded.waiting_count(device.number),
-            away: self.offloaded.count(device.number),
+            waiting: device.queue.len() + offloaded.waiting,
+            away: offloaded.count,
             in_doubt: device.in_doubt_count(),
             arriving: device.uncommitted as usize,
-            clearing: device.purging_count() + self.offloaded.purging_count(device.number),
+            clearing: device.purging_count() + offloaded.count - offloaded.waiting,
             tombstones: device.active.as_ref().map_or(0, |active| active.tombstones.len())
                 + self.moves.tombstones(device.number),
             moving: self.moves.view(device.number),
@@ -226,7 +225,7 @@ impl Area {
             session: device.link().map(|link| (link.conn, link.session)),
             resumed: device.link().is_some_and(|link| link.resumed),
             incarnation: device.active_incarnation,
-            counters: device.counters(self.offloaded.count(device.number)),
+            counters: device.counters(offloaded.count),
         }
     }
 }
