@@ -177,6 +177,7 @@ fn refused_puts_are_reported_without_changing_state() {
             (service.depth("DEV.DEAD.LETTER.QUEUE") == depth).then_some(())
         });
     };
+    succeeds(&service, "gw send DEV1 ORDERS --empty", "");
     dead_letter(&mut client, 1);
     assert_eq!(in_state(&service, "refused"), "");
     client.subscribe("devices/DEV1/in/#", QoS::AtMostOnce);

@@ -167,7 +167,8 @@ fn slow_follower_is_told_of_gap() {
 fn daily_work_continues_through_takeover() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, "");
-    let token = succeeds(&nodes[0], "gw operators add olga --role admin 2>/dev/null", "");
+    let add = format!("gw operators add olga --role admin --config {:?} 2>/dev/null", nodes[0].config_file());
+    let token = succeeds(&nodes[0], &add, "");
     let all = nodes.list(Service::admin);
     let mut command = Command::new("env");
     command.arg(format!("MQE_ADMIN_TOKEN={}", token.trim()));
