@@ -282,8 +282,11 @@ impl Console {
                 let job = session.job(id)?;
                 if job.start(form, api).await? {
                     let (job, api) = (Arc::clone(&job), api.clone());
-                    let work =
-                        self.stop.clone().run_until_cancelled_owned(async move { job.run(&api).await });
+                    let (shared, token) = (Arc::clone(&self.shared), session.token.clone());
+                    let work = self
+                        .stop
+                        .clone()
+                        .run_until_cancelled_owned(async move { job.run(api, &shared, &token).await });
                     let _ = tokio::time::timeout(JOB_WAIT_MAX, self.shared.tracker.spawn(work)).await;
                 }
                 if !job.is_finished() {

@@ -4,6 +4,10 @@ use serde_json::Value;
 
 use super::human;
 
+/// The columns of an exported device list.
+pub(crate) const DEVICE_COLUMNS: &str =
+    "id class states connected waiting in_doubt bytes oldest_ms last_seen_ms";
+
 /// Formats one record, including its line ending.
 pub(crate) fn line(cells: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());

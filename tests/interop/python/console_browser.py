@@ -54,6 +54,21 @@ class Tasks(ConsoleTest):
         self.open(message)
         self.assertIn("Delivered", self.text("#history"))
 
+    def test_double_click_sends_once(self) -> None:
+        self.open("device?name=MANY077")
+        self.fill("queue", "ORDERS")
+        self.fill("data", "once")
+        self.script("addEventListener('submit', event => sessionStorage.sent = +(sessionStorage.sent ?? 0) + !event.defaultPrevented)")
+        self.navigate(lambda: self.script("[1, 2].forEach(() => arguments[0].form.requestSubmit())", self.find("[name=data]")))
+        self.assertEqual(self.script("sessionStorage.sent"), "1")
+
+    def test_back_skips_a_confirmation(self) -> None:
+        self.open("device?name=MANY078")
+        self.press("Issue a new token")
+        self.confirm("Issue a new token")
+        self.browser.back()
+        self.until(lambda: "MANY078" in self.text("h1"))
+
     def test_only_obstacles_are_warnings(self) -> None:
         self.open("device?name=MARKUP")
         self.press("Pause")

@@ -9,6 +9,7 @@ use integration_tests::console::{between, log_in, request};
 use integration_tests::device::Device;
 use integration_tests::linked::app;
 use integration_tests::mq::{as_dead_letter, persistent};
+use integration_tests::peers::Peers;
 use integration_tests::process::{self, Process};
 use integration_tests::service::Service;
 use integration_tests::{tools, wait};
@@ -149,7 +150,7 @@ fn operator_fixes_faults_in_chromium() {
     assert!(stuck.wait(TIMEOUT).assert_success().stdout.contains("from the console"));
     assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1);
     assert_eq!(app(&service).drain("DEV.QUEUE.2")[0].data, "retried");
-    for device in ["MARKUP", "UNKNOWN-1", "STRAY", "MANY099"] {
+    for device in ["MARKUP", "UNKNOWN-1", "STRAY", "MANY099", "MANY077"] {
         assert_eq!(service.device(device).unwrap()["waiting"], 1, "{device}");
     }
     let token = service.folder().join("token");
@@ -206,11 +207,27 @@ fn jobs_and_exports_span_batches() {
     let admin = Operator::new(&service, "admin");
     assert!(admin.finish(&admin.count("pause-device", "devices"), "").contains("Paused 1,001 devices."));
     let export = admin.open("devices?state=paused&download=csv");
-    assert_eq!((export.matches("\nTILL-").count(), export.matches("id,name,").count()), (1_001, 1));
+    assert_eq!((export.matches("\nTILL-").count(), export.matches("id,class,").count()), (1_001, 1));
     let page = admin.finish(&admin.count("move-device", "devices?name=till-00"), "to=GATE2");
     assert!(
         page.contains("10 devices could not be changed") && page.contains("GATE2 is not known"),
         "{page}"
+    );
+}
+
+#[test]
+fn jobs_skip_moved_devices_and_refuse_mistakes() {
+    let peers = Peers::start(GATEWAY);
+    enrol(&peers.gateways[0], "DEV", 3);
+    peers.move_device(0, "DEV000 --to GATE2").assert_success();
+    let admin = Operator::new(&peers.gateways[0], "admin");
+    let job = admin.count("remove-from-group", "devices");
+    assert!(admin.submit(&format!("do=start-job&id={job}&group=nroth")).contains("does not match any"));
+    let job = admin.count("remove-device", "devices");
+    assert!(admin.finish(&job, "").contains("removal of 2 devices"));
+    assert!(admin.submit(&format!("do=start-job&id={job}")).contains("was not repeated"));
+    assert!(
+        admin.finish(&admin.count("remove-device", "devices?state=moved"), "").contains("removal of DEV000")
     );
 }
 

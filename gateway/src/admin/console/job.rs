@@ -11,6 +11,8 @@ use super::api_client::ApiClient;
 use super::fields::Fields;
 use super::list::{List, items};
 use super::session::lock;
+use crate::admin::access::identify_operator;
+use crate::admin::router::Shared;
 use crate::schema::Problem;
 
 const BATCH_DEVICES: usize = 1_000;
@@ -111,14 +113,19 @@ impl Job {
     }
 
     /// Confirms the job, or continues it with its earlier options. Returns whether the caller must [`Self::run`] it,
-    /// which is not so if the form was submitted twice.
+    /// which is not so if it is already running.
     pub(super) async fn start(&self, options: &Fields, api: &ApiClient) -> Result<bool, Problem> {
         if self.is_unconfirmed() {
             match (&self.selection, &*self.action) {
                 (Selection::Letters(request), "redirect") => {
                     api.post(LETTER_ACTIONS, &letter_request(request, options, Value::Null, true)).await?;
                 }
-                (_, "add-to-group" | "remove-from-group") => check_group(options, api).await?,
+                (_, "add-to-group") => check_group(options, api).await?,
+                (_, "remove-from-group") => {
+                    check_group(options, api).await?;
+                    let group = api.get(&["groups", options.get("group")], &[]).await;
+                    group.map_err(|problem| problem.with_field("group"))?;
+                }
                 _ => {}
             }
         }
@@ -126,6 +133,9 @@ impl Job {
         match progress.state {
             JobState::Counted => progress.options = options.clone(),
             JobState::Stopped => progress.error = None,
+            JobState::Finished => {
+                return Err(Problem::refused("this action has already finished, and was not repeated"));
+            }
             _ => return Ok(false),
         }
         progress.state = JobState::Running;
@@ -148,12 +158,14 @@ impl Job {
         lock(&self.progress).state == JobState::Finished
     }
 
-    pub(super) async fn run(&self, api: &ApiClient) {
+    /// Works through the batches, for as long as the operator's token is valid.
+    pub(super) async fn run(&self, mut api: ApiClient, shared: &Shared, token: &str) {
         let options = lock(&self.progress).options.clone();
-        loop {
+        while let Some(operator) = identify_operator(shared, token.as_bytes(), super::AUDIT_INTERFACE).await {
+            api.bearer = operator;
             let cursor = lock(&self.progress).cursor.clone();
             let outcome = match &self.selection {
-                Selection::Devices(names) => self.device_batch(names, &options, &cursor, api).await,
+                Selection::Devices(names) => self.device_batch(names, &options, &cursor, &api).await,
                 Selection::Letters(request) => {
                     api.post(LETTER_ACTIONS, &letter_request(request, &options, cursor, false)).await
                 }
@@ -162,6 +174,7 @@ impl Job {
                 return;
             }
         }
+        lock(&self.progress).record(Err(Problem::refused("the operator's token is not valid")));
     }
 
     /// Handles one batch of devices, and reports it in the same form as the API reports a batch of letters.
@@ -233,10 +246,21 @@ async fn select_devices(
             }
         }
         _ => {
-            let is_selected =
-                |row: &&Value| ticked.as_ref().is_none_or(|ticked| ticked.contains(&list.name_of(row)));
+            let is_selected = |row: &&Value| match &ticked {
+                Some(ticked) => ticked.contains(&list.name_of(row)),
+                // As on the command line, moved devices must be asked for: removing one ends its forwarding.
+                None => {
+                    list.filter("state") == Some("moved") || !items(&row["states"]).contains(&json!("moved"))
+                }
+            };
             list.for_each_batch(api, |rows| rows.iter().filter(is_selected).for_each(&mut add)).await?;
         }
+    }
+    if names.is_empty() && page == "devices" {
+        return Err(Problem::invalid(
+            "scope",
+            "no device matches; to act on moved devices, filter by that state",
+        ));
     }
     let facts = json!({ "total": names.len(), "messages": messages, "examples": names[..names.len().min(EXAMPLES_MAX)] });
     Ok((Selection::Devices(names), facts))

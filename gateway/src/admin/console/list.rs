@@ -51,7 +51,7 @@ impl<'a> List<'a> {
                 ("group", group),
                 state,
             ];
-            list(&["devices"], &filters, "id name states class waiting in_doubt bytes oldest_ms last_seen_ms")
+            list(&["devices"], &filters, csv::DEVICE_COLUMNS)
         };
         Ok(match page {
             "devices" => devices(query.get("name"), query.get("group")),

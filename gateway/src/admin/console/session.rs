@@ -45,7 +45,7 @@ impl Session {
 
     pub(super) fn job(&self, id: &str) -> Result<Arc<Job>, Problem> {
         let job = lock(&self.jobs).iter().find(|(known, _)| known == id).map(|(_, job)| Arc::clone(job));
-        job.ok_or_else(|| Problem::not_found("this selection has expired; select the rows again"))
+        job.ok_or_else(|| Problem::not_found("this action belongs to an earlier session or has expired; if it was confirmed, it may be partly or wholly done, so check the list"))
     }
 
     pub(super) fn has_opened(&self, link: &str) -> bool {

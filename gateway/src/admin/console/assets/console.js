@@ -272,6 +272,34 @@ function addChartReadout(figure) {
   }
 }
 
+/**
+ * Ignores a second submission while the first is under way, because a double click would send a message twice.
+ * @returns {void}
+ */
+function preventDoubleSubmission() {
+  let blockedUntil = 0;
+  document.addEventListener("submit", (event) => {
+    if (event.timeStamp < blockedUntil) {
+      event.preventDefault();
+    } else {
+      // The block must end by itself, because the operator can cancel the request.
+      blockedUntil = event.timeStamp + REQUEST_TIMEOUT_MS;
+    }
+  });
+  addEventListener("pageshow", ({ persisted }) => persisted && (blockedUntil = 0));
+}
+
+/**
+ * Makes Back and Reload lead from a confirmation to its origin, because a browser cannot fetch it again.
+ * @returns {void}
+ */
+function replaceConfirmationInHistory() {
+  const origin = document.querySelector("[data-origin]")?.getAttribute("data-origin");
+  if (origin) {
+    history.replaceState(null, "", origin);
+  }
+}
+
 document.addEventListener("input", onInput);
 document.addEventListener("click", copy);
 document.addEventListener("click", closeMenu);
@@ -279,5 +307,7 @@ document.addEventListener("keydown", closeMenu);
 document.querySelectorAll("figure").forEach(addChartReadout);
 [...document.forms].filter((form) => form.matches("#login")).forEach(logInFromLink);
 addEventListener("pageshow", countTicks);
+preventDoubleSubmission();
+replaceConfirmationInHistory();
 labelCells(document);
 keepCurrent();
