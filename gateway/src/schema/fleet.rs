@@ -73,6 +73,8 @@ pub(crate) struct SelectedDevice {
     pub(crate) id: String,
     /// Whether it has moved to another gateway.
     pub(crate) has_moved: bool,
+    /// The number of messages that wait for it.
+    pub(crate) waiting: u64,
 }
 
 /// A fact that explains why a device is not receiving messages.

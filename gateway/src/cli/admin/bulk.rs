@@ -7,9 +7,9 @@ use clap::Args;
 use user_input::CappedErrors;
 
 use super::device_list::{DeviceList, ListPurpose, ListedDevice};
-use super::selector::DeviceSelector;
+use super::selector::{DeviceSelector, count_waiting};
 use crate::cli::destructive::{self, ConfirmArgs};
-use crate::cli::http::OperationError;
+use crate::cli::http::{OperationError, ServiceArgs};
 use crate::cli::response::ResultArgs;
 use crate::schema::human::count;
 use crate::schema::{
@@ -70,7 +70,8 @@ impl Selection {
         let health_check = self.output.service.get("/healthz");
         if !self.dry_run {
             health_check?;
-            return announce(&self.selector, &list.devices, verb, &self.confirm).map(|()| Some(list));
+            return announce(&self.output.service, &self.selector, &list.devices, verb, &self.confirm)
+                .map(|()| Some(list));
         }
         let probe = Operation::EnrolDevices { devices: Vec::new() };
         let can_predict = health_check.and_then(|_| destructive::predict(&self.output.service, &probe));
@@ -205,6 +206,7 @@ impl Selection {
 
 /// Shows how many devices are selected. On a terminal, asks for confirmation if they were found by a search.
 pub(super) fn announce(
+    service: &ServiceArgs,
     selector: &DeviceSelector,
     devices: &[ListedDevice],
     verb: &str,
@@ -218,7 +220,9 @@ pub(super) fn announce(
     };
     let line = format!("{} will be {verb}: {names}", count(devices.len(), "device"));
     if selector.is_search() && confirm.needs_confirmation() {
-        return destructive::prompt_to_continue(&[line]);
+        let waiting =
+            format!("waiting for this selection: {}", count(count_waiting(service, devices)?, "message"));
+        return destructive::prompt_to_continue(&[line, waiting]);
     }
     _ = writeln!(io::stderr(), "{line}");
     Ok(())

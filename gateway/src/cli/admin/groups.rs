@@ -124,6 +124,7 @@ impl ChangeArgs {
         let devices = self.selector.select(&self.output.result.service, ListPurpose::Select, &[])?.devices;
         if !self.output.dry_run {
             announce(
+                &self.output.result.service,
                 &self.selector,
                 &devices,
                 &format!("{verb} group {}", self.group.group_name()),

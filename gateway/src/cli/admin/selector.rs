@@ -145,6 +145,14 @@ pub(super) fn find_names(service: &ServiceArgs, query: DeviceQuery) -> anyhow::R
     find(service, query)?.iter().map(|device| Ok(mq_name(&device.id)?)).collect()
 }
 
+/// Returns the number of messages that wait for these devices.
+pub(super) fn count_waiting(service: &ServiceArgs, devices: &[ListedDevice]) -> anyhow::Result<u64> {
+    let names = BTreeSet::from_iter(devices.iter().flat_map(|(id, _)| mq_name(id)));
+    let found = find(service, DeviceQuery { waiting: true, ..DeviceQuery::default() })?;
+    let selected = found.iter().filter(|device| mq_name(&device.id).is_ok_and(|name| names.contains(&name)));
+    Ok(selected.map(|device| device.waiting).sum())
+}
+
 pub(super) fn mq_name(id: &str) -> Result<DeviceName, InvalidDeviceId> {
     DeviceId::new(id).map(|id| id.name())
 }

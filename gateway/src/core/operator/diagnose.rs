@@ -1,7 +1,7 @@
 //! Explains why a device receives no messages, from the core's state. The service adds problems with sources.
 
 use mqe::DeviceName;
-use mqe::area::{Counter, Credential, DeviceView, Protocol, Role, UnmatchedMessages};
+use mqe::area::{Counter, Credential, DeviceView, Protocol, QueueFullPolicy, Role, UnmatchedMessages};
 
 use crate::core::event_loop::Core;
 use crate::schema::human::count;
@@ -56,10 +56,13 @@ impl Core {
         unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", &text, ""));
         if states.contains(DeviceState::Full) {
             let policy = self.area.classes().policy(name);
-            let limit = format!("{} and {} bytes", count(policy.messages_max, "message"), policy.bytes_max);
-            let text = format!(
-                "it is at or near its limit of {limit}; further messages are undelivered or displace older ones"
-            );
+            let limit =
+                format!("{} and {}", count(policy.messages_max, "message"), human::bytes(policy.bytes_max));
+            let effect = match policy.when_full {
+                QueueFullPolicy::DropOldest => "displace older ones",
+                QueueFullPolicy::ExpiredFirst | QueueFullPolicy::Reject => "are refused",
+            };
+            let text = format!("it is at or near its limit of {limit}; further messages {effect}");
             found.obstacle("full", &text, "");
         }
         diagnose_intake(&view, &mut found);

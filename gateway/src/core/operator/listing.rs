@@ -126,6 +126,7 @@ impl DeviceListBuilder {
         let select = |device: &DeviceSnapshot| SelectedDevice {
             id: device.id.to_string(),
             has_moved: device.states.contains(DeviceState::Moved),
+            waiting: device.view.waiting as u64,
         };
         Page { items: self.page.iter().map(select).collect(), next: self.next() }
     }

@@ -56,7 +56,7 @@ pub(super) struct ListArgs {
 
 pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
     let heading = &["DEVICE", "CONNECTED", "WAITING", "IN DOUBT", "BYTES", "OLDEST", "LAST SEEN", "STATE"];
-    let columns = "id class states connected waiting in_doubt bytes oldest_ms last_seen_ms";
+    let columns = crate::schema::csv::DEVICE_COLUMNS;
     let list =
         PagedList { service: &args.service, format: args.format, columns, limit: args.limit, heading, row };
     list.print("/devices", |after, remaining| DeviceQuery {
