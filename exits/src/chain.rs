@@ -181,6 +181,11 @@ impl<'a> ChainBuilder<'a> {
     }
 }
 
+// This implementation is part of the released API. The stages close their own pools.
+impl Drop for Chain {
+    fn drop(&mut self) {}
+}
+
 impl Chain {
     /// Returns a builder for the given exits, in order. With no exits, all messages pass.
     pub fn builder(registry: &Registry, configs: Vec<ExitConfig>) -> ChainBuilder<'_> {
