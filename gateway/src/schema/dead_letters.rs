@@ -149,6 +149,9 @@ pub(crate) struct DeadLetterRequest {
     pub(crate) to_device: Option<String>,
     /// For a redirect, the new queue at `to_device`, or without that a queue of the embedded queue manager.
     pub(crate) to_queue: Option<String>,
+    /// Store each letter for its device without running the exits, because they have already changed it.
+    #[serde(default)]
+    pub(crate) skip_exits: bool,
     /// Predict the outcome of each letter without changing anything.
     #[serde(default)]
     pub(crate) dry_run: bool,

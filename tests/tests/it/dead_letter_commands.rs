@@ -164,6 +164,29 @@ fn returned_backlog_keeps_its_order() {
 }
 
 #[test]
+fn skipping_exits_keeps_the_address() {
+    let service = start(
+        "[[exit]]\nkind = 'destination-rewrite'\ndata = 'prefix=DEV'\n[[exit]]\nkind = 'size-limit'\ndata = 'max=1'",
+    );
+    put_dead_letter(&service, "ORDERS%1", "GATE1");
+    put_dead_letter(&service, "NOWHERE", "GATE1");
+    fails(&service, "gw dead-letters retry --all", "size-limit");
+    fails(
+        &service,
+        "gw dead-letters retry --all --skip-exits",
+        "1 for NOWHERE at GATE1: its address names no device",
+    );
+    succeeds(&service, "gw messages list DEV1", "ORDERS ");
+    succeeds(
+        &service,
+        "gw dead-letters redirect --all --skip-exits --to-device DEV2 && gw messages list DEV2",
+        "NOWHERE",
+    );
+    let trail = std::fs::read_to_string(service.data().join("audit.jsonl")).unwrap();
+    assert!(trail.contains(r#""skip_exits":true"#), "{trail}");
+}
+
+#[test]
 fn retry_reaches_remote_source() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();

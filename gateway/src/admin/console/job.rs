@@ -302,6 +302,7 @@ async fn select_letters(
 fn letter_request(selection: &Value, options: &Fields, after: Value, is_dry_run: bool) -> Value {
     let mut request = selection.clone();
     (request["after"], request["dry_run"]) = (after, is_dry_run.into());
+    request["skip_exits"] = options.has("skip_exits").into();
     for name in ["to_device", "to_queue"] {
         request[name] = options.optional(name).into();
     }

@@ -63,7 +63,7 @@ enum DeadLettersCommand {
     #[command(
         after_help = "Example:\n  mqe-gateway dead-letters retry --reason Q_FULL --dry-run\n  mqe-gateway dead-letters retry --all"
     )]
-    Retry(ActionArgs),
+    Retry(ResendArgs),
     /// Send dead letters to another destination; fails if any is refused, and keeps those
     #[command(after_help = "Example:\n  mqe-gateway dead-letters redirect --device PUMP7 --to-device PUMP8")]
     Redirect {
@@ -74,7 +74,7 @@ enum DeadLettersCommand {
         #[arg(long, value_name = "QUEUE")]
         to_queue: Option<String>,
         #[command(flatten)]
-        letters: ActionArgs,
+        letters: ResendArgs,
     },
     /// Delete dead letters
     #[command(
@@ -107,6 +107,15 @@ struct ActionArgs {
     confirm: ConfirmArgs,
     #[command(flatten)]
     output: DryRunArgs,
+}
+
+#[derive(Debug, Args)]
+struct ResendArgs {
+    /// Do not run the exits; for letters that had been stored for a device, which the exits have already changed
+    #[arg(long)]
+    skip_exits: bool,
+    #[command(flatten)]
+    letters: ActionArgs,
 }
 
 pub(in crate::cli) fn run(args: &DeadLettersArgs) -> anyhow::Result<()> {
@@ -145,6 +154,12 @@ impl LetterFilter {
             reason: self.reason.clone(),
             ..DeadLetterQuery::default()
         }
+    }
+}
+
+impl ResendArgs {
+    fn run(&self, verb: &str, request: DeadLetterRequest) -> anyhow::Result<()> {
+        self.letters.run(verb, DeadLetterRequest { skip_exits: self.skip_exits, ..request })
     }
 }
 

@@ -21,6 +21,7 @@ use super::history::Event;
 use super::host::Host;
 use super::run::Status;
 use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
+use super::workload::ExitAction;
 use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::{CopyScan, Core};
@@ -128,7 +129,7 @@ impl Operator<'_> {
 
     /// Retries the letters of every other message that has no reports or record, which a retry would repeat.
     async fn retry_dead_letters(&self) {
-        let (run, mut request) = (&self.host.run, DeadLetterRequest::default());
+        let (run, mut selected) = (&self.host.run, Vec::new());
         for message in run.scenario.messages.iter().step_by(2).filter(|message| message.due <= run.now()) {
             if message.recipients().len() == 1
                 && message.report.is_empty()
@@ -142,11 +143,8 @@ impl Operator<'_> {
                 {
                     run.record(message.number, Event::LetterRetried);
                 }
-                request.ids.push(MsgId(id(b'M', message.number)).to_string());
+                selected.push(message);
             }
-        }
-        if request.ids.is_empty() {
-            return;
         }
         // With these reasons, no device has stored the message.
         for reason in [
@@ -156,11 +154,27 @@ impl Operator<'_> {
             STOPPED_BY_MSG_EXIT,
             REJECTED,
         ] {
-            request.reason = Some(reason.0.to_string());
-            if let Ok(outcome @ DeadLetterOutcome { selected: 1.., .. }) =
-                actions::perform(&self.admin, &request).await
-            {
-                run.record_global(Event::Note(format!("{outcome:?}")));
+            for skip_exits in [false, true] {
+                // The letter of a rejected message already has the exit's suffix.
+                let ids = selected
+                    .iter()
+                    .filter(|message| {
+                        skip_exits == (reason == REJECTED && message.exit == ExitAction::AppendSuffix)
+                    })
+                    .map(|message| MsgId(id(b'M', message.number)).to_string())
+                    .collect();
+                let request = DeadLetterRequest {
+                    ids,
+                    reason: Some(reason.0.to_string()),
+                    skip_exits,
+                    ..DeadLetterRequest::default()
+                };
+                if !request.ids.is_empty()
+                    && let Ok(outcome @ DeadLetterOutcome { selected: 1.., .. }) =
+                        actions::perform(&self.admin, &request).await
+                {
+                    run.record_global(Event::Note(format!("{outcome:?}")));
+                }
             }
         }
     }

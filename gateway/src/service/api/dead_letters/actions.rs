@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
-use mqe_exits::Origin;
+use mqe_exits::{Chain, Origin, Registry};
 use qmgr::{QueuePosition, RouteOutcome, TransactionalPut};
 use store::Id;
 
@@ -35,12 +35,15 @@ pub(crate) async fn perform(
     request: &DeadLetterRequest,
 ) -> Result<DeadLetterOutcome, Problem> {
     let mut batch = Batch::new(backend, request).await?;
-    if request.dry_run && request.action != DeadLetterAction::Discard {
+    if request.skip_exits {
+        let empty = Chain::builder(&Registry::default(), Vec::new()).as_tasks().start().await;
+        batch.submitter.exits.chain = Arc::new(empty.map_err(Problem::refused)?);
+    } else if request.dry_run && request.action != DeadLetterAction::Discard {
         batch.submitter.exits.chain =
             Arc::new(backend.chain.start_temporary().await.map_err(Problem::refused)?);
     }
     let outcome = batch.run().await;
-    // Only the temporary chain has no other owner.
+    // Only a temporary chain has no other owner.
     if let Some(temporary) = Arc::into_inner(batch.submitter.exits.chain) {
         temporary.term().await;
     }
@@ -79,6 +82,7 @@ impl<'a> Batch<'a> {
             through,
             to_device,
             to_queue,
+            skip_exits,
             dry_run,
             after,
         } = request.clone();
@@ -94,6 +98,9 @@ impl<'a> Batch<'a> {
             }
             (false, true) => return Err(Problem::invalid("action", "only a redirect takes a destination")),
             _ => {}
+        }
+        if skip_exits && action == DeadLetterAction::Discard {
+            return Err(Problem::invalid("skip_exits", "only a retry or redirect runs the exits"));
         }
         let id = (!ids.is_empty()).then(|| ids.join(","));
         let mut selection = Selection::open(
@@ -202,7 +209,14 @@ impl<'a> Batch<'a> {
     async fn prepare(&mut self, message: &QueuedMessage) -> Result<Submission, Problem> {
         let (md, bytes) = message.read().await?;
         let letter = ParsedDeadLetter::parse(md.clone(), bytes.clone());
-        let Destination { queue, q_mgr, route } = self.destination(letter.as_ref()).await?;
+        let mut destination = self.destination(letter.as_ref()).await?;
+        if self.request.skip_exits && matches!(destination.route, RetryRoute::Gateway) {
+            let address = self.selection.device_address(&destination);
+            let (queue, device) =
+                address.ok_or_else(|| Problem::refused("its address names no device; redirect it"))?;
+            (destination.queue, destination.q_mgr) = (queue, device.queue_manager());
+        }
+        let Destination { queue, q_mgr, route } = destination;
         let (md, body) = letter.map_or((md, bytes), |letter| letter.original());
         let (put, core) = (TransactionalPut { queue, q_mgr, md, body }, &self.selection.cursor.core);
         match route {
