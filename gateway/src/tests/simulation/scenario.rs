@@ -329,7 +329,9 @@ impl Scenario {
             // Keep the byte limit above the largest message, which would otherwise wait forever, as `status`
             // reports.
             set(if self.has(BodyFiles) || chance(70) {
-                format!("total_messages_max = {}", 2 + random_below(10))
+                // The same applies to the three parts of a split message, which are stored together.
+                let lowest = if self.has(ExitSplits) { 3 } else { 2 };
+                format!("total_messages_max = {}", (2 + random_below(10)).max(lowest))
             } else {
                 format!("total_bytes_max = {}", if self.has(LargeMessages) { 50_000 } else { 4_000 })
             });
