@@ -117,7 +117,7 @@ pub(crate) struct StatusReport {
     pub(crate) apply_us: HistogramReport,
     /// Current problems, each with a suggested fix.
     pub(crate) problems: Vec<String>,
-    /// What problems are about, by their text. Not every problem has an entry.
+    /// The category of each problem, keyed by its text. Not every problem has an entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) problem_kinds: BTreeMap<String, ProblemKind>,
     /// Every open listener.

@@ -100,7 +100,8 @@ impl Core {
         let DevicePut { request, sequence, device, body, mut options } = put;
         let to = body.as_ref().ok().map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
         let mut written = self.write_or_dead_letter(device, body, &mut options, true, turn);
-        if let Some(to) = to {
+        // For a dead letter, the outcome is that of the dead-letter queue.
+        if let Some(to) = to.filter(|_| written.dead_letter_reason.is_none()) {
             self.inspector.refusals.record_put(device, to, written.outcome.err());
         }
         let entry = match written.outcome {

@@ -373,9 +373,12 @@ async fn close_connection(
         Err(CloseReason::Fault(fault)) => {
             tracing::info!(device, why = fault.text, "connection closed");
             wire.refuse(&fault, None);
-            // A busy gateway is no fault of the device, and the core records which put has to wait.
-            if let Some(id) = id.filter(|_| wire.is_accepted() && fault.code != reason::SERVER_BUSY) {
-                let refused = refusal_command(id, fault.text);
+            if let Some(id) = id.filter(|_| wire.is_accepted()) {
+                let action = match fault.code {
+                    reason::SERVER_BUSY => RefusedAction::Publication,
+                    _ => RefusedAction::MqttConnection,
+                };
+                let refused = SessionCommand::Refused { device: id.name(), action, detail: fault.text };
                 // Ignore the error: if the core has stopped, the refusal cannot be recorded.
                 let _ = core.send(Lane::Control, Command::Session(refused)).await;
             }

@@ -19,7 +19,7 @@ const REFUSALS_MAX: usize = 4_096;
 /// How long `status` reports a blocked put that no device repeats.
 const BLOCKED_REPORTED_FOR: Duration = Duration::from_secs(300);
 
-/// What was refused.
+/// The kind of action that the gateway refused.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RefusedAction {
     Login,
