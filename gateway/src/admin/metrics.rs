@@ -107,7 +107,9 @@ const METRICS: &[Metric<StatusReport>] = &[
         |r| r.area.puts_waiting,
     ),
     ("mqe_store_messages", Gauge, "Live messages in the store.", |r| r.store.messages),
-    ("mqe_store_live_bytes", Gauge, "Bytes of live records.", |r| r.store.live_bytes),
+    ("mqe_store_live_bytes", Gauge, "Bytes of live records, in which a shared body counts once.", |r| {
+        r.store.live_bytes
+    }),
     ("mqe_store_keys", Gauge, "Entries in the store's key-value state.", |r| r.store.keys),
     (
         "mqe_store_disk_bytes",
@@ -335,10 +337,10 @@ const EXITS: &[Metric<ExitReport>] = &[
 type RatioMetric = (&'static str, &'static str, fn(&StatusReport) -> f64);
 
 const RATIOS: &[RatioMetric] = &[
-    ("mqe_store_live_lowest_ratio", "Lowest fraction of live records in any segment.", |r| {
+    ("mqe_store_live_lowest_ratio", "Lowest fraction of live bytes in any segment.", |r| {
         r.store.live_share_lowest
     }),
-    ("mqe_store_live_ratio", "Fraction of live records across all segments.", |r| r.store.live_share_average),
+    ("mqe_store_live_ratio", "Fraction of live bytes across all segments.", |r| r.store.live_share_average),
     ("mqe_store_moved_ratio", "Fraction of written bytes that compaction wrote.", |r| r.store.moved_share),
 ];
 

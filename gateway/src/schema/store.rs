@@ -18,7 +18,7 @@ pub(crate) struct StoreReport {
     pub(crate) messages: u64,
     /// Entries in the key-value state.
     pub(crate) keys: u64,
-    /// Bytes of live records.
+    /// Bytes of live records, in which a shared body counts once.
     pub(crate) live_bytes: u64,
     /// Journal segments.
     pub(crate) segments: u64,
@@ -66,9 +66,9 @@ pub(crate) struct StoreReport {
     pub(crate) recovered: Option<String>,
     /// Damaged records found by compaction.
     pub(crate) damaged: Vec<String>,
-    /// Lowest fraction of live records in any segment, 0 to 1.
+    /// Lowest fraction of live bytes in any segment, 0 to 1.
     pub(crate) live_share_lowest: f64,
-    /// Fraction of live records across all segments, 0 to 1.
+    /// Fraction of live bytes across all segments, 0 to 1.
     pub(crate) live_share_average: f64,
     /// Statistics for each segment.
     pub(crate) by_segment: Vec<SegmentReport>,
@@ -158,12 +158,28 @@ impl From<store::tools::BackupReport> for BackupReport {
 /// The names of the record kinds, in the order of [`Stat::bytes_by_kind`].
 pub(crate) const RECORD_KINDS: [&str; 6] = ["message", "keyed", "commit", "back-out", "prepare", "moved"];
 
+impl StoreReport {
+    pub(crate) fn of(store: &dyn store::Store) -> Self {
+        let stat = store.stat();
+        let live_share_lowest = lowest_live_share(&stat, &store.live_bytes_by_segment());
+        Self { live_share_lowest, ..stat.into() }
+    }
+}
+
+fn share(part: u64, total: u64) -> f64 {
+    if total == 0 { 0.0 } else { part as f64 / total as f64 }
+}
+
+fn lowest_live_share(stat: &Stat, live_bytes: &[u64]) -> f64 {
+    // Skip empty segments, whose live fraction is undefined.
+    let with_records = stat.by_segment.iter().zip(live_bytes).filter(|(segment, _)| segment.records > 0);
+    with_records.map(|(segment, live)| share(*live, segment.bytes)).reduce(f64::min).unwrap_or_default()
+}
+
+/// A [`Stat`] has only the number of live records in each segment, so `live_share_lowest` is based on that.
 impl From<Stat> for StoreReport {
     fn from(stat: Stat) -> Self {
-        let records: u64 = stat.by_segment.iter().map(|segment| u64::from(segment.records)).sum();
-        let live: u64 = stat.by_segment.iter().map(|segment| u64::from(segment.live)).sum();
-        let share = |part: u64, total: u64| if total == 0 { 0.0 } else { part as f64 / total as f64 };
-        // Skip empty segments, whose live fraction is undefined.
+        let segment_bytes: u64 = stat.by_segment.iter().map(|segment| segment.bytes).sum();
         let with_records = stat.by_segment.iter().filter(|segment| segment.records > 0);
         let lowest =
             with_records.map(|segment| share(segment.live.into(), segment.records.into())).reduce(f64::min);
@@ -197,7 +213,7 @@ impl From<Stat> for StoreReport {
             recovered: None,
             damaged: stat.damaged,
             live_share_lowest: lowest.unwrap_or_default(),
-            live_share_average: share(live, records),
+            live_share_average: share(stat.live_bytes, segment_bytes),
             by_segment: stat.by_segment.iter().map(SegmentReport::from).collect(),
         }
     }
@@ -232,9 +248,10 @@ mod tests {
     #[test]
     fn live_ratios_ignore_empty_segments() {
         let segment = |number, records, live| SegmentStat { number, bytes: 4096, records, live };
-        let mut stat = Stat { written_bytes: 1000, moved_bytes: 250, ..Stat::default() };
+        let mut stat = Stat { live_bytes: 6144, written_bytes: 1000, moved_bytes: 250, ..Stat::default() };
         stat.by_segment = vec![segment(1, 10, 1), segment(2, 30, 19), segment(3, 0, 0)];
         stat.bytes_by_kind = [1, 2, 3, 4, 5, 250];
+        assert_eq!(lowest_live_share(&stat, &[4096, 2048, 0]), 0.5);
         let report = StoreReport::from(stat);
         let shares = (report.live_share_lowest, report.live_share_average, report.moved_share);
         assert_eq!(shares, (0.1, 0.5, 0.25));

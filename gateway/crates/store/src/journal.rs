@@ -13,6 +13,7 @@ mod crash;
 mod entries;
 #[cfg(test)]
 mod inline;
+mod measure;
 mod reader;
 mod recover;
 mod replay;
@@ -221,8 +222,9 @@ impl Journal {
         let segment_bytes = options.segment_bytes;
         let (opened, nonce) =
             recover::open(&files, lock.as_ref(), segment_bytes, index_config.as_ref(), truncate_at)?;
-        let recover::OpenedJournal { writer, segments, ledger, recovered, index, version } = opened;
+        let recover::OpenedJournal { writer, segments, mut ledger, recovered, index, version } = opened;
         let (start, written) = (writer.start, writer.written);
+        measure::measure_at_start(&mut ledger, &segments, written.segment)?;
         let layout = Layout::new(segment_bytes, written, writer.records(), writer.footer_length());
         let shared = Shared::new(Arc::new(JournalHead::new(layout)), Arc::clone(&options.watch), start);
         let shared = Arc::new(shared);
@@ -285,6 +287,7 @@ impl Journal {
             index.stage(&journal.ledger, written);
             index.flush(checkpoint, &journal.segments, journal.shared.disk_space());
         }
+        journal.measure_remaining_segments();
         Ok((journal, recovered))
     }
 
@@ -294,13 +297,14 @@ impl Journal {
         let mut committed = Vec::new();
         let ledger = &mut self.ledger;
         ledger.release_recent_bodies();
+        measure::add_sizes(ledger, batch);
         for (op, planned) in batch.planned_ops() {
             let location = planned.location;
             match op {
                 Op::Message(_, message) => {
-                    ledger.add_message(message.unit, location, planned.length, message.file.as_ref());
+                    ledger.add_message(message.unit, location, message.owner, message.file.as_ref());
                     if planned.form.is_some() && is_injected(Bug::SegmentPinned) {
-                        ledger.add_message(None, location, planned.length, None);
+                        ledger.add_message(None, location, message.owner, None);
                     }
                 }
                 Op::Keyed(unit, change) => ledger.add_keyed(*unit, change.clone(), location, &mut committed),
@@ -602,7 +606,7 @@ impl Store for Journal {
         Stat {
             messages: self.ledger.messages(),
             keys: self.ledger.keys() as u64,
-            live_bytes: self.ledger.live_bytes(),
+            live_bytes: self.ledger.live_bytes().records,
             segments,
             disk_bytes: segment_bytes + stats.reserved_bytes + body_bytes,
             body_files,
@@ -630,7 +634,11 @@ impl Store for Journal {
     }
 
     fn message_bytes_bound(&self) -> Option<u64> {
-        Some(self.ledger.message_bytes_bound(self.shared.head.next_offset().segment))
+        Some(self.ledger.counted_bytes())
+    }
+
+    fn live_bytes_by_segment(&self) -> Vec<u64> {
+        self.ledger.segments().map(|(_, segment)| segment.live_bytes().records).collect()
     }
 
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {

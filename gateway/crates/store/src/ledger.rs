@@ -5,6 +5,7 @@
 mod bodies;
 mod keys;
 mod segment;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -16,11 +17,15 @@ use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::{ParsedCopy, ParsedRecord};
 use crate::index::IndexedSegment;
 use crate::planted::{Bug, is_injected};
-use crate::{Deletion, Id, KeyedChange, Location, UnitId};
+use crate::{Deletion, Id, KeyedChange, Location, OwnerId, UnitId};
 
 use bodies::Bodies;
 use keys::Keys;
 pub(crate) use segment::Segment;
+pub(crate) use sizes::{CountedOwners, LiveBytes, RecordSize, Sizes};
+
+/// The memory for the size tables of sealed segments. The others are measured again after deletions.
+const SEALED_TABLES_BYTES_MAX: usize = if cfg!(test) { 1 << 10 } else { 2 << 20 };
 
 /// The in-memory record of which journal records are live.
 #[derive(Debug, Default)]
@@ -34,6 +39,9 @@ pub(crate) struct Ledger {
     /// The current locations of moved messages whose old location the caller still uses.
     moved: HashMap<Id, Location>,
     bodies: Bodies,
+    counted_owners: CountedOwners,
+    /// Whether the size of every new record is supplied, which is not the case during recovery.
+    measures_new_segments: bool,
 }
 
 /// The records written in an undecided unit.
@@ -52,9 +60,12 @@ pub(crate) struct CommittedChange {
 }
 
 impl Ledger {
+    pub(crate) fn new(counted_owners: CountedOwners) -> Self {
+        Self { counted_owners, ..Self::default() }
+    }
+
     fn segment(&mut self, number: u32) -> &mut Segment {
-        let nonce = self.nonce;
-        self.segments.entry(number).or_insert_with(|| Segment::new(nonce))
+        self.segments.entry(number).or_insert_with(|| Segment::new(self.nonce, self.measures_new_segments))
     }
 
     /// Sets the nonce for the segments that are added from now on.
@@ -62,12 +73,12 @@ impl Ledger {
         self.nonce = nonce;
     }
 
-    /// Adds a live record that is not a message.
+    /// Adds a live record.
     fn add(&mut self, location: Location) {
         self.segment(location.segment).add(location.record);
     }
 
-    /// Marks a record that is not a message as dead. Returns whether it was live.
+    /// Marks a record as dead. Returns whether it was live.
     fn mark_dead(&mut self, location: Location) -> bool {
         self.segments.get_mut(&location.segment).is_some_and(|segment| segment.mark_dead(location.record))
     }
@@ -79,18 +90,18 @@ impl Ledger {
         self.mark_dead(location);
     }
 
-    /// Adds a live message whose record is `bytes` long.
+    /// Adds a live message.
     pub(crate) fn add_message(
         &mut self,
         unit: Option<UnitId>,
         location: Location,
-        bytes: u64,
+        owner: OwnerId,
         file: Option<&BodyFile>,
     ) {
-        self.segment(location.segment).add_message(location.record, bytes);
+        self.add(location);
         self.messages += 1;
         if let Some(file) = file {
-            self.bodies.add_reference(location, file);
+            self.bodies.add_reference(location, file, self.counted_owners.contains(owner));
         }
         if let Some(unit) = unit {
             self.units.entry(unit).or_default().messages.insert(location);
@@ -104,11 +115,7 @@ impl Ledger {
     }
 
     fn delete_message_at(&mut self, location: Location) {
-        if self
-            .segments
-            .get_mut(&location.segment)
-            .is_some_and(|segment| segment.mark_message_deleted(location.record))
-        {
+        if self.mark_dead(location) {
             self.messages -= 1;
             self.bodies.remove_reference(location);
         }
@@ -222,7 +229,7 @@ impl Ledger {
             let from = copy.from;
             match &copy.kind {
                 MovedKind::Message { id, unit, old_location_in_use } => {
-                    if self.move_message(*unit, from, to, copy.bytes.len() as u64) {
+                    if self.move_message(*unit, from, to) {
                         if *old_location_in_use {
                             self.moved.insert(*id, to);
                         } else {
@@ -241,7 +248,7 @@ impl Ledger {
         let (from, to) = (copy.from, copy.to);
         match &copy.parsed {
             ParsedRecord::Message(entry, unit, _) => {
-                return self.move_message(*unit, from, to, copy.bytes).then_some((entry.id, to));
+                return self.move_message(*unit, from, to).then_some((entry.id, to));
             }
             ParsedRecord::Keyed(Some(unit), _) if self.is_undecided(*unit) => {
                 self.move_unit_record(*unit, from, to);
@@ -254,13 +261,11 @@ impl Ledger {
     }
 
     /// Moves a message to `to`. Returns whether it was live at `from`.
-    fn move_message(&mut self, unit: Option<UnitId>, from: Location, to: Location, bytes: u64) -> bool {
-        self.segment(to.segment).add_message(to.record, bytes);
-        let was_live =
-            self.segments.get_mut(&from.segment).is_some_and(|s| s.mark_message_deleted(from.record))
-                || is_injected(Bug::MoveWithoutRecheck);
+    fn move_message(&mut self, unit: Option<UnitId>, from: Location, to: Location) -> bool {
+        self.add(to);
+        let was_live = self.mark_dead(from) || is_injected(Bug::MoveWithoutRecheck);
         if !was_live {
-            self.segment(to.segment).mark_message_deleted(to.record);
+            self.mark_dead(to);
             return false;
         }
         self.bodies.move_reference(from, to);
@@ -369,11 +374,8 @@ impl Ledger {
 
     /// Undoes [`Self::restore_indexed`] for one record, so that it can be restored individually with its
     /// actual kind.
-    pub(crate) fn undo_restore_indexed(&mut self, location: Location, message_bytes: Option<u64>) {
+    pub(crate) fn undo_restore_indexed(&mut self, location: Location) {
         self.delete_message_at(location);
-        if let Some(bytes) = message_bytes {
-            self.segment(location.segment).uncount_message(bytes);
-        }
     }
 
     /// Returns the part of each segment that an index flush would cover now.
@@ -381,22 +383,16 @@ impl Ledger {
         self.segments.iter().map(|(number, segment)| segment.indexed(*number)).collect()
     }
 
-    /// Counts a message that is dead in the checkpoint. Its size is needed to estimate the segment's live
-    /// bytes.
-    pub(crate) fn restore_dead_message(&mut self, segment: u32, bytes: u64) {
-        self.segment(segment).count_message(bytes);
-    }
-
     /// Restores a message that is live in the checkpoint.
     pub(crate) fn restore_message(
         &mut self,
         unit: Option<UnitId>,
         location: Location,
-        bytes: u64,
+        owner: OwnerId,
         file: Option<&BodyFile>,
     ) {
         self.segment(location.segment).clear_dead_bit(location.record);
-        self.add_message(unit, location, bytes, file);
+        self.add_message(unit, location, owner, file);
     }
 
     /// Restores a keyed record that is live in the checkpoint.
@@ -447,23 +443,54 @@ impl Ledger {
         }
     }
 
-    /// Estimates the live bytes in the journal. See [`Segment::live_bytes`].
-    pub(crate) fn live_bytes(&self) -> u64 {
-        self.segments.values().map(Segment::live_bytes).sum()
+    pub(crate) fn get(&self, number: u32) -> Option<&Segment> {
+        self.segments.get(&number)
     }
 
-    /// Corrects a sealed segment's estimate. See [`Segment::correct_estimate`].
-    pub(crate) fn correct_estimate(&mut self, segment: u32, bytes: u64, messages: u32) {
-        if let Some(segment) = self.segments.get_mut(&segment) {
-            segment.correct_estimate(bytes, messages);
+    pub(crate) fn counted_owners(&self) -> &CountedOwners {
+        &self.counted_owners
+    }
+
+    /// Gives the segments that are added from now on a table, which [`Self::add_size`] must fill.
+    pub(crate) fn measure_new_segments(&mut self) {
+        self.measures_new_segments = true;
+    }
+
+    /// Records the size of a new record, before the record itself is added.
+    pub(crate) fn add_size(&mut self, location: Location, size: RecordSize) {
+        self.segment(location.segment).add_size(location.record, size);
+    }
+
+    /// Takes the sizes of the records that were live in `entry`.
+    pub(crate) fn set_sizes(&mut self, entry: &SegmentEntry, sizes: Sizes) {
+        if let Some(segment) = self.segments.get_mut(&entry.number) {
+            segment.set_sizes(entry, sizes);
         }
     }
 
-    /// Returns an upper bound on the size of the live messages and their body files. `current` is the segment
-    /// that is being written.
-    pub(crate) fn message_bytes_bound(&self, current: u32) -> u64 {
-        let segments = self.segments().map(|(number, segment)| segment.message_bytes_bound(number < current));
-        segments.sum::<u64>() + self.bodies().1
+    /// Limits the memory for the tables of the segments before `sealed`. The smallest are kept, because in
+    /// their segments a deletion frees the most.
+    pub(crate) fn trim_tables(&mut self, sealed: u32) {
+        let segments = self.segments.range_mut(..sealed).map(|(_, segment)| segment);
+        let mut with_table = Vec::from_iter(segments.filter(|segment| segment.table_memory() > 0));
+        with_table.sort_by_key(|segment| segment.table_memory());
+        let mut bytes = 0;
+        for segment in with_table {
+            bytes += segment.table_memory();
+            if bytes > SEALED_TABLES_BYTES_MAX {
+                segment.drop_table();
+            }
+        }
+    }
+
+    /// Returns the live bytes of all segments. See [`Segment::live_bytes`].
+    pub(crate) fn live_bytes(&self) -> LiveBytes {
+        self.segments.values().fold(LiveBytes::default(), |sum, segment| sum + segment.live_bytes())
+    }
+
+    /// Returns the size of the counted owners' messages, including their body files.
+    pub(crate) fn counted_bytes(&self) -> u64 {
+        self.live_bytes().counted + self.bodies.counted_bytes()
     }
 
     /// Releases the body files of the messages that the last batch deleted. Call this before the next batch,
@@ -472,9 +499,9 @@ impl Ledger {
         self.bodies.clear_recently_released();
     }
 
-    /// Returns whether a checkpoint would remove a body file.
-    pub(crate) fn has_dead_bodies(&self) -> bool {
-        self.bodies.has_dead()
+    /// Returns the size of the body files that a checkpoint would remove.
+    pub(crate) fn dead_body_bytes(&self) -> u64 {
+        self.bodies.dead_bytes()
     }
 
     /// Returns the body files whose last message was deleted since the previous call.
@@ -546,7 +573,7 @@ mod tests {
     fn back_out_leaves_no_live_records() {
         let (mut ledger, mut committed) = (Ledger::default(), Vec::new());
         let unit = UnitId(Id::new(1, 1));
-        ledger.add_message(Some(unit), at(1, 0), 100, None);
+        ledger.add_message(Some(unit), at(1, 0), OwnerId(1), None);
         ledger.add_keyed(Some(unit), set("k", "v"), at(1, 1), &mut committed);
         ledger.prepare(unit, at(1, 2));
         assert_eq!(ledger.units(), (vec![], vec![unit]));
@@ -559,9 +586,9 @@ mod tests {
     fn checkpoint_lists_live_and_current_segments() {
         let mut ledger = Ledger::default();
         for record in 0..10 {
-            ledger.add_message(None, at(1, record), 100, None);
+            ledger.add_message(None, at(1, record), OwnerId(1), None);
         }
-        ledger.add_message(None, at(2, 0), 100, None);
+        ledger.add_message(None, at(2, 0), OwnerId(1), None);
         ledger.delete_message(Id::new(1, 20), at(2, 0));
         ledger.set_end(3, 0);
         ledger.delete_message(Id::new(1, 9), at(1, 9));
@@ -571,7 +598,7 @@ mod tests {
         let mut restored = Ledger::default();
         restored.restore(&entries[0], 0);
         for record in 0..9 {
-            restored.restore_message(None, at(1, record), 100, None);
+            restored.restore_message(None, at(1, record), OwnerId(1), None);
         }
         assert_eq!(restored.entries(1)[0], entries[0]);
     }

@@ -50,7 +50,7 @@ pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
 #[doc(hidden)]
 pub use released::*;
 #[doc(hidden)]
-pub use sharing::{ShareableRecord, SharedBody};
+pub use sharing::{SHARED_BYTES_MIN, ShareableRecord, SharedBody};
 pub use stat::{Histogram, SegmentStat, Stat};
 pub use store_types::{Id, IdError, Location, OwnerId, Position, UnitId};
 
@@ -128,11 +128,18 @@ pub trait Store: Send + Debug {
     /// Returns statistics for status reports and benchmarks.
     fn stat(&self) -> Stat;
 
-    /// Returns an upper bound on the size of all live messages in which a shared body counts once, if the store
-    /// has one.
+    /// Returns the size of the envelopes and bodies of the live messages, if the store knows which of them share a
+    /// body. A shared body counts once for each place that holds it. With a queue index, only the messages of its
+    /// owners count. Like [`Stat::live_bytes`], it can be too high for a moment.
     #[doc(hidden)]
     fn message_bytes_bound(&self) -> Option<u64> {
         None
+    }
+
+    /// Returns the part of [`Stat::live_bytes`] in each segment of [`Stat::by_segment`].
+    #[doc(hidden)]
+    fn live_bytes_by_segment(&self) -> Vec<u64> {
+        Vec::new()
     }
 
     /// Shuts down cleanly: makes all submitted batches durable, writes a checkpoint and unlocks the

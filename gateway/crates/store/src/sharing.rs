@@ -7,7 +7,8 @@ use crate::format::message::{SharedTail, Tail};
 use crate::planted::{Bug, is_injected};
 
 /// The length from which a reference is worth its longer head and footer entry, and a second read.
-const SHARED_BYTES_MIN: usize = 64;
+#[doc(hidden)]
+pub const SHARED_BYTES_MIN: usize = 64;
 /// The longest prefix before a shared tail. Each read copies the tail to join it with a prefix.
 const PREFIX_BYTES_MAX: usize = 4 << 10;
 

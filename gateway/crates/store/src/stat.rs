@@ -10,7 +10,8 @@ pub struct Stat {
     pub messages: u64,
     /// The number of keys in the keyed state.
     pub keys: u64,
-    /// The size of the live records in bytes, estimated from the average record sizes in each segment.
+    /// The size of the live records in bytes, without body files. A shared body counts once for each place that holds
+    /// it. In a large store a deletion is subtracted only when its segment is next measured (store.md#live-bytes).
     pub live_bytes: u64,
     /// The number of segments on disk.
     pub segments: u64,

@@ -206,7 +206,7 @@ impl Core {
                 .last
                 .as_ref()
                 .map(|(detail, when)| format!("{}: {detail}", format_time(*when))),
-            ..self.store().stat().into()
+            ..StoreReport::of(self.store())
         }
     }
 }

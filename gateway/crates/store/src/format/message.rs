@@ -47,7 +47,7 @@ impl CompactFields {
 }
 
 /// The place of a message's tail in its segment. All records that share a tail have the same `end`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Tail {
     /// The offset at which the tail, and the record that holds it, ends.
     pub(crate) end: u32,
@@ -155,7 +155,7 @@ pub(crate) fn plain_length(message: &NewMessage) -> u64 {
 }
 
 /// Returns the part of the body that is stored in the record rather than in a body file.
-fn inline_body(message: &NewMessage) -> &[u8] {
+pub(crate) fn inline_body(message: &NewMessage) -> &[u8] {
     let in_file = message.file.as_ref().map_or(0, |file| file.reference.length as usize);
     &message.body[..message.body.len().saturating_sub(in_file)]
 }

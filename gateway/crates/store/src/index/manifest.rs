@@ -28,9 +28,8 @@ pub(crate) struct IndexedSegment {
     /// The random nonce of the store instance that wrote the segment, which ties the index to this store.
     pub(crate) nonce: u64,
     pub(crate) records: u32,
-    /// The number and total size of the messages among those records, including deleted ones.
-    pub(crate) messages: u32,
-    pub(crate) message_bytes: u64,
+    /// The offset at which those records end.
+    pub(crate) end: u32,
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +51,9 @@ impl Manifest {
         let position = join(self.position.segment, self.position.offset);
         let stamp = [STAMP, self.nonce, position, self.owners.0, self.owners.1, 0, 0, 0];
         let segments = self.segments.iter().map(|segment| {
-            let IndexedSegment { number, nonce, records, messages, message_bytes } = *segment;
-            [SEGMENT, join(number, records), nonce, messages.into(), message_bytes, 0, 0, 0]
+            // After a downgrade, the fourth and fifth word give the average size of a message.
+            let IndexedSegment { number, nonce, records, end } = *segment;
+            [SEGMENT, join(number, records), nonce, records.into(), end.into(), 0, 0, 0]
         });
         let runs = [(ENTRY_RUN, &self.entry_runs), (SUMMARY_RUN, &self.summary_runs)].into_iter();
         let runs = runs.flat_map(|(kind, runs)| {
@@ -75,15 +75,9 @@ impl Manifest {
                     (manifest.nonce, manifest.position) = (nonce, JournalOffset { segment, offset });
                     manifest.owners = (first, last);
                 }
-                [SEGMENT, number_and_records, nonce, messages, message_bytes, ..] => {
-                    let ((number, records), messages) = (split(number_and_records), messages as u32);
-                    manifest.segments.push(IndexedSegment {
-                        number,
-                        nonce,
-                        records,
-                        messages,
-                        message_bytes,
-                    });
+                [SEGMENT, number_and_records, nonce, _, end, ..] => {
+                    let (number, records) = split(number_and_records);
+                    manifest.segments.push(IndexedSegment { number, nonce, records, end: end as u32 });
                 }
                 [OPEN, owner, ..] => manifest.loaded_owners.push(owner),
                 [kind, id, rows, bytes, first_id, last_id, end, live] => {

@@ -1,8 +1,8 @@
 //! The reading half of compaction. It reads the live records of sparse segments on a separate thread, so that
 //! the core can append them again (store.md#checkpoints-and-compaction). `upkeep` selects the segments and
-//! limits the rate.
+//! limits the rate. The same thread reads footers for `measure`.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -10,31 +10,40 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
+use super::measure::read_sizes;
 use super::reader::{ReadAhead, SegmentFile};
 use super::recover::{read_footer, split_records};
 use super::shared::Shared;
 use crate::format::Cursor;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::group::{self, GroupHeader};
-use crate::format::message::{self, SharedTail};
-use crate::format::record::{self, Kind, RecordHeader};
+use crate::format::message::{self, SharedTail, Tail};
+use crate::format::record::{self, RecordHeader};
 use crate::layout::JournalOffset;
+use crate::ledger::{CountedOwners, Sizes};
 use crate::planted::{Bug, is_injected};
 use crate::{Location, StoreError};
 
 /// The number of bytes sent to the core at a time. A chunk is written in one batch, so this bounds how long
 /// compaction can delay a put.
 const CHUNK_BYTES: usize = 128 << 10;
-/// The size to which a chunk's records may grow while they share one body, which each chunk has to write again.
+/// The size to which a chunk's records may grow without their tails while they share one body, which each chunk has
+/// to write again.
 const SHARING_CHUNK_BYTES: usize = 1 << 20;
 
-/// A segment to compact.
+/// A segment to read.
 #[derive(Debug)]
 pub(crate) struct Selection {
     pub(crate) segment: Arc<SegmentFile>,
     pub(crate) entry: SegmentEntry,
-    /// The size of the live records above which moving them does not pay.
-    pub(crate) live_bytes_max: u64,
+    pub(crate) task: Task,
+}
+
+/// The reason for reading a segment.
+#[derive(Debug)]
+pub(crate) enum Task {
+    Measure(CountedOwners),
+    Move,
 }
 
 /// A verified record that was live when its segment was selected.
@@ -52,12 +61,8 @@ pub(crate) enum Progress {
     Records(Vec<Candidate>),
     /// The segment has been read completely.
     Done,
-    /// The segment is kept, because its live records need more `bytes` than was estimated.
-    Dense {
-        segment: u32,
-        bytes: u64,
-        messages: u32,
-    },
+    /// The sizes of the records that are live in this entry.
+    Measured(SegmentEntry, Box<Sizes>),
     /// A record is damaged or unreadable, so this segment is kept.
     Failed(u32, StoreError),
 }
@@ -167,17 +172,14 @@ pub(crate) struct SegmentReader {
 struct LiveRecord {
     location: Location,
     length: u32,
-    /// The end of a message's tail, which identifies a shared body.
-    tail_end: Option<u32>,
+    /// A message's tail, whose end identifies a shared body.
+    tail: Option<Tail>,
 }
 
-/// The live records of a segment.
-#[derive(Debug, Default)]
-struct LiveRecords {
-    records: Vec<LiveRecord>,
-    /// Their size, with each body that they share counted once.
-    bytes: u64,
-    messages: u32,
+impl LiveRecord {
+    fn tail_end(&self) -> Option<u32> {
+        self.tail.map(|tail| tail.end)
+    }
 }
 
 impl SegmentReader {
@@ -190,34 +192,33 @@ impl SegmentReader {
     }
 
     fn read(&mut self) -> Result<Progress, StoreError> {
-        let Selection { segment, entry, live_bytes_max } = &self.selection;
+        let Selection { segment, entry, task } = &self.selection;
+        if let Task::Measure(owners) = task {
+            return Ok(Progress::Measured(entry.clone(), Box::new(read_sizes(segment, entry, owners)?)));
+        }
         let live = match &mut self.live {
             Some(live) => live,
-            None => {
-                let LiveRecords { records, bytes, messages } = live_records(segment, entry)?;
-                if bytes > *live_bytes_max && messages > 0 {
-                    return Ok(Progress::Dense { segment: segment.number, bytes, messages });
-                }
-                self.live.insert(records.into_iter().peekable())
-            }
+            None => self.live.insert(live_records(segment, entry)?.into_iter().peekable()),
         };
         let (mut candidates, mut record_bytes, mut tail_bytes, mut tail_end) = (Vec::new(), 0, 0, None);
         while let Some(next) = live.next_if(|next| {
-            let has_same_body = next.tail_end.is_some() && next.tail_end == tail_end;
+            let has_same_body = next.tail_end().is_some() && next.tail_end() == tail_end;
             record_bytes + tail_bytes < CHUNK_BYTES || (has_same_body && record_bytes < SHARING_CHUNK_BYTES)
         }) {
             let bytes = self.read_ahead.record(segment, next.location.offset, next.length)?;
             let shared_tail = match (message::shared_tail(&bytes, next.location.offset), &self.last_tail) {
                 (None, _) => Bytes::new(),
-                (Some(_), _) if is_injected(Bug::DeadHolderIgnored) && next.tail_end != tail_end => {
+                (Some(_), _) if is_injected(Bug::DeadHolderIgnored) && next.tail_end() != tail_end => {
                     Bytes::new()
                 }
                 (Some(tail), Some((last, bytes))) if tail == *last => bytes.clone(),
                 (Some(tail), _) => self.last_tail.insert((tail, segment.read_tail(tail)?)).1.clone(),
             };
-            record_bytes += bytes.len();
-            if std::mem::replace(&mut tail_end, next.tail_end) != next.tail_end {
-                tail_bytes += shared_tail.len();
+            let tail_length = next.tail.map_or(0, |tail| tail.length as usize);
+            record_bytes +=
+                bytes.len() - if next.tail_end() > Some(next.location.offset) { tail_length } else { 0 };
+            if std::mem::replace(&mut tail_end, next.tail_end()) != next.tail_end() {
+                tail_bytes += tail_length;
             }
             candidates.push(Candidate { from: next.location, bytes, shared_tail });
         }
@@ -225,30 +226,20 @@ impl SegmentReader {
     }
 }
 
-fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<LiveRecords, StoreError> {
-    let mut live = LiveRecords::default();
-    // The number of bytes already counted of each tail, by its end.
-    let mut counted: HashMap<u32, u32> = HashMap::new();
+/// Returns the live records in the order in which to move them. Those that share a body follow each other, with the
+/// longest part of it first, so that it is written once however they were interleaved with others.
+fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<LiveRecord>, StoreError> {
+    let mut live = Vec::new();
     visit_records(segment, Some(entry.end), |location, head| {
         if location.offset < entry.end && !entry.is_dead(location.record) {
-            let tail = head.tail(location.offset);
-            live.records.push(LiveRecord {
-                location,
-                length: head.length,
-                tail_end: tail.map(|tail| tail.end),
-            });
-            live.bytes += u64::from(head.length);
-            live.messages += u32::from(head.kind == Kind::Message);
-            if let Some(tail) = tail {
-                let counted = counted.entry(tail.end).or_default();
-                if head.shares_tail() {
-                    live.bytes += u64::from(tail.length.saturating_sub(*counted));
-                }
-                *counted = tail.length.max(*counted);
-            }
+            live.push(LiveRecord { location, length: head.length, tail: head.tail(location.offset) });
         }
         Ok(())
     })?;
+    live.sort_by_key(|record| {
+        let Tail { end, length } = record.tail.unwrap_or(Tail { end: record.location.offset, length: 0 });
+        (end, Reverse(length))
+    });
     Ok(live)
 }
 

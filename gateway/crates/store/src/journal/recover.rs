@@ -22,10 +22,10 @@ use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::copies::Copier;
 use crate::format::footer::{self, Trailer};
 use crate::format::group;
-use crate::format::record::{self, Kind, ParsedRecord, RecordHeader};
+use crate::format::record::{self, ParsedRecord, RecordHeader};
 use crate::index::{Buffer, IndexConfig, IndexedSegment, RecoveredIndex, Row, SavedIndex, rebuild_at_start};
 use crate::layout::JournalOffset;
-use crate::ledger::Ledger;
+use crate::ledger::{CountedOwners, Ledger};
 use crate::planted::{Bug, is_injected};
 use crate::{Id, Location, Recovered, StoreError};
 
@@ -237,7 +237,8 @@ pub(crate) fn recover(
     if start >= STARTS_MAX {
         return Err(corruption_error(&view, checkpoint_at, "it has an invalid start number"));
     }
-    let mut replay = Replay::new(BodyFiles::new(Arc::clone(files), start));
+    let owners = params.index.as_ref().map(|config| CountedOwners(config.owners.clone()));
+    let mut replay = Replay::new(BodyFiles::new(Arc::clone(files), start), owners.unwrap_or_default());
     let Chain { groups, synced_to: claim } = view.chain(&checkpoint, params.truncate_at)?;
     let claim = match groups.last() {
         Some(last) if params.trusts_cache => last.header.end(),
@@ -467,7 +468,7 @@ fn restore_segment(
         let unit = row.unit().filter(|unit| checkpoint.is_undecided(*unit));
         let (location, length) = (row.location(), row.length());
         if let Some(message) = row.message().filter(|_| !row.has_file()) {
-            replay.restore_message(message, unit, length.into(), None);
+            replay.restore_message(message, unit, None);
             return Ok(());
         }
         match record::parse(&read_ahead.record(segment, location.offset, length)?, location) {
@@ -476,7 +477,7 @@ fn restore_segment(
                 replay.restore_prepare(unit, deletions, note, location);
             }
             Some(ParsedRecord::Message(message, _, name)) => {
-                replay.restore_message(message, unit, length.into(), name);
+                replay.restore_message(message, unit, name);
             }
             _ => {
                 return Err(segment
@@ -489,7 +490,7 @@ fn restore_segment(
     if let Some((indexed, rows)) = indexed {
         replay.ledger.restore_indexed(entry, indexed);
         for row in rows {
-            replay.ledger.undo_restore_indexed(row.location(), row.message().map(|_| row.length().into()));
+            replay.ledger.undo_restore_indexed(row.location());
             restore(row, replay)?;
         }
         first_record = indexed.records;
@@ -498,13 +499,7 @@ fn restore_segment(
         }
     }
     let mut restore_if_live = |location: Location, head: &RecordHeader| {
-        if location.offset >= entry.end || location.record < first_record {
-            return Ok(());
-        }
-        if entry.is_dead(location.record) {
-            if head.kind == Kind::Message {
-                replay.ledger.restore_dead_message(location.segment, u64::from(head.length));
-            }
+        if location.offset >= entry.end || location.record < first_record || entry.is_dead(location.record) {
             return Ok(());
         }
         let row = Row::from_head(segment, location, head)?;

@@ -9,7 +9,7 @@ use crate::bodies::{BodyFile, BodyFileRef, BodyFiles};
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::ParsedRecord;
 use crate::index::{Buffer, Summary};
-use crate::ledger::{CommittedChange, Ledger};
+use crate::ledger::{CommittedChange, CountedOwners, Ledger};
 use crate::planted::{Bug, is_injected};
 use crate::{Deletion, Id, KeyedChange, Location, PreparedUnit, Recovered, RecoveredMessage, UnitId};
 
@@ -86,9 +86,9 @@ pub(crate) fn is_covered(summaries: &HashMap<u64, Summary>, message: &RecoveredM
 }
 
 impl Replay {
-    pub(crate) fn new(files: BodyFiles) -> Self {
+    pub(crate) fn new(files: BodyFiles, counted_owners: CountedOwners) -> Self {
         Self {
-            ledger: Ledger::default(),
+            ledger: Ledger::new(counted_owners),
             messages: Messages::default(),
             unit_messages: HashMap::new(),
             prepared: HashMap::new(),
@@ -127,11 +127,10 @@ impl Replay {
         &mut self,
         entry: RecoveredMessage,
         unit: Option<UnitId>,
-        bytes: u64,
         file_ref: Option<BodyFileRef>,
     ) {
         let file = self.body_file(file_ref);
-        self.ledger.restore_message(unit, entry.place, bytes, file.as_ref());
+        self.ledger.restore_message(unit, entry.place, entry.owner, file.as_ref());
         self.insert_message(entry, unit);
     }
 
@@ -165,7 +164,7 @@ impl Replay {
         match parsed {
             ParsedRecord::Message(entry, unit, file_ref) => {
                 let file = self.body_file(file_ref);
-                self.ledger.add_message(unit, location, bytes, file.as_ref());
+                self.ledger.add_message(unit, location, entry.owner, file.as_ref());
                 self.insert_message(entry, unit);
             }
             ParsedRecord::Keyed(unit, change) => {

@@ -5,11 +5,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use super::compaction::{Candidate, Compactor, Progress, Selection};
+use super::compaction::{Candidate, Compactor, Progress, Selection, Task};
+use super::measure::MeasureQueue;
 use super::shared::Job;
 use super::{Journal, JournalOffset};
 use crate::batch::{Batch, MovedKind, MovedRecord};
 use crate::format::copies::Copier;
+use crate::format::message::COMPACT_HEAD;
 use crate::format::record::{self, ParsedRecord};
 use crate::index::Index;
 use crate::ledger::Segment;
@@ -43,7 +45,7 @@ const YOUNG_SEGMENTS: u32 = if cfg!(test) { 0 } else { 2 };
 /// The higher live percentage that applies to a stable segment, which has had no deletions for
 /// `STABLE_AFTER_MS`. A segment that is not stable may soon become empty without compaction. A backlog of 1 KiB
 /// messages is about 75 % live, because the heads of their first records are dead, and it should stay in place.
-const STABLE_LIVE_PERCENT_MAX: u64 = 65;
+const STABLE_LIVE_PERCENT_MAX: u64 = 67;
 const STABLE_AFTER_MS: u64 = 5_000;
 /// The number of unusually small segments that are tolerated before they are compacted.
 const SHORT_SEGMENTS_MAX: usize = 16;
@@ -56,6 +58,7 @@ const MOVE_BUDGET_MAX: u64 = 32 << 20;
 #[derive(Debug)]
 pub(crate) struct MaintenanceState {
     compactor: Compactor,
+    to_measure: MeasureQueue,
     /// The segment that the compactor is reading.
     compacting: Option<u32>,
     /// The number of the last batch that contains moves. No segment is selected until it is submitted,
@@ -84,10 +87,27 @@ pub(crate) struct MaintenanceState {
     now_ms: u64,
 }
 
+/// A sealed segment with live records.
+#[derive(Debug, Clone, Copy)]
+struct SealedSegment {
+    number: u32,
+    live: u32,
+    file_bytes: u64,
+    /// See [`needed_bytes`].
+    needed_bytes: u64,
+}
+
+impl SealedSegment {
+    fn live_permille(&self) -> u64 {
+        self.needed_bytes * 1000 / self.file_bytes.max(1)
+    }
+}
+
 impl MaintenanceState {
     pub(super) fn new(compactor: Compactor) -> Self {
         Self {
             compactor,
+            to_measure: MeasureQueue::default(),
             compacting: None,
             last_move_batch: 0,
             needs_selection: false,
@@ -123,7 +143,25 @@ impl Journal {
         self.update_live_counts(monotonic_ms);
         self.release_if_idle(monotonic_ms);
         self.roll_if_low_on_space();
-        self.start_next_compaction();
+        self.queue_measurements();
+        self.start_next_task();
+    }
+
+    /// Begins to measure the segments that the start has left out.
+    pub(super) fn measure_remaining_segments(&mut self) {
+        self.queue_measurements();
+        self.start_next_measurement();
+    }
+
+    fn queue_measurements(&mut self) {
+        let sealed = self.first_unsealed();
+        self.ledger.trim_tables(sealed);
+        self.maintenance.to_measure.refill(&self.ledger, sealed);
+    }
+
+    /// Returns the segment of the last sync. All before it are sealed and durable.
+    fn first_unsealed(&self) -> u32 {
+        self.shared.synced().map_or(0, |synced| synced.segment)
     }
 
     pub(super) fn is_checkpoint_due(&mut self, monotonic_ms: u64) -> bool {
@@ -149,7 +187,7 @@ impl Journal {
             && match self.shared.disk_space() {
                 DiskSpace::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
                 // When space is low, any amount is worth a checkpoint.
-                DiskSpace::Short => self.dead_bytes() > 0 || self.ledger.has_dead_bodies(),
+                DiskSpace::Short => self.dead_bytes() > 0,
             };
         if due {
             self.maintenance.checkpoint_at = Instant::now();
@@ -161,7 +199,8 @@ impl Journal {
     /// next periodic check would be too late.
     fn on_segments_changed(&mut self) {
         self.finish_checkpoint();
-        self.start_next_compaction();
+        self.ledger.trim_tables(self.first_unsealed());
+        self.start_next_task();
         if !self.checkpoint_in_progress && self.is_early_checkpoint_due() {
             let pending = self.take_checkpoint();
             self.shared.push(Job::Checkpoint(pending));
@@ -199,12 +238,12 @@ impl Journal {
             .saturating_sub(u64::from(self.last_checkpoint.offset))
     }
 
-    /// Returns the size of the dead segments that the next checkpoint will free.
+    /// Returns the size of the dead segments and body files that the next checkpoint will free.
     fn dead_bytes(&self) -> u64 {
         let current = self.shared.head.next_offset().segment;
         let dead =
             self.ledger.segments().filter(|(number, segment)| *number < current && segment.live() == 0);
-        dead.map(|(_, segment)| u64::from(segment.end)).sum()
+        dead.map(|(_, segment)| u64::from(segment.end)).sum::<u64>() + self.ledger.dead_body_bytes()
     }
 
     fn refill_budget(&mut self, monotonic_ms: u64) {
@@ -248,8 +287,7 @@ impl Journal {
 
     fn current_dead_bytes(&self) -> u64 {
         let current = self.shared.head.next_offset();
-        let live = self.ledger.segments().find(|(number, _)| *number == current.segment);
-        u64::from(current.offset).saturating_sub(live.map_or(0, |(_, segment)| segment.live_bytes()))
+        u64::from(current.offset).saturating_sub(self.ledger.get(current.segment).map_or(0, needed_bytes))
     }
 
     fn release_idle_space(&mut self) {
@@ -271,8 +309,8 @@ impl Journal {
         true
     }
 
-    /// Starts compacting the next segment, if one qualifies.
-    fn start_next_compaction(&mut self) {
+    /// Starts measuring or compacting the next segment, if one qualifies.
+    fn start_next_task(&mut self) {
         let upkeep = &self.maintenance;
         if upkeep.compacting.is_some()
             || upkeep.last_move_batch > self.batch
@@ -280,69 +318,86 @@ impl Journal {
         {
             return;
         }
-        let Some((number, live_bytes_max)) = self.select_segment() else { return };
-        let Some(segment) = self.segments.get(number) else { return };
-        if let Some(entry) = self.ledger.entry(number) {
-            self.maintenance.compacting = Some(number);
-            self.maintenance.compactor.begin(Selection { segment, entry, live_bytes_max });
+        if !self.start_next_measurement()
+            && let Some(number) = self.select_segment()
+        {
+            self.start_task(number, Task::Move);
         }
     }
 
-    /// Returns the segment to compact by its estimated live bytes, and the limit that the exact figure must meet.
-    fn select_segment(&self) -> Option<(u32, u64)> {
-        // All segments before that of the last sync are sealed and durable.
-        let synced = self.shared.synced()?.segment;
-        let sealed = || {
-            let before = self.ledger.segments().take_while(|(number, _)| *number < synced);
-            before.filter(|(number, segment)| {
-                segment.live() > 0 && !self.maintenance.uncompactable.contains(number)
-            })
-        };
-        let (bytes, live) = sealed().fold((0, 0), |(bytes, live), (_, segment)| {
-            (bytes + u64::from(segment.end), live + segment.live_bytes())
-        });
+    /// Returns `false` if no segment is to be measured now.
+    fn start_next_measurement(&mut self) -> bool {
+        while let Some(number) = self.maintenance.to_measure.pop(&self.ledger) {
+            if !self.maintenance.uncompactable.contains(&number) {
+                self.start_task(number, Task::Measure(self.ledger.counted_owners().clone()));
+                return true;
+            }
+        }
+        false
+    }
+
+    fn start_task(&mut self, number: u32, task: Task) {
+        if let Some((segment, entry)) = self.segments.get(number).zip(self.ledger.entry(number)) {
+            self.maintenance.compacting = Some(number);
+            self.maintenance.compactor.begin(Selection { segment, entry, task });
+        }
+    }
+
+    /// Returns the segment to compact.
+    fn select_segment(&self) -> Option<u32> {
+        let sealed = self.sealed_segments();
         let segment_bytes = self.options.segment_bytes;
-        if bytes > live * EXCESS_PERCENT / 100 + segment_bytes / 2 {
-            let live_permille =
-                |segment: &Segment| segment.live_bytes() * 1000 / u64::from(segment.end).max(1);
-            let stable = |number: u32, segment: &Segment| {
-                self.maintenance.live_counts.get(&number).is_some_and(|(live, since)| {
-                    *live == segment.live()
-                        && self.maintenance.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
-                })
-            };
+        let file_bytes: u64 = sealed.iter().map(|segment| segment.file_bytes).sum();
+        let needed_bytes: u64 = sealed.iter().map(|segment| segment.needed_bytes).sum();
+        if file_bytes > needed_bytes * EXCESS_PERCENT / 100 + segment_bytes / 2 {
             // Compaction frees nothing until the whole segment is moved and a checkpoint is durable. When
             // space is low, both must fit in the reserve.
-            let live_bytes_max = match self.shared.disk_space() {
+            let bytes_max = match self.shared.disk_space() {
                 DiskSpace::Enough => u64::MAX,
                 DiskSpace::Short => {
                     self.shared.stats().usable_reserve_bytes.saturating_sub(CHECKPOINT_SPACE_BYTES) / 2
                 }
             };
-            let limit = |number: u32, segment: &Segment| {
-                let is_young = number + YOUNG_SEGMENTS >= synced && live_bytes_max == u64::MAX;
-                let percent = match stable(number, segment) {
-                    true => STABLE_LIVE_PERCENT_MAX,
-                    false if is_young => return None,
-                    false => LIVE_PERCENT_MAX,
-                };
-                let limit = live_bytes_max.min(u64::from(segment.end) * percent / 100);
-                (segment.live_bytes() < limit).then_some(limit)
-            };
-            let candidates =
-                sealed().filter_map(|(number, segment)| Some((number, segment, limit(number, segment)?)));
-            if let Some((number, _, limit)) = candidates.min_by_key(|(_, segment, _)| live_permille(segment))
-            {
-                return Some((number, limit));
+            let sparse =
+                sealed.iter().filter(|segment| self.is_sparse(segment) && segment.needed_bytes < bytes_max);
+            if let Some(segment) = sparse.min_by_key(|segment| segment.live_permille()) {
+                return Some(segment.number);
             }
         }
-        let small_segments = || sealed().filter(|(_, segment)| u64::from(segment.end) < segment_bytes / 4);
-        if small_segments().count() > SHORT_SEGMENTS_MAX {
-            return small_segments()
-                .min_by_key(|(_, segment)| segment.end)
-                .map(|(number, _)| (number, u64::MAX));
+        let small = || sealed.iter().filter(|segment| segment.file_bytes < segment_bytes / 4);
+        if small().count() > SHORT_SEGMENTS_MAX {
+            return small().min_by_key(|segment| segment.file_bytes).map(|segment| segment.number);
         }
         None
+    }
+
+    /// Returns the segments that compaction could empty.
+    fn sealed_segments(&self) -> Vec<SealedSegment> {
+        let first_unsealed = self.first_unsealed();
+        let sealed = self.ledger.segments().take_while(|(number, _)| *number < first_unsealed);
+        let movable = sealed.filter(|(number, segment)| {
+            segment.live() > 0 && !self.maintenance.uncompactable.contains(number)
+        });
+        let describe = |(number, segment): (u32, &Segment)| {
+            // The file also holds the footer, or after a crash its unused preallocation.
+            let file_bytes = self.segments.get(number)?.length().ok()?;
+            let needed_bytes = if segment.was_measured() { needed_bytes(segment) } else { file_bytes };
+            Some(SealedSegment { number, live: segment.live(), file_bytes, needed_bytes })
+        };
+        movable.filter_map(describe).collect()
+    }
+
+    fn is_sparse(&self, segment: &SealedSegment) -> bool {
+        let upkeep = &self.maintenance;
+        let is_stable = upkeep.live_counts.get(&segment.number).is_some_and(|(live, since)| {
+            *live == segment.live && upkeep.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
+        });
+        if is_stable {
+            return segment.live_permille() < 10 * STABLE_LIVE_PERCENT_MAX;
+        }
+        segment.live_permille() < 10 * LIVE_PERCENT_MAX
+            && (segment.number + YOUNG_SEGMENTS < self.first_unsealed()
+                || self.shared.disk_space() == DiskSpace::Short)
     }
 
     /// Takes the next chunk that compaction has read, and adds copies of its live records to the batch.
@@ -351,7 +406,7 @@ impl Journal {
         if self.maintenance.budget == 0 && self.shared.disk_space() == DiskSpace::Enough {
             return;
         }
-        let segment = self.shared.synced().map_or(0, |synced| synced.segment);
+        let segment = self.first_unsealed();
         let is_new = std::mem::replace(&mut self.maintenance.segment, segment) != segment;
         if is_new || (self.maintenance.needs_selection && self.maintenance.last_move_batch <= self.batch) {
             self.maintenance.needs_selection = false;
@@ -369,11 +424,11 @@ impl Journal {
             }
             Some(Progress::Done) => {
                 self.maintenance.compacted += 1;
-                self.finish_compaction();
+                self.finish_task();
             }
-            Some(Progress::Dense { segment, bytes, messages }) => {
-                self.ledger.correct_estimate(segment, bytes, messages);
-                self.finish_compaction();
+            Some(Progress::Measured(entry, sizes)) => {
+                self.ledger.set_sizes(&entry, *sizes);
+                self.finish_task();
             }
             Some(Progress::Failed(number, error)) => {
                 self.mark_uncompactable(number, &error);
@@ -382,14 +437,14 @@ impl Journal {
         }
     }
 
-    fn finish_compaction(&mut self) {
+    fn finish_task(&mut self) {
         self.maintenance.compacting = None;
         self.maintenance.needs_selection = true;
         self.shared.wake_core();
     }
 
     fn mark_uncompactable(&mut self, number: u32, error: &StoreError) {
-        tracing::error!(%error, "cannot move a live record, so its segment is kept; run `store check`");
+        tracing::error!(%error, "cannot compact a segment, so it is kept; run `store check`");
         self.maintenance.damaged.push(error.to_string());
         self.maintenance.uncompactable.insert(number);
     }
@@ -478,6 +533,12 @@ impl Journal {
             copies.push(MovedRecord { from: *from, bytes: bytes.into(), is_unit_pending: true, kind });
         }
     }
+}
+
+/// Returns the space that a segment's live records need. Each is allowed the longest footer entry, so that a segment
+/// that compaction has written is not sparse, however small its records are.
+fn needed_bytes(segment: &Segment) -> u64 {
+    segment.live_bytes().records + COMPACT_HEAD * u64::from(segment.live())
 }
 
 /// Returns whether the batch contains keyed changes of the unit, or moved copies of its changes or prepare

@@ -1,5 +1,6 @@
-//! The ledger's state for one segment: a bitmap of dead records, and counts of the live ones.
+//! The ledger's state for one segment: a bitmap of dead records, and the number and size of the live ones.
 
+use super::sizes::{LiveBytes, RecordSize, Sizes};
 use crate::SegmentStat;
 use crate::format::checkpoint::SegmentEntry;
 use crate::index::IndexedSegment;
@@ -12,18 +13,26 @@ pub(crate) struct Segment {
     records: u32,
     dead: Vec<u8>,
     live: u32,
-    /// The number of live records that are messages.
-    live_messages: u32,
-    /// The number of messages written to the segment, including deleted ones.
-    messages: u32,
-    /// The total size of those messages, or the corrected size from [`Segment::correct_estimate`].
-    message_bytes: u64,
+    measurement: Measurement,
+}
+
+/// What is known about the size of a segment's live records.
+#[derive(Debug, Default)]
+enum Measurement {
+    #[default]
+    None,
+    /// The table that follows every change.
+    Table(Box<Sizes>),
+    /// The sums when the segment had `live` records. A sealed segment only loses records, so they remain an
+    /// upper bound.
+    Sums { bytes: LiveBytes, live: u32 },
 }
 
 impl Segment {
     /// Creates an empty segment that is written under this nonce.
-    pub(super) fn new(nonce: u64) -> Self {
-        Self { nonce, ..Self::default() }
+    pub(super) fn new(nonce: u64, has_table: bool) -> Self {
+        let measurement = if has_table { Measurement::Table(Box::default()) } else { Measurement::None };
+        Self { nonce, measurement, ..Self::default() }
     }
 
     /// Adds a live record.
@@ -32,17 +41,11 @@ impl Segment {
         self.live += 1;
     }
 
-    /// Adds a live message.
-    pub(super) fn add_message(&mut self, record: u32, bytes: u64) {
-        self.add(record);
-        self.live_messages += 1;
-        self.count_message(bytes);
-    }
-
-    /// Adds a message to the totals without changing the bitmap.
-    pub(super) fn count_message(&mut self, bytes: u64) {
-        self.messages += 1;
-        self.message_bytes += bytes;
+    /// Adds the size of a new record to the table.
+    pub(super) fn add_size(&mut self, record: u32, size: RecordSize) {
+        if let Measurement::Table(sizes) = &mut self.measurement {
+            sizes.add(record, size);
+        }
     }
 
     /// Marks a record as dead. Returns whether it was live.
@@ -52,19 +55,13 @@ impl Segment {
             Some(byte) if record < self.records && *byte & bit == 0 => {
                 *byte |= bit;
                 self.live -= 1;
+                if let Measurement::Table(sizes) = &mut self.measurement {
+                    sizes.remove(record);
+                }
                 true
             }
             _ => false,
         }
-    }
-
-    /// Marks a message as dead. Returns whether it was live.
-    pub(super) fn mark_message_deleted(&mut self, record: u32) -> bool {
-        let was_live = self.mark_dead(record);
-        if was_live {
-            self.live_messages -= 1;
-        }
-        was_live
     }
 
     /// Sets the number of records, and marks all of them as dead.
@@ -76,7 +73,7 @@ impl Segment {
         }
     }
 
-    /// Restores all live records that the index covers, counting them as messages. Returns their number.
+    /// Restores all live records that the index covers. Returns their number.
     pub(super) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) -> u32 {
         let records = indexed.records.min(entry.records);
         let full_bytes = records as usize / 8;
@@ -85,20 +82,11 @@ impl Segment {
             .filter(|record| !entry.is_dead(*record))
             .for_each(|record| self.clear_dead_bit(record));
         self.live = entry.count_live_before(records);
-        (self.live_messages, self.messages, self.message_bytes) =
-            (self.live, indexed.messages, indexed.message_bytes);
         self.live
     }
 
-    /// Undoes [`Self::count_message`].
-    pub(super) fn uncount_message(&mut self, bytes: u64) {
-        self.messages = self.messages.saturating_sub(1);
-        self.message_bytes = self.message_bytes.saturating_sub(bytes);
-    }
-
     pub(super) fn indexed(&self, number: u32) -> IndexedSegment {
-        let Self { nonce, records, messages, message_bytes, .. } = *self;
-        IndexedSegment { number, nonce, records, messages, message_bytes }
+        IndexedSegment { number, nonce: self.nonce, records: self.records, end: self.end }
     }
 
     /// Clears a record's dead bit in a restored segment. The caller must then add the record to update the
@@ -114,40 +102,60 @@ impl Segment {
         self.live
     }
 
+    /// Returns the number of records, including dead ones.
+    pub(crate) fn records(&self) -> u32 {
+        self.records
+    }
+
     pub(crate) fn is_live(&self, record: u32) -> bool {
         record < self.records
             && self.dead.get(record as usize / 8).is_some_and(|byte| byte & (1 << (record % 8)) == 0)
     }
 
-    /// Estimates the live bytes from the average size of messages and the average size of other records. The
-    /// averages are separate because commit records, which are dead immediately, would otherwise make the
-    /// segment appear emptier than it is.
-    pub(crate) fn live_bytes(&self) -> u64 {
-        let part = |bytes: u64, live: u32, all: u32| {
-            if all == 0 {
-                0
-            } else {
-                (u128::from(bytes) * u128::from(live.min(all)) / u128::from(all)) as u64
-            }
-        };
-        let others = u64::from(self.end).saturating_sub(self.message_bytes);
-        part(self.message_bytes, self.live_messages, self.messages)
-            + part(others, self.live - self.live_messages, self.records.saturating_sub(self.messages))
+    /// Returns the size of the live records. It is an upper bound while the segment [`Self::is_outdated`].
+    pub(crate) fn live_bytes(&self) -> LiveBytes {
+        match &self.measurement {
+            _ if self.live == 0 => LiveBytes::default(),
+            Measurement::None => LiveBytes { records: self.end.into(), counted: self.end.into() },
+            Measurement::Table(sizes) => sizes.live_bytes(),
+            Measurement::Sums { bytes, .. } => *bytes,
+        }
     }
 
-    /// Scales the average size of a message, because `messages` live messages were found to need `bytes`. The
-    /// average is too low when the small records outlive the large, as do those that share a dead record's body.
-    pub(super) fn correct_estimate(&mut self, bytes: u64, messages: u32) {
-        let average = bytes.div_ceil(u64::from(messages.max(1)));
-        self.message_bytes = self.message_bytes.max(average.saturating_mul(u64::from(self.messages)));
+    /// Returns whether the footer must be read to know the size of the live records.
+    pub(crate) fn is_outdated(&self) -> bool {
+        match self.measurement {
+            Measurement::None => self.live > 0,
+            Measurement::Table(_) => false,
+            Measurement::Sums { live, .. } => self.live > 0 && self.live != live,
+        }
     }
 
-    /// Returns an upper bound on the size of the live messages, in which a shared body counts once.
-    pub(super) fn message_bytes_bound(&self, is_sealed: bool) -> u64 {
-        match self.live_messages {
-            0 => 0,
-            _ if is_sealed => self.message_bytes.min(self.end.into()),
-            _ => self.message_bytes,
+    pub(crate) fn was_measured(&self) -> bool {
+        !matches!(self.measurement, Measurement::None)
+    }
+
+    /// Takes the table of the records that were live in `entry`, and removes those that were deleted since.
+    pub(super) fn set_sizes(&mut self, entry: &SegmentEntry, mut sizes: Sizes) {
+        let changed = (0..).zip(entry.dead.iter().zip(&self.dead)).filter(|(_, (then, now))| then != now);
+        for (byte, _) in changed {
+            let dead = (8 * byte..8 * byte + 8).filter(|record| !self.is_live(*record));
+            dead.for_each(|record| sizes.remove(record));
+        }
+        self.measurement = Measurement::Table(Box::new(sizes));
+    }
+
+    /// Keeps only the sums of a sealed segment's table.
+    pub(super) fn drop_table(&mut self) {
+        if let Measurement::Table(sizes) = &self.measurement {
+            self.measurement = Measurement::Sums { bytes: sizes.live_bytes(), live: self.live };
+        }
+    }
+
+    pub(super) fn table_memory(&self) -> usize {
+        match &self.measurement {
+            Measurement::Table(sizes) => sizes.memory(),
+            _ => 0,
         }
     }
 
@@ -161,7 +169,7 @@ impl Segment {
     }
 
     pub(super) fn memory(&self) -> usize {
-        size_of::<Self>() + self.dead.capacity()
+        size_of::<Self>() + self.dead.capacity() + self.table_memory()
     }
 
     fn grow(&mut self, records: u32) {

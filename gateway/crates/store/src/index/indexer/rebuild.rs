@@ -90,12 +90,7 @@ impl Indexer {
         for segment in segments {
             let Some(entry) = flush.checkpoint.segment(segment.number) else { continue };
             let (number, nonce, records) = (entry.number, entry.nonce.unwrap_or_default(), entry.records);
-            let mut indexed = IndexedSegment { number, nonce, records, messages: 0, message_bytes: 0 };
             visit_records(segment, Some(entry.end), |location, head| {
-                if head.kind == Kind::Message && location.record < records {
-                    indexed.messages += 1;
-                    indexed.message_bytes += u64::from(head.length);
-                }
                 if entry.is_dead(location.record) {
                     return Ok(());
                 }
@@ -116,7 +111,7 @@ impl Indexer {
                 }
                 Ok(())
             })?;
-            covered.push(indexed);
+            covered.push(IndexedSegment { number, nonce, records, end: entry.end });
         }
         rows.sort_unstable_by_key(Row::sort_key);
         self.unsaved = Arc::new(rows);

@@ -177,8 +177,7 @@ fn waiting_messages_are_not_moved() {
     compact(&mut rig);
     let stat = rig.journal().stat();
     assert_eq!((stat.moved_bytes, stat.compacted), (0, 0));
-    assert!(stat.live_bytes > 5 * 40_000, "the estimate was corrected: {}", stat.live_bytes);
-    assert!((6 * 40_000..7 * 45_000).contains(&rig.journal().message_bytes_bound().unwrap()));
+    assert_eq!(stat.live_bytes, 6 * (40_000 + 96));
     assert_bodies(&mut rig, 6, 40_000);
 }
 
