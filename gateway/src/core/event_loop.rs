@@ -417,6 +417,7 @@ impl Core {
         self.last_write.save(now.wall_ms, &mut batch);
         self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
         let position = batch.position();
+        self.space.needs_measuring |= !batch.is_empty();
         let latest = self.store.submit(batch);
         self.submitted = latest;
         self.reply_to_links(now.instant, latest);
@@ -471,7 +472,6 @@ impl Core {
             self.last_maintenance = now;
             // The copying may be blocked for a long time.
             self.cached_original = None;
-            self.space.needs_measuring = true;
             self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);
             if self.store.in_flight() == 0 || self.store.durable() != self.last_sync_progress.0 {

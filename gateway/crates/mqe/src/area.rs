@@ -42,6 +42,7 @@ mod poison;
 mod presence;
 mod puts;
 mod queue;
+mod recount;
 mod recover;
 mod relocate;
 mod retire;
@@ -96,6 +97,8 @@ pub use pending_reports::PendingReport;
 #[doc(hidden)]
 pub use presence::{DevicePresence, DisconnectReason};
 pub use puts::{PutCheck, PutConflict};
+#[doc(hidden)]
+pub use recount::RecountError;
 pub use recover::RecoverError;
 pub use retire::RemovalMode;
 pub use rules::FleetRules;

@@ -107,7 +107,6 @@ impl Core {
                 }
             }
         };
-        self.space.needs_measuring = true;
         self.area.fan_out_with(
             turn.mqe_now(),
             (id, address),

@@ -59,10 +59,8 @@ impl Core {
 
     /// Updates the device store's count of stored bytes, if that is due. No batch may be open.
     pub(in crate::core) fn measure_stored_bytes(&mut self) {
-        if std::mem::take(&mut self.space.needs_measuring)
-            && let Some(bytes) = self.store.message_bytes_bound()
-        {
-            self.area.limit_stored_bytes(bytes);
+        if std::mem::take(&mut self.space.needs_measuring) {
+            self.area.limit_stored_bytes(self.store.message_bytes_bound().unwrap_or(u64::MAX));
         }
     }
 
@@ -80,6 +78,8 @@ impl Core {
         };
         let before = turn.batch.bytes();
         self.store.compact(&mut turn.batch, &mut dispatch);
+        // The store may have finished measuring a segment.
+        self.space.needs_measuring = true;
         let moved = turn.batch.bytes() > before;
         turn.has_relocations |= moved;
         turn.urgent |= moved;

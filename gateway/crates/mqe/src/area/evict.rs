@@ -200,6 +200,11 @@ impl OffloadedQueues {
         self.queues.get(&number).map_or(0, |offloaded| offloaded.count)
     }
 
+    /// Returns the size of a device's offloaded messages.
+    pub(super) fn bytes(&self, number: u32) -> u64 {
+        self.queues.get(&number).map_or(0, |offloaded| offloaded.bytes)
+    }
+
     /// Returns the number of offloaded messages, or 0 if they are being purged.
     pub(super) fn waiting_count(&self, number: u32) -> usize {
         self.queues

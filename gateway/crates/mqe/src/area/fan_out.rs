@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::BufMut;
 use mq_wire::{QName, Reason};
-use store::{Batch, Commit, Id, UnitId};
+use store::{Batch, Commit, Id, SHARED_BYTES_MIN, UnitId};
 
 use super::counters::Counter;
 use super::device::{Device, Flags};
@@ -352,8 +352,10 @@ impl Area {
         let checked = self.check_message(name, copy);
         let envelope = checked.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
+        // The original is still stored, so its body is counted already.
+        let shared = if copy.payload.len() >= SHARED_BYTES_MIN { copy.payload.len() } else { 0 };
         let capacity = checked
-            .and_then(|_| self.check_total_capacity(length as u64, excluded))
+            .and_then(|_| self.check_total_capacity_sharing(length as u64, shared as u64, excluded))
             .and_then(|()| self.ensure_capacity(number, now, length as u64, &mut freed, *name, batch));
         if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
             return false;
@@ -366,8 +368,6 @@ impl Area {
         let before = batch.bytes();
         let entry = self.write_record(now, to, copy, envelope, step.unit, batch);
         let written = batch.bytes() - before;
-        // The first copy accounts for the body. The later ones write it only if they cannot share it.
-        let new_bytes = step.bytes.map_or(length, |_| written.min(length));
         step.bytes = Some(step.bytes.map_or(0, |bytes| bytes + written));
         if capacity.is_ok() && !entry.is_expired(now.wall_ms) {
             self.credit(number, freed);
@@ -377,7 +377,7 @@ impl Area {
         match capacity {
             // A copy that has already expired is queued anyway, so that it expires normally and gets its
             // report.
-            Ok(()) => self.count_in_unit(number, entry, new_bytes as u64, step.unit),
+            Ok(()) => self.count_in_unit(number, entry, (length - shared) as u64, step.unit),
             Err(reason) => {
                 self.history.record(
                     number,

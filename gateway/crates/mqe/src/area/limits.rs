@@ -28,7 +28,7 @@ pub(super) struct LimitState {
     pub(super) last_notice: BTreeMap<u32, NoticeKind>,
     /// Devices that still have messages to displace.
     pub(super) over_limit: BTreeSet<u32>,
-    /// An upper bound on the size of the devices' messages in which a shared body counts once, if one is known.
+    /// The store's last measurement of the devices' messages, plus what they have added to it since.
     stored_bytes: Option<u64>,
 }
 
@@ -43,22 +43,34 @@ impl Area {
         self.classes().named.iter().enumerate().map(|(at, class)| (class, self.devices.usage(Some(at))))
     }
 
-    /// Reports an upper bound on the size of the store's messages, in which a shared body counts once. The usage
-    /// for the gateway-wide limit is capped at it. Call it between batches.
+    /// Reports the size of the devices' messages in the store, in which a shared body counts once. The usage for the
+    /// gateway-wide limit is capped at it. Call it between batches.
     #[doc(hidden)]
     pub fn limit_stored_bytes(&mut self, bytes: u64) {
-        self.limit_state.stored_bytes = Some(self.used_bytes().min(bytes));
+        self.limit_state.stored_bytes = Some(bytes);
+    }
+
+    /// Returns the usage for the gateway-wide limit. The store's figure alone would include completed messages
+    /// that it still holds, and the sum of the lengths alone would count a shared body for each copy.
+    #[doc(hidden)]
+    pub fn used_bytes(&self) -> u64 {
+        self.bytes.min(self.stored_bytes())
     }
 
     /// Adds a message of `length` bytes to the gateway's usage. Only `new_bytes` of them were not stored already.
     pub(super) fn count_message_bytes(&mut self, length: u64, new_bytes: u64) {
-        self.limit_state.stored_bytes = Some(self.used_bytes() + new_bytes);
+        self.limit_state.stored_bytes = Some(self.stored_bytes().saturating_add(new_bytes));
         self.bytes += length;
     }
 
-    /// Returns the usage for the gateway-wide limit.
-    fn used_bytes(&self) -> u64 {
-        self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX))
+    /// Returns whether the devices use so much of the gateway-wide limit that the longest message may not fit.
+    pub(super) fn is_near_total_limit(&self) -> bool {
+        self.used_bytes().saturating_add(self.settings.message_bytes_max.into())
+            > self.settings.total_bytes_max
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.limit_state.stored_bytes.unwrap_or(self.bytes)
     }
 
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
@@ -125,9 +137,20 @@ impl Area {
 
     /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `excluded`.
     pub(super) fn check_total_capacity(&self, bytes: u64, excluded: Usage) -> Result<(), EnqueueError> {
-        let used_bytes = self.used_bytes();
-        if used_bytes.saturating_sub(excluded.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
-            return Err(EnqueueError::AllFull { bytes: used_bytes });
+        self.check_total_capacity_sharing(bytes, 0, excluded)
+    }
+
+    /// Like [`Self::check_total_capacity`], for a message that shares `shared_bytes` with one that is stored.
+    pub(super) fn check_total_capacity_sharing(
+        &self,
+        bytes: u64,
+        shared_bytes: u64,
+        excluded: Usage,
+    ) -> Result<(), EnqueueError> {
+        let in_full = self.bytes.saturating_sub(excluded.bytes) + bytes;
+        let stored = self.stored_bytes().saturating_sub(excluded.bytes).saturating_add(bytes - shared_bytes);
+        if in_full.min(stored) > self.settings.total_bytes_max {
+            return Err(EnqueueError::AllFull { bytes: self.used_bytes() });
         }
         let messages = self.devices.usage(None).messages;
         if messages.saturating_sub(excluded.messages) >= self.settings.total_messages_max {

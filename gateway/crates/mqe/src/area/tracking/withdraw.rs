@@ -133,7 +133,11 @@ impl Area {
 
     pub(super) fn schedule_collection(&mut self, now: Instant) {
         let due = self.tracking.next_collection.take().unwrap_or(now + COLLECTION_DELAY);
-        if due <= now || self.is_low_on_disk() || self.tracking.retention.is_blocked() {
+        if due <= now
+            || self.is_low_on_disk()
+            || self.is_near_total_limit()
+            || self.tracking.retention.is_blocked()
+        {
             self.offloaded.load_withdrawn();
         } else if !self.tracking.records.uncollected.is_empty() {
             self.tracking.next_collection = Some(due);
