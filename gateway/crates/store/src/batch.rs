@@ -191,6 +191,16 @@ pub(crate) struct PlannedRecord {
     pub(crate) form: Option<CompactForm>,
 }
 
+/// The way in which a new message stores its body.
+enum BodyStorage {
+    /// The record or its file has it, and no later message needs to know.
+    Own,
+    /// The record refers to an earlier one.
+    Shared(CompactForm),
+    /// The record or its file has the offered `data`, for later messages too.
+    New { data: Bytes, digest: Option<BodyDigest> },
+}
+
 /// The records of one iteration of the core's loop.
 ///
 /// A batch is not atomic. Use a unit and a [`Commit`] for records that must take effect together.
@@ -216,7 +226,6 @@ pub struct Batch {
     /// The body that the next messages may share.
     shared_body: Option<SharedBody>,
     deduplicates_next: bool,
-    has_deduplicated: bool,
     head: Arc<JournalHead>,
 }
 
@@ -243,7 +252,6 @@ impl Batch {
             layout: None,
             shared_body: None,
             deduplicates_next: false,
-            has_deduplicated: false,
             head,
         }
     }
@@ -288,23 +296,30 @@ impl Batch {
     #[doc(hidden)]
     pub fn with_offered_place(&self, record: Record) -> ShareableRecord {
         let place = self.shared_body.as_ref().and_then(|offered| offered.place_of(&record.body));
-        ShareableRecord { record, place }
+        ShareableRecord { record, place, shares_body: false }
     }
 
-    /// Lets the next message share an equal body, or its file, with a recent message that was added in this way.
-    /// That costs a digest of the body, so prefer [`Batch::share_body`] if the original is at hand.
+    /// Like [`Batch::share_body`], for data that many messages may have, such as that of a dead letter. Unless the
+    /// offered body ends with it and is at hand, the store looks for equal data among what was recently offered in
+    /// this way. That costs a digest, and also finds a body file.
+    #[doc(hidden)]
+    pub fn deduplicate(&mut self, data: Bytes) {
+        let offered = self.shared_body.take().unwrap_or_else(|| SharedBody::new(Bytes::new()));
+        self.shared_body = Some(offered.recurring(data));
+    }
+
+    /// Like [`Batch::deduplicate`], for the body of the next message.
     #[doc(hidden)]
     pub fn deduplicate_next(&mut self) {
-        (self.deduplicates_next, self.has_deduplicated) = (true, true);
+        self.deduplicates_next = true;
     }
 
-    /// Like [`Batch::deduplicate_next`] for a message with the offered body, which needs no digest while the current
-    /// segment holds it.
+    /// Like [`Batch::deduplicate`], for the offered body.
     #[doc(hidden)]
     pub fn deduplicate_offered(&mut self) {
-        let segment = self.layout.get_or_insert_with(|| self.head.begin_batch()).next_offset().segment;
-        let is_held = self.shared_body.as_ref().is_some_and(|body| body.is_in(self.head.id(), segment));
-        (self.deduplicates_next, self.has_deduplicated) = (!is_held, true);
+        if let Some(offered) = &mut self.shared_body {
+            offered.recurs = true;
+        }
     }
 
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
@@ -381,6 +396,7 @@ impl Batch {
         ShareableRecord {
             record: Record { owner, envelope, body, file },
             place: self.body_place(planned, message),
+            shares_body: planned.form.as_ref().is_some_and(CompactForm::shares_tail),
         }
     }
 
@@ -412,18 +428,17 @@ impl Batch {
     }
 
     fn add_message(&mut self, mut message: NewMessage, header_bytes: Option<usize>) -> MessagePlacement {
-        let digest =
-            std::mem::take(&mut self.deduplicates_next).then(|| BodyDigest::of(&message.body)).flatten();
-        if let Some(stored) = digest.and_then(|digest| self.head.recent_bodies().get(digest)) {
-            self.reuse_body(stored, &mut message);
+        if std::mem::take(&mut self.deduplicates_next) {
+            self.deduplicate(message.body.clone());
         }
         let id = Id::new(self.position.start, self.next_id);
         self.next_id += 1;
+        let (sharing, new_body) = match self.find_body(&mut message, header_bytes.is_some()) {
+            BodyStorage::Own => (None, None),
+            BodyStorage::Shared(form) => (Some(form), None),
+            BodyStorage::New { data, digest } => (None, Some((data, digest))),
+        };
         let allows_compact = message.file.is_none() && self.head.allows_compact();
-        let is_offered =
-            allows_compact && self.shared_body.as_ref().is_some_and(|body| body.matches(&message.body));
-        let sharing = is_offered.then(|| self.sharing_form(&message, header_bytes.is_some())).flatten();
-        let becomes_holder = is_offered && sharing.is_none();
         let packed = || CompactForm::packed(&message, header_bytes.filter(|_| allows_compact)?);
         let form = sharing.or_else(packed);
         let (length, footer_length) = match &form {
@@ -431,13 +446,8 @@ impl Batch {
             None => (message::plain_length(&message), record::MESSAGE_HEAD),
         };
         let location = self.allocate(length, 1, footer_length, form);
-        let place = self.records.last().and_then(|planned| self.body_place(planned, &message));
-        // A new holder continues a series of copies in the next segment, where later batches should find it.
-        if digest.is_some() || (becomes_holder && self.has_deduplicated) {
-            self.remember_body(&message, digest, place);
-        }
-        if becomes_holder {
-            self.shared_body = Some(SharedBody::in_batch(message.body.clone(), place));
+        if let Some((data, digest)) = new_body {
+            self.remember_body(&message, data, digest);
         }
         let stored = MessagePlacement { id, order: message.order.unwrap_or(id.as_u64()), place: location };
         self.messages.push(self.ops.len() as u32);
@@ -448,30 +458,52 @@ impl Batch {
         stored
     }
 
-    /// Lets a message use the storage of an equal body, if that is still available.
-    fn reuse_body(&mut self, stored: StoredBody, message: &mut NewMessage) {
-        let segment = self.layout.get_or_insert_with(|| self.head.begin_batch()).next_offset().segment;
-        match stored {
-            StoredBody::File(file) => message.file = file.upgrade().or(message.file.take()),
-            StoredBody::Journal(place) if place.is_in(self.head.id(), segment) => {
-                self.share_body(SharedBody::stored(message.body.clone(), Some(place)));
-            }
-            StoredBody::Journal(_) => {}
+    /// Looks for stored data with which a message ends, and gives the message its file if it is in one.
+    fn find_body(&mut self, message: &mut NewMessage, should_pack: bool) -> BodyStorage {
+        let Some(offered) = self.shared_body.as_ref().filter(|body| !body.is_in_file(message.file.as_ref()))
+        else {
+            return BodyStorage::Own;
+        };
+        let recurs = offered.recurs;
+        let Some(length) = offered.common_length(&message.body) else { return BodyStorage::Own };
+        if let Some(form) = self.sharing_form(message, should_pack) {
+            return BodyStorage::Shared(form);
         }
+        let data = message.body.slice(message.body.len() - length..);
+        let digest = recurs.then(|| BodyDigest::of(&data)).flatten();
+        let stored = digest.and_then(|digest| self.head.recent_bodies().get(digest));
+        match (stored, &mut self.shared_body) {
+            (Some(StoredBody::File(file)), _) => message.file = file.upgrade().or(message.file.take()),
+            (Some(StoredBody::Journal(place)), Some(offered)) => {
+                offered.set_place(data.clone(), Some(place), false);
+                if let Some(form) = self.sharing_form(message, should_pack) {
+                    return BodyStorage::Shared(form);
+                }
+            }
+            _ => {}
+        }
+        BodyStorage::New { data, digest }
     }
 
-    /// Records the storage of a body for later deduplication.
-    fn remember_body(&self, message: &NewMessage, digest: Option<BodyDigest>, place: Option<BodyPlace>) {
-        let file = message.file.as_ref().map(|file| StoredBody::File(file.downgrade()));
-        if let Some(digest) = digest.or_else(|| BodyDigest::of(&message.body))
-            && let Some(stored) = place.map(StoredBody::Journal).or(file)
-        {
+    /// Lets later messages share `data`, with which the message that was just planned ends.
+    fn remember_body(&mut self, message: &NewMessage, data: Bytes, digest: Option<BodyDigest>) {
+        let place = self.records.last().and_then(|planned| self.body_place(planned, message));
+        // A longer file also has the headers of this message.
+        let file = message.file.as_ref().filter(|file| file.length() <= data.len() as u64);
+        let stored = place.map(StoredBody::Journal).or(file.map(|file| StoredBody::File(file.downgrade())));
+        if let Some((digest, stored)) = digest.zip(stored) {
             self.head.recent_bodies().insert(digest, stored);
+        }
+        if let Some(offered) = self.shared_body.as_mut().filter(|_| place.is_some()) {
+            offered.set_place(data, place, true);
         }
     }
 
     /// Returns the form in which a message refers to the offered body, if the record would be in its segment.
     fn sharing_form(&mut self, message: &NewMessage, should_pack: bool) -> Option<CompactForm> {
+        if message.file.is_some() || !self.head.allows_compact() {
+            return None;
+        }
         let layout = *self.layout.get_or_insert_with(|| self.head.begin_batch());
         let segment = layout.next_offset().segment;
         let (tail, is_counted) =

@@ -1,4 +1,4 @@
-//! Finds a stored body by its content, for copies that arrive without their original (store.md#bodies).
+//! Finds a stored body by its content, for copies whose original is not in the current segment (store.md#bodies).
 
 use std::collections::HashMap;
 
@@ -31,7 +31,7 @@ pub(crate) enum StoredBody {
     File(WeakBodyFile),
 }
 
-/// The bodies of the latest messages that were added with [`crate::Batch::deduplicate_next`].
+/// The recurring bodies that were stored last. See [`crate::Batch::deduplicate`].
 #[derive(Debug, Default)]
 pub(crate) struct RecentBodies(HashMap<BodyDigest, StoredBody>);
 

@@ -2,14 +2,15 @@
 
 use bytes::Bytes;
 
-use crate::Record;
+use crate::bodies::BodyFileRef;
 use crate::format::message::{SharedTail, Tail};
 use crate::planted::{Bug, is_injected};
+use crate::{BodyFile, Record};
 
 /// The length from which a reference is worth its longer head and footer entry, and a second read.
 #[doc(hidden)]
 pub const SHARED_BYTES_MIN: usize = 64;
-/// The longest prefix before a shared tail. Each read copies the tail to join it with a prefix.
+/// The longest prefix before a shorter shared tail. Each read copies the tail to join it with a prefix.
 const PREFIX_BYTES_MAX: usize = 4 << 10;
 
 /// A body that new messages can share. See [`crate::Batch::share_body`].
@@ -24,6 +25,10 @@ pub struct SharedBody {
     reference: Option<SharedTail>,
     /// Whether `place` is in the batch that has this offer, which has then counted its bytes already.
     is_in_batch: bool,
+    /// The file that holds the end of `bytes`, if there is one.
+    file: Option<BodyFileRef>,
+    /// Whether other messages may have an equal body, so that it is worth looking for by its digest.
+    pub(crate) recurs: bool,
 }
 
 /// The place of a tail in one opening of one store.
@@ -49,10 +54,23 @@ impl SharedBody {
         Self::stored(bytes, None)
     }
 
-    /// Returns whether `body` is one that this was offered for: the shorter of the two ends the other.
-    pub(crate) fn matches(&self, body: &[u8]) -> bool {
+    /// Returns the offer for `data`, which other messages may have too. It keeps the storage of this body if that
+    /// ends with `data`.
+    pub fn recurring(self, data: Bytes) -> Self {
+        let is_end = self.common_length(&data) == Some(data.len());
+        let known = if is_end { Self { bytes: data, ..self } } else { Self::new(data) };
+        Self { recurs: true, ..known }
+    }
+
+    /// Returns the length of the shorter of this body and `body`, if it ends the other and is worth sharing.
+    pub(crate) fn common_length(&self, body: &[u8]) -> Option<usize> {
         let length = body.len().min(self.bytes.len());
-        length >= SHARED_BYTES_MIN && have_same_end(&self.bytes, body, length)
+        (length >= SHARED_BYTES_MIN && have_same_end(&self.bytes, body, length)).then_some(length)
+    }
+
+    /// Returns whether a message with this file shares the body already.
+    pub(crate) fn is_in_file(&self, file: Option<&BodyFile>) -> bool {
+        file.is_some_and(|file| self.file == Some(file.reference))
     }
 
     /// Returns the place if `body` is the same memory as this one.
@@ -60,11 +78,7 @@ impl SharedBody {
         self.place.filter(|_| std::ptr::eq(&self.bytes[..], body))
     }
 
-    pub(crate) fn is_in(&self, journal: u64, segment: u32) -> bool {
-        self.place.is_some_and(|place| place.is_in(journal, segment))
-    }
-
-    /// Returns a reference to the end of a body that [`Self::matches`], if `segment` of `journal` holds it. Also
+    /// Returns a reference to the end of a body with a [`Self::common_length`], if `segment` of `journal` holds it. Also
     /// returns whether the batch must count the tail: for its first reference, or as memory of its own.
     pub(crate) fn reference(
         &mut self,
@@ -73,8 +87,8 @@ impl SharedBody {
         segment: u32,
     ) -> Option<(SharedTail, bool)> {
         let held = self.place.filter(|place| place.is_in(journal, segment))?.tail;
-        let length = body.len().min(held.length as usize);
-        if length < SHARED_BYTES_MIN || body.len() - length > PREFIX_BYTES_MAX {
+        let length = body.len().min(self.bytes.len()).min(held.length as usize);
+        if length < SHARED_BYTES_MIN || body.len() - length > PREFIX_BYTES_MAX.max(length) {
             return None;
         }
         let place = Tail { end: held.end, length: length as u32 };
@@ -88,12 +102,12 @@ impl SharedBody {
 
     /// Returns a body whose end the journal has at `place`.
     pub(crate) fn stored(bytes: Bytes, place: Option<BodyPlace>) -> Self {
-        Self { bytes, place, reference: None, is_in_batch: false }
+        Self { bytes, place, reference: None, is_in_batch: false, file: None, recurs: false }
     }
 
-    /// Like [`Self::stored`], for a body that the batch has just added itself.
-    pub(crate) fn in_batch(bytes: Bytes, place: Option<BodyPlace>) -> Self {
-        Self { is_in_batch: true, ..Self::stored(bytes, place) }
+    /// Records that the journal has `end`, with which this body ends, at `place`.
+    pub(crate) fn set_place(&mut self, end: Bytes, place: Option<BodyPlace>, is_in_batch: bool) {
+        *self = Self { bytes: end, place, reference: None, is_in_batch, ..*self };
     }
 }
 
@@ -111,18 +125,22 @@ pub struct ShareableRecord {
     /// The message.
     pub record: Record,
     pub(crate) place: Option<BodyPlace>,
+    /// Whether the record refers to another's body.
+    pub(crate) shares_body: bool,
 }
 
 impl ShareableRecord {
     /// Returns the message, and its body for [`crate::Batch::share_body`].
     pub fn into_parts(self) -> (Record, SharedBody) {
-        let body = SharedBody::stored(self.record.body.clone(), self.place);
+        let file = self.record.file.as_ref().map(|file| file.reference);
+        let recurs = self.shares_body || file.is_some();
+        let body = SharedBody { file, recurs, ..SharedBody::stored(self.record.body.clone(), self.place) };
         (self.record, body)
     }
 }
 
 impl From<Record> for ShareableRecord {
     fn from(record: Record) -> Self {
-        Self { record, place: None }
+        Self { record, place: None, shares_body: false }
     }
 }

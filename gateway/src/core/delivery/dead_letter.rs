@@ -1,9 +1,12 @@
-//! Parses a transmission queue message and builds its dead letter.
+//! Parses a transmission queue message and builds its dead letter, and keeps the data of dead letters shared.
 
 use bytes::Bytes;
-use mq_wire::{Chars, Coding, Mqmd, Mqmde, Mqxqh, QMgrName, QName, Reader, Reason};
+use mq_wire::{
+    Chars, Coding, DataDescription, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, PropertyHeaders, QMgrName, QName,
+    Reader, Reason,
+};
 use mqe_exits::ExitMessage;
-use store::BodyFile;
+use store::{Batch, BodyFile};
 
 use crate::core::DeadLetter;
 
@@ -30,6 +33,30 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
             DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file, explanation: None }
         }
     }
+}
+
+/// Lets a message that is being stored again share its data with the other copies of a group message
+/// (store.md#bodies). Call it just before the message is added to the batch.
+pub(in crate::core) fn keep_shared(md: &Mqmd, body: &Bytes, batch: &mut Batch) {
+    let data = application_data(md, body);
+    // Longer data was never copied to a group, and its digest would delay the core.
+    if data.len() <= mqe::frame::FRAME_BYTES_MAX {
+        batch.deduplicate(data);
+    }
+}
+
+/// Returns the data after the dead-letter header and the properties, which can differ between copies.
+pub(crate) fn application_data(md: &Mqmd, body: &Bytes) -> Bytes {
+    let mut description = DataDescription::from_md(md);
+    let mut data = body.clone();
+    let mut reader = Reader::new(body, Coding::detect(md.encoding, md.ccsid, body));
+    if md.format == FormatName::DEAD_LETTER_HEADER
+        && let Ok(Mqdlh { format, encoding, ccsid, .. }) = Mqdlh::decode(&mut reader)
+    {
+        description = DataDescription { format, encoding, ccsid };
+        data = body.slice(reader.position()..);
+    }
+    data.slice(PropertyHeaders::parse(description, &data).data_offset..)
 }
 
 /// Splits a message into its MQXQH and payload. The group and segment fields of an MQMDE are merged into the

@@ -12,6 +12,7 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
 use store::UnitId;
 
+use super::dead_letter::keep_shared;
 use crate::core::effects::is_async_put;
 use crate::core::event_loop::{Core, Turn};
 
@@ -36,8 +37,18 @@ impl Core {
             turn.async_puts.insert((conn, call));
         }
         let passes_context = match &verb {
-            Verb::Put1(put) | Verb::Put1File(put, _) => {
-                put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT).then_some(&put.od)
+            // Such a put passes on a message that the application got, typically a dead letter.
+            Verb::Put1(put) | Verb::Put1File(put, _)
+                if put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT) =>
+            {
+                keep_shared(&put.md, &put.body, &mut turn.batch);
+                Some(&put.od)
+            }
+            Verb::Put(put) | Verb::PutFile(put, _)
+                if put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT) =>
+            {
+                keep_shared(&put.md, &put.body, &mut turn.batch);
+                None
             }
             Verb::Open(open) => open.options.contains(OpenOptions::PASS_ALL_CONTEXT).then_some(&open.od),
             _ => None,

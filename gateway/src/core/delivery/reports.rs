@@ -12,6 +12,7 @@ use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
 use store::{BodyRef, Commit, Id, ShareableRecord, StoreError};
 use tokio::sync::oneshot;
 
+use super::dead_letter::keep_shared;
 use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
 use crate::core::command::{Command, DeadLetter};
@@ -215,6 +216,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (queue, q_mgr) = message.address(device);
+        keep_shared(&md, &body, &mut turn.batch);
         let source = self.source_for(&message.origin_qmgr).or_else(|| self.source_for(&q_mgr));
         if let (Some(source), Some(unit)) = (source, commit.unit) {
             let message = DeviceMessage { queue, ..message };
@@ -248,6 +250,7 @@ impl Core {
             return self.put_dead_letter(letter, reporter(device), commit, turn);
         };
         let DeadLetter { reason, queue, q_mgr, md, body, file, .. } = letter;
+        keep_shared(&md, &body, &mut turn.batch);
         let message = DeviceMessage::from_mq(queue, origin, &md, body, turn.now.wall_ms);
         let message = message.with_via(queue, q_mgr).with_file(file);
         let entry = OutboxEntry {

@@ -14,6 +14,7 @@ use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome,
 use store::{Commit, Id, UnitId};
 
 use super::control::is_cancel_queue;
+use super::dead_letter::keep_shared;
 use super::explanation::explanation_header;
 use super::reports::{FALLBACK_EXPIRY, reporter};
 use crate::core::command::{
@@ -430,6 +431,7 @@ impl Core {
         let Some(queue) = self.queue_manager.dead_letter_queue() else {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
+        keep_shared(&letter.md, &letter.body, &mut turn.batch);
         let (md, body) = dead_letter_message(&letter, turn.now.wall_ms);
         let (put, file) = (TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body }, letter.file);
         let (now, putter) = (turn.qmgr_now(), gateway_put_identity(Rights::Admin));

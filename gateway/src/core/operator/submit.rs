@@ -8,6 +8,7 @@ use qmgr::{QueuePosition, Rights, RouteOutcome, TransactionalPut};
 use store::{BodyFile, Commit, Id, UnitId};
 use tokio::sync::oneshot;
 
+use crate::core::delivery::dead_letter::keep_shared;
 use crate::core::delivery::transfer::{Refusal, gateway_put_identity};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{Delivery, LockedBody, RefusalSource, Transfer, is_cancel_queue};
@@ -189,6 +190,7 @@ impl Core {
                 transfers.iter().try_for_each(|transfer| self.deliver(transfer, unit, commit, turn).map(drop))
             }
             Submission::Put(put, file) => {
+                keep_shared(&put.md, &put.body, &mut turn.batch);
                 let (now, queue, putter) = (turn.qmgr_now(), put.queue, gateway_put_identity(Rights::Admin));
                 let put = self.queue_manager.put_in_unit_with_file(
                     now,

@@ -16,7 +16,7 @@ use super::routes::Context;
 use super::submitter::parse_queue;
 use crate::admin::ApiBuilder;
 use crate::clock;
-use crate::core::{CoreHandle, LockedBody, QueueEntry, Stopped, read};
+use crate::core::{CoreHandle, LockedBody, QueueEntry, Stopped, read_shareable};
 use crate::message_dump::{Message, text};
 use crate::schema::{CountedPage, OffsetQuery, Problem, QueueMessage, WithContent, pattern};
 
@@ -96,15 +96,21 @@ pub(super) struct QueuedMessage {
 impl QueuedMessage {
     /// Returns the descriptor, with the remaining expiry, and the headers and data.
     pub(super) async fn read(&self) -> Result<(Mqmd, Bytes), Problem> {
+        self.read_shareable().await.map(|(md, read)| (md, read.record.body))
+    }
+
+    /// Like [`Self::read`], for a message that will be stored again.
+    pub(super) async fn read_shareable(&self) -> Result<(Mqmd, store::ShareableRecord), Problem> {
         let unreadable =
             |error: String| Problem::refused(format!("message {} cannot be read: {error}", self.entry.id));
-        let record = read(self.stored.body.clone()).await.map_err(|error| unreadable(error.to_string()))?;
-        let md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE));
+        let read =
+            read_shareable(self.stored.body.clone()).await.map_err(|error| unreadable(error.to_string()))?;
+        let md = Mqmd::decode(&mut Reader::new(&read.record.envelope, Coding::NATIVE));
         let mut md = md.map_err(|error| unreadable(error.to_string()))?;
         if self.stored.expiry_ms != 0 {
             md.expiry = clock::remaining_expiry(self.stored.expiry_ms);
         }
-        Ok((md, record.body))
+        Ok((md, read))
     }
 
     pub(super) async fn with_content<T>(

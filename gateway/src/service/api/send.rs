@@ -10,7 +10,7 @@ use serde_json::json;
 use super::backend::Backend;
 use super::dry_run::test_message;
 use super::routes::Context;
-use super::submitter::{Submitter, parse_queue, parse_recipient};
+use super::submitter::{StoredData, Submitter, parse_queue, parse_recipient};
 use crate::admin::ApiBuilder;
 use crate::core::{Delivery, Submission, SubmitError, Transfer};
 use crate::schema::{Problem, RouteRequest, SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
@@ -58,7 +58,7 @@ pub(crate) async fn submit(
         q_mgr: config.queue_manager.name,
     };
     let expiry_ms = u64::try_from(put.md.expiry).map_or(0, |tenths| clock::now().wall_ms + tenths * 100);
-    let transfers = submitter.run_exits(&core, put, expiry_ms).await?;
+    let transfers = submitter.run_exits(&core, put, expiry_ms, StoredData::default()).await?;
     let destination = |transfer: &Transfer| match &transfer.delivery {
         Delivery::Device { device, message } => {
             Some(StoredAt { to: device.to_string(), queue: message.queue.to_string() })

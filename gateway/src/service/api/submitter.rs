@@ -7,6 +7,7 @@ use mq_wire::{Coding, Encoding, FormatName, Mqmd, Mqmde, Mqxqh, QMgrName, QName,
 use mqe::{DeviceId, DeviceName};
 use mqe_exits::{ExitMessage, Origin};
 use qmgr::TransactionalPut;
+use store::{BodyFile, SharedBody};
 
 use crate::clock;
 use crate::core::{CoreHandle, Delivery, MessageKey, Stopped, Transfer};
@@ -23,6 +24,13 @@ pub(super) struct Submitter {
     pub(super) q_mgr: QMgrName,
 }
 
+/// The storage of a message's data, if it has been stored before.
+#[derive(Default)]
+pub(super) struct StoredData {
+    pub(super) file: Option<BodyFile>,
+    pub(super) shared_body: Option<SharedBody>,
+}
+
 impl Submitter {
     /// Returns what the exits make of a message. `expiry_ms` is its deadline, or 0. It is refused unless they pass
     /// it or emit another.
@@ -31,14 +39,10 @@ impl Submitter {
         core: &CoreHandle,
         put: TransactionalPut,
         expiry_ms: u64,
+        StoredData { file, shared_body }: StoredData,
     ) -> Result<Vec<Transfer>, Problem> {
-        let message = SourceMessage {
-            key: MessageKey::new(0),
-            message: self.wrap(put),
-            file: None,
-            shared_body: None,
-            expiry_ms,
-        };
+        let message =
+            SourceMessage { key: MessageKey::new(0), message: self.wrap(put), file, shared_body, expiry_ms };
         let deadline = clock::instant() + RETRY_TIME_MAX;
         loop {
             let resolved = self.exits.run(core, self.q_mgr, vec![message.clone()]).await;

@@ -308,6 +308,10 @@ impl Area {
         if !record.as_ref().is_some_and(|new| self.may_exceed_total(new, unit)) {
             self.check_total_capacity(bytes as u64, freed.total)?;
         }
+        if record.is_some() && self.is_returning(number, message) {
+            // Another queue manager may have held it meanwhile.
+            batch.deduplicate(message.payload.clone());
+        }
         let entry = self.write_record(now, to, message, envelope, unit, batch);
         self.count_in_unit(number, entry, entry.length().into(), unit);
         if let Some(new) = record {

@@ -121,6 +121,10 @@ impl CompactForm {
         Self { tail_length: tail.place.length, packed_front, shared: Some(tail) }
     }
 
+    pub(crate) fn shares_tail(&self) -> bool {
+        self.shared.is_some()
+    }
+
     /// Returns the encoded length of `message` in this form.
     pub(crate) fn record_length(&self, message: &NewMessage) -> u64 {
         let tail = self.tail_length as usize;

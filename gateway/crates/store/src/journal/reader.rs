@@ -196,6 +196,7 @@ impl MessageSource {
         Ok(ShareableRecord {
             record: Record { owner: entry.owner, envelope: content.envelope, body, file: file.cloned() },
             place: tail.map(|tail| BodyPlace { journal: self.journal, segment: location.segment, tail }),
+            shares_body: head.shares_tail(),
         })
     }
 }

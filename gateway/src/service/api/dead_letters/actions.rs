@@ -10,11 +10,11 @@ use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
 use mqe_exits::{Chain, Origin, Registry};
 use qmgr::{QueuePosition, RouteOutcome, TransactionalPut};
-use store::Id;
+use store::{Id, Record};
 
 use super::selection::{Destination, Selection};
 use crate::clock;
-use crate::core::{RetryRoute, Submission, SubmitError, write_body_file};
+use crate::core::{RetryRoute, Submission, SubmitError, application_data, write_body_file};
 use crate::dead_letters::ParsedDeadLetter;
 use crate::schema::{
     DeadLetterAction, DeadLetterFailure, DeadLetterOutcome, DeadLetterQuery, DeadLetterRequest, Problem,
@@ -22,7 +22,7 @@ use crate::schema::{
 use crate::service::api::backend::Backend;
 use crate::service::api::messages::wait_until_durable;
 use crate::service::api::queues::QueuedMessage;
-use crate::service::api::submitter::{Submitter, parse_queue, parse_recipient};
+use crate::service::api::submitter::{StoredData, Submitter, parse_queue, parse_recipient};
 use crate::settings::LOCAL_SOURCE;
 use crate::source::Exits;
 
@@ -207,7 +207,11 @@ impl<'a> Batch<'a> {
 
     /// Restores a letter's original message, and runs the exits if it is for the gateway.
     async fn prepare(&mut self, message: &QueuedMessage) -> Result<Submission, Problem> {
-        let (md, bytes) = message.read().await?;
+        let (md, read) = message.read_shareable().await?;
+        let (Record { body: bytes, file, .. }, shared_body) = read.into_parts();
+        let data = application_data(&md, &bytes);
+        // A longer file also has the letter's headers.
+        let file = file.filter(|file| file.length() <= data.len() as u64);
         let letter = ParsedDeadLetter::parse(md.clone(), bytes.clone());
         let mut destination = self.destination(letter.as_ref()).await?;
         if self.request.skip_exits && matches!(destination.route, RetryRoute::Gateway) {
@@ -232,13 +236,17 @@ impl<'a> Batch<'a> {
                 )))
             }
             RetryRoute::QueueManager(_) => {
-                let file = write_body_file(core, &put.body).await.map_err(Problem::refused)?;
+                let file = match file {
+                    Some(file) => Some(file),
+                    None => write_body_file(core, &put.body).await.map_err(Problem::refused)?,
+                };
                 Ok(Submission::Put(Box::new(put), file))
             }
             RetryRoute::Gateway | RetryRoute::Outbox => {
                 self.submitter.exits.redrives = matches!(route, RetryRoute::Outbox);
+                let stored = StoredData { file, shared_body: Some(shared_body.recurring(data)) };
                 Ok(Submission::Transfers(
-                    self.submitter.run_exits(core, put, message.stored.expiry_ms).await?,
+                    self.submitter.run_exits(core, put, message.stored.expiry_ms, stored).await?,
                 ))
             }
         }

@@ -161,13 +161,18 @@ impl Area {
         let is_needed = is_requested
             || device.is_class()
             || self.is_newest_only(number, &message.queue)
-            || self.departed_copies(number, message.descriptor.msg_id).next().is_some();
+            || self.is_returning(number, message);
         Ok(is_needed.then(|| {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
             let record = Record { key: options.key, ..Record::new(*device, message, origin, now.wall_ms) };
             Box::new(NewRecord { record, reply })
         }))
+    }
+
+    /// Returns whether a message is a copy that was dead-lettered or moved away before.
+    pub(in crate::area) fn is_returning(&self, number: u32, message: &DeviceMessage) -> bool {
+        self.departed_copies(number, message.descriptor.msg_id).next().is_some()
     }
 
     pub(in crate::area) fn stage_record(
