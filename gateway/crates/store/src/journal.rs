@@ -18,6 +18,7 @@ mod reader;
 mod recover;
 mod replay;
 mod shared;
+mod shorten;
 mod snapshot;
 mod space;
 #[cfg(test)]
@@ -364,6 +365,7 @@ impl Journal {
         PendingCheckpoint {
             checkpoint: recover::build_checkpoint(&self.ledger, start, nonce, position, next_id, next_unit),
             removable_segments: self.ledger.dead_segments(position.segment),
+            shortened: self.maintenance.shortened,
             dead_bodies: self.ledger.take_unreferenced_body_files(),
             snapshot,
         }

@@ -357,6 +357,11 @@ impl Ledger {
         self.segment(segment).end = end;
     }
 
+    /// Makes a sealed segment end earlier, after `records` records. Returns `false` if a later one is live.
+    pub(crate) fn shorten(&mut self, segment: u32, end: u32, records: u32) -> bool {
+        self.segments.get_mut(&segment).is_some_and(|segment| segment.shorten(end, records))
+    }
+
     /// Restores a segment from a checkpoint, with all records marked dead. The caller then restores the live
     /// ones.
     pub(crate) fn restore(&mut self, entry: &SegmentEntry, nonce: u64) {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::checkpoints::{self, WriteError};
 use super::reader::Segments;
 use super::shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
+use super::shorten;
 use super::snapshot::SnapshotFiles;
 use super::version;
 use super::writer::Writer;
@@ -282,6 +283,9 @@ impl Committer {
         for segment in &pending.removable_segments {
             let slot = self.segments.remove(*segment);
             self.writer.retire(*segment, slot);
+        }
+        if let Some(end) = pending.shortened {
+            shorten::truncate(&self.segments, end);
         }
         for file in self.bodies_awaiting_checkpoint.drain(..).chain(pending.dead_bodies.drain(..)) {
             // A file that was reused and released again is already in the list.

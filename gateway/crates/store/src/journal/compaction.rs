@@ -14,6 +14,7 @@ use super::measure::read_sizes;
 use super::reader::{ReadAhead, SegmentFile};
 use super::recover::{read_footer, split_records};
 use super::shared::Shared;
+use super::shorten::{Boundary, find_boundary};
 use crate::format::Cursor;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::group::{self, GroupHeader};
@@ -44,6 +45,8 @@ pub(crate) struct Selection {
 pub(crate) enum Task {
     Measure(CountedOwners),
     Move,
+    /// Moves only the last live records, up to this many bytes.
+    MoveEnd(u64),
 }
 
 /// A verified record that was live when its segment was selected.
@@ -61,6 +64,10 @@ pub(crate) enum Progress {
     Records(Vec<Candidate>),
     /// The segment has been read completely.
     Done,
+    /// The live records after this boundary have been read.
+    EndDone(Boundary),
+    /// No end of this segment is worth moving.
+    EndTooDense(u32),
     /// The sizes of the records that are live in this entry.
     Measured(SegmentEntry, Box<Sizes>),
     /// A record is damaged or unreadable, so this segment is kept.
@@ -163,6 +170,8 @@ pub(crate) struct SegmentReader {
     selection: Selection,
     /// The remaining live records, in order. `None` until the first read.
     live: Option<Peekable<std::vec::IntoIter<LiveRecord>>>,
+    /// The beginning of the part that is moved, unless that is the whole segment.
+    boundary: Option<Boundary>,
     read_ahead: ReadAhead,
     /// The shared tail that was read last.
     last_tail: Option<(SharedTail, Bytes)>,
@@ -184,7 +193,7 @@ impl LiveRecord {
 
 impl SegmentReader {
     pub(crate) fn new(selection: Selection) -> Self {
-        Self { selection, live: None, read_ahead: ReadAhead::default(), last_tail: None }
+        Self { selection, live: None, boundary: None, read_ahead: ReadAhead::default(), last_tail: None }
     }
 
     fn next(&mut self) -> Progress {
@@ -198,7 +207,17 @@ impl SegmentReader {
         }
         let live = match &mut self.live {
             Some(live) => live,
-            None => self.live.insert(live_records(segment, entry)?.into_iter().peekable()),
+            None => {
+                let mut records = live_records(segment, entry)?;
+                if let Task::MoveEnd(bytes_max) = task {
+                    self.boundary = find_boundary(segment, entry, *bytes_max)?;
+                    let Some(boundary) = self.boundary else {
+                        return Ok(Progress::EndTooDense(segment.number));
+                    };
+                    records.retain(|record| record.location.record >= boundary.records);
+                }
+                self.live.insert(records.into_iter().peekable())
+            }
         };
         let (mut candidates, mut record_bytes, mut tail_bytes, mut tail_end) = (Vec::new(), 0, 0, None);
         while let Some(next) = live.next_if(|next| {
@@ -222,7 +241,10 @@ impl SegmentReader {
             }
             candidates.push(Candidate { from: next.location, bytes, shared_tail });
         }
-        Ok(if candidates.is_empty() { Progress::Done } else { Progress::Records(candidates) })
+        if candidates.is_empty() {
+            return Ok(self.boundary.map_or(Progress::Done, Progress::EndDone));
+        }
+        Ok(Progress::Records(candidates))
     }
 }
 

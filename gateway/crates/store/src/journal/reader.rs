@@ -301,6 +301,13 @@ impl Segments {
         self.lock().slots.get(&number)?.get().cloned()
     }
 
+    /// Returns a segment unless a reader or a snapshot has it.
+    pub(crate) fn get_unshared(&self, number: u32) -> Option<Arc<SegmentFile>> {
+        let table = self.lock();
+        let slot = table.slots.get(&number).filter(|slot| Arc::strong_count(slot) == 1)?;
+        slot.get().filter(|segment| Arc::strong_count(segment) == 1).cloned()
+    }
+
     /// Returns the slot of an existing or future segment, or `None` if the segment was removed.
     pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
         let mut table = self.lock();

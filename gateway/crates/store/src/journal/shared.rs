@@ -29,6 +29,8 @@ pub(crate) struct SubmittedBatch {
 pub(crate) struct PendingCheckpoint {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) removable_segments: Vec<u32>,
+    /// The end of a segment whose file is still longer.
+    pub(crate) shortened: Option<JournalOffset>,
     /// The body files that were unused when the checkpoint was captured.
     pub(crate) dead_bodies: Vec<BodyFile>,
     /// A request for a snapshot at this checkpoint.
@@ -86,7 +88,7 @@ pub(crate) struct CommitterStats {
     pub(crate) recycled: u64,
     /// The size of the disk reserve and the spare segments.
     pub(crate) reserved_bytes: u64,
-    /// The part of the disk reserve that the running service may still use.
+    /// The part of the disk reserve that the running service may still use, and the unused preallocation.
     pub(crate) usable_reserve_bytes: u64,
 }
 
@@ -205,7 +207,7 @@ impl Shared {
         stats.written = writer.stats;
         stats.recycled = writer.space.recycled;
         stats.reserved_bytes = writer.space.bytes();
-        stats.usable_reserve_bytes = writer.space.usable_reserve();
+        stats.usable_reserve_bytes = writer.space.usable_reserve() + writer.unused_bytes();
         for since in submission_times {
             stats.wait_us.add(u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX));
         }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::compaction::{Candidate, Compactor, Progress, Selection, Task};
 use super::measure::MeasureQueue;
 use super::shared::Job;
+use super::shorten::Boundary;
 use super::{Journal, JournalOffset};
 use crate::batch::{Batch, MovedKind, MovedRecord};
 use crate::format::copies::Copier;
@@ -68,6 +69,12 @@ pub(crate) struct MaintenanceState {
     needs_selection: bool,
     /// The segments with a damaged record, which are never compacted.
     uncompactable: BTreeSet<u32>,
+    /// The boundary after which a segment's records were just moved.
+    moved_end: Option<Boundary>,
+    /// The new end of that segment, until its file is truncated.
+    pub(super) shortened: Option<JournalOffset>,
+    /// The number of checkpoints at which each segment was last found to have no end worth moving.
+    dense_ends: HashMap<u32, u64>,
     /// The number of bytes that compaction may currently write.
     budget: u64,
     budget_refilled_ms: u64,
@@ -112,6 +119,9 @@ impl MaintenanceState {
             last_move_batch: 0,
             needs_selection: false,
             uncompactable: BTreeSet::new(),
+            moved_end: None,
+            shortened: None,
+            dense_ends: HashMap::new(),
             budget: MOVE_BYTES_PER_SECOND,
             budget_refilled_ms: 0,
             last_written_bytes: 0,
@@ -169,6 +179,9 @@ impl Journal {
             self.maintenance.idle_since_ms.is_some_and(|since| monotonic_ms >= since + FLUSH_INDEX_AFTER_MS);
         let index = self.index.as_mut().filter(|_| self.shared.disk_space() == DiskSpace::Enough);
         if index.is_some_and(|index| index.needs_checkpoint(is_idle)) || !self.snapshots.is_empty() {
+            return true;
+        }
+        if self.untruncated_bytes() > 0 {
             return true;
         }
         let bytes = self.bytes_since_checkpoint();
@@ -243,7 +256,17 @@ impl Journal {
         let current = self.shared.head.next_offset().segment;
         let dead =
             self.ledger.segments().filter(|(number, segment)| *number < current && segment.live() == 0);
-        dead.map(|(_, segment)| u64::from(segment.end)).sum::<u64>() + self.ledger.dead_body_bytes()
+        dead.map(|(_, segment)| u64::from(segment.end)).sum::<u64>()
+            + self.ledger.dead_body_bytes()
+            + self.untruncated_bytes()
+    }
+
+    /// Returns the part of a shortened segment's file that is after its end.
+    fn untruncated_bytes(&self) -> u64 {
+        let excess = |end: JournalOffset| {
+            self.segments.get(end.segment)?.length().ok()?.checked_sub(end.offset.into())
+        };
+        self.maintenance.shortened.and_then(excess).unwrap_or(0)
     }
 
     fn refill_budget(&mut self, monotonic_ms: u64) {
@@ -318,10 +341,19 @@ impl Journal {
         {
             return;
         }
-        if !self.start_next_measurement()
-            && let Some(number) = self.select_segment()
+        if let Some(Boundary { end, records }) = self.maintenance.moved_end.take()
+            && self.ledger.shorten(end.segment, end.offset, records)
         {
-            self.start_task(number, Task::Move);
+            self.maintenance.shortened = Some(end);
+        }
+        if self.untruncated_bytes() == 0 {
+            self.maintenance.shortened = None;
+        }
+        self.maintenance.dense_ends.retain(|_, checkpoints| *checkpoints == self.checkpoints);
+        if !self.start_next_measurement()
+            && let Some((number, task)) = self.select_segment()
+        {
+            self.start_task(number, task);
         }
     }
 
@@ -343,32 +375,45 @@ impl Journal {
         }
     }
 
-    /// Returns the segment to compact.
-    fn select_segment(&self) -> Option<u32> {
+    /// Returns the segment to compact, and how.
+    fn select_segment(&self) -> Option<(u32, Task)> {
         let sealed = self.sealed_segments();
         let segment_bytes = self.options.segment_bytes;
         let file_bytes: u64 = sealed.iter().map(|segment| segment.file_bytes).sum();
         let needed_bytes: u64 = sealed.iter().map(|segment| segment.needed_bytes).sum();
+        let bytes_max = self.movable_bytes();
         if file_bytes > needed_bytes * EXCESS_PERCENT / 100 + segment_bytes / 2 {
-            // Compaction frees nothing until the whole segment is moved and a checkpoint is durable. When
-            // space is low, both must fit in the reserve.
-            let bytes_max = match self.shared.disk_space() {
-                DiskSpace::Enough => u64::MAX,
-                DiskSpace::Short => {
-                    self.shared.stats().usable_reserve_bytes.saturating_sub(CHECKPOINT_SPACE_BYTES) / 2
-                }
-            };
-            let sparse =
-                sealed.iter().filter(|segment| self.is_sparse(segment) && segment.needed_bytes < bytes_max);
-            if let Some(segment) = sparse.min_by_key(|segment| segment.live_permille()) {
-                return Some(segment.number);
+            let sparse = || sealed.iter().filter(|segment| self.is_sparse(segment));
+            let fitting = sparse().filter(|segment| segment.needed_bytes < bytes_max);
+            if let Some(segment) = fitting.min_by_key(|segment| segment.live_permille()) {
+                return Some((segment.number, Task::Move));
+            }
+            // A mirror's standbys have the whole segment.
+            let may_shorten = self.maintenance.shortened.is_none() && !self.files.is_mirrored();
+            let untried =
+                sparse().filter(|segment| !self.maintenance.dense_ends.contains_key(&segment.number));
+            if may_shorten && let Some(segment) = untried.min_by_key(|segment| segment.live_permille()) {
+                return Some((segment.number, Task::MoveEnd(bytes_max)));
             }
         }
         let small = || sealed.iter().filter(|segment| segment.file_bytes < segment_bytes / 4);
         if small().count() > SHORT_SEGMENTS_MAX {
-            return small().min_by_key(|segment| segment.file_bytes).map(|segment| segment.number);
+            let smallest = small()
+                .filter(|segment| segment.needed_bytes < bytes_max)
+                .min_by_key(|segment| segment.file_bytes);
+            return smallest.map(|segment| (segment.number, Task::Move));
         }
         None
+    }
+
+    /// Returns how much compaction may write before it frees something. It frees nothing until a checkpoint is
+    /// durable, and when space is low, both must fit in the reserve.
+    fn movable_bytes(&self) -> u64 {
+        let checkpoint_bytes = CHECKPOINT_SPACE_BYTES.min(self.options.segment_bytes / 4);
+        match self.shared.disk_space() {
+            DiskSpace::Enough => u64::MAX,
+            DiskSpace::Short => self.shared.stats().usable_reserve_bytes.saturating_sub(checkpoint_bytes) / 2,
+        }
     }
 
     /// Returns the segments that compaction could empty.
@@ -424,6 +469,14 @@ impl Journal {
             }
             Some(Progress::Done) => {
                 self.maintenance.compacted += 1;
+                self.finish_task();
+            }
+            Some(Progress::EndDone(boundary)) => {
+                self.maintenance.moved_end = Some(boundary);
+                self.finish_task();
+            }
+            Some(Progress::EndTooDense(number)) => {
+                self.maintenance.dense_ends.insert(number, self.checkpoints);
                 self.finish_task();
             }
             Some(Progress::Measured(entry, sizes)) => {

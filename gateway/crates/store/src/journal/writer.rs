@@ -161,6 +161,11 @@ impl Writer {
         self.footer_entries.len() as u64
     }
 
+    /// Returns the preallocated space that is left for further groups.
+    pub(crate) fn unused_bytes(&self) -> u64 {
+        self.reserved.saturating_sub(required_segment_size(self.written.offset.into(), self.footer_length()))
+    }
+
     /// Returns the number of records in the segment so far.
     pub(crate) fn records(&self) -> u32 {
         self.records

@@ -73,6 +73,18 @@ impl Segment {
         }
     }
 
+    /// Drops the records from `records` on, which begin at `end`. Returns `false` if one of them is live.
+    pub(super) fn shorten(&mut self, end: u32, records: u32) -> bool {
+        if (records..self.records).any(|record| self.is_live(record)) {
+            return false;
+        }
+        (records..records.next_multiple_of(8)).for_each(|record| self.clear_dead_bit(record));
+        self.dead.truncate((records as usize).div_ceil(8));
+        self.records = records;
+        self.end = end;
+        true
+    }
+
     /// Restores all live records that the index covers. Returns their number.
     pub(super) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) -> u32 {
         let records = indexed.records.min(entry.records);
