@@ -4,6 +4,7 @@
 mod corruption;
 mod directory;
 mod index;
+mod live_bytes;
 mod rules;
 mod sharing;
 mod space;
