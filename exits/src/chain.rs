@@ -31,6 +31,7 @@ use tokio::sync::RwLock;
 pub(crate) use guard::{catch_panic, guarded, guarded_since};
 pub(crate) use pool::lock;
 
+use crate::attempts::Attempts;
 use crate::devices::NoDevices;
 use crate::{
     ChainStatus, DeviceDirectory, Direction, ExitActivity, ExitConfig, ExitError, ExitMessage, ExitSection,
@@ -103,6 +104,7 @@ pub struct Chain {
     /// The current exits. A reload replaces them.
     stages: Mutex<Arc<Stages>>,
     retries: Mutex<Retries>,
+    attempts: Mutex<Attempts>,
     /// The lock that keeps batches and reloads apart. Each batch holds it for reading and a reload for
     /// writing, so that a batch finishes with the exits it started with.
     reload_lock: RwLock<()>,
@@ -227,17 +229,24 @@ impl Chain {
     pub async fn process(&self, batch: Vec<ExitMessage>) -> Vec<ChainOutcome> {
         let Some(origin) = batch.first().map(|message| message.origin().clone()) else { return Vec::new() };
         let _batch = self.reload_lock.read().await;
-        let (stages, count) = (self.stages(), batch.len());
-        let mut progress = stages.run(batch).await;
-        let (mut outcomes, mut retries) = (progress.take_outcomes(count), lock(&self.retries));
+        let stages = self.stages();
+        let count = batch.len();
+        let retry_counts = lock(&self.attempts).counts(&batch);
+        let mut progress = stages.run(&batch, retry_counts).await;
+        let mut outcomes = progress.take_outcomes(count);
+        let mut attempts = lock(&self.attempts);
+        batch[..outcomes.len()].iter().for_each(|message| attempts.record_outcome(message));
+        let mut retries = lock(&self.retries);
         if !matches!(progress.halt, Some((0, Halt::Retry { .. }))) {
             retries.clear(&origin);
         }
-        let Some((_, halt)) = progress.halt else { return outcomes };
+        let Some((input, halt)) = progress.halt else { return outcomes };
         let is_closed = matches!(halt, Halt::Close(_));
         let (retry_after, why) = match halt {
             Halt::Retry { exit, why } => {
-                (Some(retries.record(origin, exit, why.clone(), stages.settings.mode.now())), why)
+                let now = stages.settings.mode.now();
+                attempts.record_retry(&batch[input], &exit, now);
+                (Some(retries.record(origin, exit, why.clone(), now)), why)
             }
             Halt::Close(why) | Halt::Stop(why) => (None, why),
         };
@@ -352,6 +361,7 @@ impl Chain {
         Self {
             stages: Mutex::new(Arc::new(stages)),
             retries: Mutex::default(),
+            attempts: Mutex::default(),
             reload_lock: RwLock::default(),
         }
     }

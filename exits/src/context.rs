@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use mq_wire::QMgrName;
 
+use crate::config::default_message_bytes_max;
 use crate::devices::NoDevices;
+use crate::emitted::Emitted;
 use crate::{DeviceDirectory, DeviceInfo, ExitError, ExitMessage};
 
 /// The direction in which a message travels.
@@ -21,7 +23,7 @@ pub enum Direction {
 
 /// The origin of a message. Each source or connection has one value, which is cheaply cloned for each
 /// message.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Origin {
     source: Arc<str>,
     direction: Direction,
@@ -139,9 +141,11 @@ pub struct ExitContext {
     init: InitContext,
     origin: Origin,
     message_number: u64,
+    /// The number of times that this exit has asked to retry the message.
+    pub(crate) retries: u32,
     user_area: ExitUserArea,
     pub(crate) devices: Arc<dyn DeviceDirectory>,
-    emitted: Vec<ExitMessage>,
+    pub(crate) emitted: Emitted,
 }
 
 impl ExitContext {
@@ -155,15 +159,19 @@ impl ExitContext {
             init,
             origin,
             message_number: 0,
+            retries: 0,
             user_area: ExitUserArea::default(),
             devices,
-            emitted: Vec::new(),
+            emitted: Emitted::new(default_message_bytes_max()),
         }
     }
 
     /// Returns a context for the same exit, with an empty user area.
     pub(crate) fn fork(&self) -> Self {
-        Self::with_devices(self.init.clone(), self.origin.clone(), Arc::clone(&self.devices))
+        Self {
+            emitted: Emitted::new(self.emitted.bytes_max),
+            ..Self::with_devices(self.init.clone(), self.origin.clone(), Arc::clone(&self.devices))
+        }
     }
 
     /// Prepares the context for the next message.
@@ -172,21 +180,17 @@ impl ExitContext {
             self.origin = origin.clone();
         }
         self.message_number = message_number;
-        self.emitted.clear();
+        self.emitted.take();
     }
 
     /// Adds a further message, usually a changed clone of the current one. It runs through the later exits, follows
     /// the current message, and is committed in the same transaction.
     ///
-    /// It is dropped if the current message is refused or retried, or if the exit fails.
+    /// It is dropped if the current message is refused or retried, or if the exit fails. A call fails if it emits more
+    /// than 20,000 messages, or more than `message_bytes_max` in all.
     pub fn emit(&mut self, mut message: ExitMessage) {
-        message.freeze();
         message.origin = self.origin.clone();
         self.emitted.push(message);
-    }
-
-    pub(crate) fn take_emitted(&mut self) -> Vec<ExitMessage> {
-        std::mem::take(&mut self.emitted)
     }
 
     /// Looks up a device's class and groups. Pass [`ExitMessage::device`] for the destination, or [`Self::source`]
@@ -248,6 +252,12 @@ impl ExitContext {
     /// Returns the message's number since the chain was started, from 1, in order of arrival.
     pub fn message_number(&self) -> u64 {
         self.message_number
+    }
+
+    /// Returns the number of this attempt at the message: 1 at first, and one more after each retry that this exit
+    /// has caused. The count survives a reload, but not a restart.
+    pub fn attempt(&self) -> u32 {
+        self.retries.saturating_add(1)
     }
 
     /// Returns the exit's state between calls. Each instance and position in the chain has its own.

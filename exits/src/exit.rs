@@ -119,7 +119,7 @@ pub enum ExitResponse {
     /// exit is not called again until the chain is restarted.
     SuppressExit,
     /// The message runs through the chain again later, with increasing delays. Later messages of its source or device
-    /// wait for it.
+    /// wait for it. Beyond the section's `retries_max`, the message is refused instead.
     Retry {
         /// The explanation that `status` shows.
         why: String,

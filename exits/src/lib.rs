@@ -11,6 +11,7 @@
 //! This crate is supported API: its documented items keep working in every 0.1 release.
 
 mod access_list;
+mod attempts;
 mod audit;
 mod chain;
 pub mod channel;
@@ -20,6 +21,7 @@ mod decompress;
 mod destination_from;
 mod destination_rewrite;
 mod devices;
+mod emitted;
 mod error;
 mod exit;
 mod header_stamp;

@@ -1,5 +1,6 @@
 //! A whole `[[exit]]` section: the released [`ExitConfig`], and the keys that it has no fields for.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use mq_wire::field_text;
@@ -25,6 +26,8 @@ pub struct ExitSection {
     pub concurrency: Option<usize>,
     /// Whether `on_failure` is `retry`, which overrides the value in `config`.
     pub retries_failures: bool,
+    /// The number of retries after which a message is refused, or `None` for no limit.
+    pub retries_max: Option<NonZeroU32>,
     pub options: OptionsTable,
 }
 
@@ -71,10 +74,22 @@ fn allows(list: &[String], is_match: impl Fn(&str) -> bool) -> bool {
     list.is_empty() || list.iter().any(|entry| is_match(entry))
 }
 
+impl ExitSection {
+    /// Returns the explanation of the refusal if a message that has had `retries` may have no more. `why` is the
+    /// reason for the next one.
+    pub(crate) fn explain_exhaustion(&self, retries: u32, why: &str) -> Option<String> {
+        if retries < self.retries_max?.get() {
+            return None;
+        }
+        let noun = if retries == 1 { "retry" } else { "retries" };
+        Some(format!("gave up after {retries} {noun} (retries_max): {why}"))
+    }
+}
+
 impl From<ExitConfig> for ExitSection {
     fn from(config: ExitConfig) -> Self {
         let (selector, options) = Default::default();
-        Self { config, selector, concurrency: None, retries_failures: false, options }
+        Self { config, selector, concurrency: None, retries_failures: false, retries_max: None, options }
     }
 }
 
@@ -100,6 +115,8 @@ struct Keys {
     #[serde(default = "default_message_bytes_max")]
     message_bytes_max: usize,
     on_failure: Option<FailureAction>,
+    #[serde(default)]
+    retries_max: u32,
     direction: Option<Directions>,
     #[serde(default)]
     sources: Vec<String>,
@@ -149,6 +166,7 @@ impl From<Keys> for ExitSection {
             selector: Selector { direction, sources, queues, classes },
             concurrency: keys.concurrency,
             retries_failures: keys.on_failure == Some(FailureAction::Retry),
+            retries_max: NonZeroU32::new(keys.retries_max),
             options: OptionsTable::new(keys.options),
         }
     }

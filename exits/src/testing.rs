@@ -24,8 +24,9 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use mq_wire::{
@@ -33,6 +34,7 @@ use mq_wire::{
     Mqxqh, Properties, PropertyValue, QMgrName, QName, Reason, Writer, prepend_properties,
 };
 
+use crate::attempts::Attempts;
 use crate::channel::{ChannelContext, ChannelDefinition, FailedPut};
 use crate::{
     DeviceInfo, Direction, ExitConfig, ExitContext, ExitError, ExitMessage, ExitResponse, ExitSection,
@@ -287,6 +289,8 @@ pub struct Harness<E> {
     context: ExitContext,
     calls: u64,
     devices: BTreeMap<String, DeviceInfo>,
+    section: ExitSection,
+    attempts: Attempts,
 }
 
 impl<E: ReceiveExit> Harness<E> {
@@ -299,7 +303,23 @@ impl<E: ReceiveExit> Harness<E> {
     pub fn with_gateway(exit: E, data: &str, names: &[QMgrName]) -> Self {
         let init = InitContext::new(data, names);
         let context = ExitContext::new(init.clone(), Origin::new("GATE1", Direction::FromMq));
-        Self { exit, init, context, calls: 0, devices: BTreeMap::new() }
+        let section = ExitConfig::new(init.exit_name()).into();
+        Self {
+            exit,
+            init,
+            context,
+            calls: 0,
+            devices: BTreeMap::new(),
+            section,
+            attempts: Attempts::default(),
+        }
+    }
+
+    /// Sets the section's `retries_max`, beyond which [`Self::run`] turns a retry into a refusal.
+    #[must_use]
+    pub fn retries_max(mut self, retries: u32) -> Self {
+        self.section.retries_max = NonZeroU32::new(retries);
+        self
     }
 
     /// Adds a device for [`ExitContext::device_info`].
@@ -312,7 +332,7 @@ impl<E: ReceiveExit> Harness<E> {
 
     /// Removes and returns the messages that the last call emitted.
     pub fn emitted(&mut self) -> Vec<ExitMessage> {
-        self.context.take_emitted()
+        self.context.emitted.take()
     }
 
     /// Calls [`ReceiveExit::init`].
@@ -320,12 +340,28 @@ impl<E: ReceiveExit> Harness<E> {
         self.exit.init(&self.init).await
     }
 
-    /// Calls [`ReceiveExit::receive`], without the chain's time limit, panic guard and size limit.
+    /// Calls [`ReceiveExit::receive`], without the chain's time limit, panic guard and size limit. The default limits
+    /// on emitted messages apply.
+    ///
+    /// After a retry, pass the original message again to make the next [attempt](ExitContext::attempt).
     pub async fn run(&mut self, message: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
         self.calls += 1;
         self.context.devices = Arc::new(self.devices.clone());
         self.context.begin(message.origin(), self.calls);
-        self.exit.receive(&mut self.context, message).await
+        let original = message.clone();
+        let name = self.init.exit_name();
+        self.context.retries = self.attempts.counts(std::slice::from_ref(&original))[0].of(name);
+        let mut response = self.exit.receive(&mut self.context, message).await?;
+        self.context.emitted.check()?;
+        if let ExitResponse::Retry { why } = &response {
+            let Some(why) = self.section.explain_exhaustion(self.context.retries, why) else {
+                self.attempts.record_retry(&original, name, Instant::now());
+                return Ok(response);
+            };
+            response = ExitResponse::suppress(why);
+        }
+        self.attempts.record_outcome(&original);
+        Ok(response)
     }
 
     /// Calls [`ReceiveExit::term`].

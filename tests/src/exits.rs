@@ -187,6 +187,7 @@ impl ReceiveExit for FileCommandExit {
             .set_property("seen", [device, info.class.unwrap_or_default(), info.groups.concat()].join("."))?;
         match command.split_once(' ').unwrap_or((&command, "")) {
             ("retry", _) => return Ok(ExitResponse::retry("not now")),
+            ("count", _) => return Ok(ExitResponse::retry(format!("attempt {}", cx.attempt()))),
             ("discard", _) => return Ok(ExitResponse::discard("not needed")),
             ("refuse", _) => return Ok(ExitResponse::suppress("<refused>")),
             ("panic", _) => panic!("the key is {:?}", self.key_file.as_ref().map(Secret::text)),

@@ -10,10 +10,11 @@ use tracing::{debug, info};
 use super::guard::guarded_since;
 use super::instance::{StartedExit, WorkerSlot};
 use super::pool::Pool;
-use super::progress::{EMITTED_MAX, Halt, Item, Step};
+use super::progress::{Halt, Item, Step};
+use crate::emitted::EMITTED_MAX;
 use crate::monitor::ExitMonitor;
 use crate::registry::Constructor;
-use crate::{CallSample, ExitError, ExitMessage, ExitResponse, ExitSection, OnFailure};
+use crate::{CallSample, ExitError, ExitMessage, ExitResponse, ExitSection, OnFailure, STOPPED_BY_MSG_EXIT};
 
 /// An exit of a running chain.
 pub(super) struct ExitSpec {
@@ -62,6 +63,7 @@ pub(super) async fn run_exits(
         slot.inspect(|slot| slot.enter_exit(item.next_exit, before.as_ref(), start));
         let had_header = has_header.unwrap_or_else(|| item.message.has_xqh());
         context.begin(item.message.origin(), item.number);
+        context.retries = item.retries.of(spec.name());
         let result = {
             let mut call = pin!(guarded_since(start.into(), "receive", config.time_limit, || exit
                 .receive(context, &mut item.message)));
@@ -74,7 +76,8 @@ pub(super) async fn run_exits(
         let elapsed = *now.insert(pool.settings.mode.now()) - start;
         spec.monitor.stats.record_call(elapsed);
 
-        let emitted = context.take_emitted();
+        let result = result.and_then(|response| context.emitted.check().map(|()| response));
+        let emitted = context.emitted.take();
         let lost_header = !*has_header.insert(item.message.has_xqh()) && had_header;
         let copy = before.as_ref().filter(|_| is_copy).map(|copy| &copy.message);
         let result =
@@ -97,7 +100,7 @@ pub(super) async fn run_exits(
             Ok(response) => return Some(spec.on_response(response, item, emitted)),
             Err(error) => {
                 (item, has_header) = (before.unwrap_or(item), None);
-                spec.on_failure(&error)
+                spec.on_failure(&error, &item)
             }
         };
         if step.is_some() {
@@ -125,12 +128,12 @@ impl ExitSpec {
     }
 
     /// Counts a failure and returns its result, or `None` if the message continues to the next exit.
-    pub(super) fn on_failure(&self, error: &ExitError) -> Option<Step> {
+    pub(super) fn on_failure(&self, error: &ExitError, item: &Item) -> Option<Step> {
         self.monitor.stats.record_failure(error);
         let why = self.explain(&error.to_string());
         debug!(why, "an exit failed");
         match self.section.config.on_failure {
-            _ if self.section.retries_failures => Some(self.retry(why)),
+            _ if self.section.retries_failures => Some(self.retry(&error.to_string(), item)),
             OnFailure::DeadLetter => Some(Step::Refuse(error.reason(), why)),
             OnFailure::Pass => None,
             OnFailure::Stop => Some(Step::Halt(Halt::Stop(why))),
@@ -146,15 +149,13 @@ impl ExitSpec {
         lost_header: bool,
         copy: Option<&ExitMessage>,
     ) -> Result<ExitResponse, ExitError> {
-        let bytes = message.byte_count().max(emitted.iter().map(ExitMessage::byte_count).sum());
+        let bytes = message.byte_count();
         let bytes_max = self.section.config.message_bytes_max;
         let continues = matches!(response, ExitResponse::Ok | ExitResponse::SuppressExit);
         if bytes > bytes_max {
             Err(ExitError::TooLarge { bytes, bytes_max })
         } else if continues && lost_header || !emitted.iter().all(ExitMessage::has_xqh) {
             Err(ExitError::HeaderLost)
-        } else if emitted.len() > EMITTED_MAX {
-            Err(ExitError::failed(format!("emitted more than {EMITTED_MAX} messages")))
         } else if copy.is_some_and(|copy| !emitted.is_empty() || continues && !message.has_content_of(copy)) {
             Err(ExitError::failed("a call for a group message's copy may only change its properties"))
         } else {
@@ -166,6 +167,9 @@ impl ExitSpec {
         let (stats, exit) = (&self.monitor.stats, self.name());
         item.message.freeze();
         item.next_exit += 1;
+        if !emitted.is_empty() {
+            item.emitted_count.get_or_insert_default();
+        }
         let mut items = match response {
             ExitResponse::Ok => vec![item.clone()],
             ExitResponse::SuppressExit => {
@@ -183,19 +187,35 @@ impl ExitSpec {
                 stats.refused.inc();
                 return Step::Refuse(reason, self.explain(&why));
             }
-            ExitResponse::Retry { why } => return self.retry(self.explain(&why)),
+            ExitResponse::Retry { why } => return self.retry(&why, &item),
             ExitResponse::CloseChannel => {
                 return Step::Halt(Halt::Close(format!("exit {exit} closed the channel")));
             }
         };
+        if let Some(count) = &item.emitted_count {
+            if item.is_emitted && items.is_empty() {
+                count.update(Relaxed, Relaxed, |count| count.saturating_sub(1));
+            }
+            // Check after each call, because exits that emit for each other's messages multiply them.
+            if !emitted.is_empty() && count.fetch_add(emitted.len(), Relaxed) + emitted.len() > EMITTED_MAX {
+                let why = format!("the exits emitted more than {EMITTED_MAX} messages");
+                return Step::Refuse(STOPPED_BY_MSG_EXIT, why);
+            }
+        }
         stats.emitted.inc_by(emitted.len() as u64);
-        items.extend(emitted.into_iter().map(|message| Item { message, is_emitted: true, ..item }));
+        items.extend(emitted.into_iter().map(|message| Item { message, is_emitted: true, ..item.clone() }));
         Step::Replace(items)
     }
 
-    fn retry(&self, why: String) -> Step {
+    /// Holds the message for a retry, or refuses it at the limit.
+    fn retry(&self, why: &str, item: &Item) -> Step {
+        if let Some(why) = self.section.explain_exhaustion(item.retries.of(self.name()), why) {
+            self.monitor.stats.refused.inc();
+            // A failure's own reason could be one that the gateway treats as temporary.
+            return Step::Refuse(STOPPED_BY_MSG_EXIT, self.explain(&why));
+        }
         self.monitor.stats.retries.inc();
-        Step::Halt(Halt::Retry { exit: self.name().to_owned(), why })
+        Step::Halt(Halt::Retry { exit: self.name().to_owned(), why: self.explain(why) })
     }
 
     fn explain(&self, why: &str) -> String {

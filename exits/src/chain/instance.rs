@@ -236,6 +236,7 @@ async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>)
         // The origin is a placeholder until the first message sets it.
         let mut context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
         context.devices = Arc::clone(&pool.settings.devices);
+        context.emitted.bytes_max = config.message_bytes_max;
         exits.push(StartedExit { exit: Arc::clone(&exit), context, inline_bytes_max });
         guarded("init", config.start_limit, || exit.init(&init)).await.map_err(startup_error)?;
     }

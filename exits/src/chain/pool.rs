@@ -327,12 +327,9 @@ impl Pool {
                     abandoned_max = abandoned_max(),
                     "an exit did not return; its thread is abandoned and replaced"
                 );
-                job.fail(
-                    spec.on_failure(&ExitError::Late {
-                        call: "receive",
-                        limit: spec.section.config.time_limit,
-                    }),
-                );
+                let error = ExitError::Late { call: "receive", limit: spec.section.config.time_limit };
+                let step = job.first().and_then(|item| spec.on_failure(&error, item));
+                job.fail(step);
             }
             jobs.push(job);
         }

@@ -1,14 +1,14 @@
 //! The progress of a batch through the chain. An input becomes any number of messages, which succeed or fail together.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use mq_wire::Reason;
 
 use super::ChainOutcome;
-use crate::{ExitMessage, STOPPED_BY_MSG_EXIT};
-
-/// The maximum number of messages that exits may emit for one input, because they share a transaction.
-pub(super) const EMITTED_MAX: usize = 20_000;
+use crate::ExitMessage;
+use crate::attempts::RetryCounts;
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -19,6 +19,9 @@ pub(super) struct Item {
     /// The input's number since the chain was started.
     pub(super) number: u64,
     pub(super) is_emitted: bool,
+    /// The number of the input's emitted messages, which all of its items share once there are any.
+    pub(super) emitted_count: Option<Arc<AtomicUsize>>,
+    pub(super) retries: RetryCounts,
     /// The index within the current stage of the first exit that has yet to run.
     pub(super) next_exit: usize,
 }
@@ -97,10 +100,6 @@ impl Progress {
                 items.next_if(|item| item.input == input && !item.is_emitted).map(|item| item.message);
             let emitted = std::iter::from_fn(|| items.next_if(|item| item.input == input));
             let emitted = Vec::from_iter(emitted.map(|item| item.message));
-            if emitted.len() > EMITTED_MAX {
-                let why = format!("the exits emitted more than {EMITTED_MAX} messages");
-                return ChainOutcome::Refused { reason: STOPPED_BY_MSG_EXIT, why };
-            }
             self.refused.remove(&input).unwrap_or(ChainOutcome::Passed { message, emitted })
         };
         (0..end).map(outcome).collect()

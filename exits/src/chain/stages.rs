@@ -10,6 +10,7 @@ use super::ExecutionMode;
 use super::call::ExitSpec;
 use super::pool::Pool;
 use super::progress::{Item, Progress};
+use crate::attempts::RetryCounts;
 use crate::monitor::compute_shares;
 use crate::{ChainStatus, DeviceDirectory, ExitError, ExitMessage};
 
@@ -58,17 +59,19 @@ impl Stages {
         self.pools.iter().flat_map(|pool| &pool.exits)
     }
 
-    pub(super) async fn run(&self, batch: Vec<ExitMessage>) -> Progress {
+    pub(super) async fn run(&self, batch: &[ExitMessage], retries: Vec<RetryCounts>) -> Progress {
         let first = self.submitted.fetch_add(batch.len() as u64, Relaxed) + 1;
-        let item = |(input, message)| Item {
+        let item = |(input, (message, retries))| Item {
             message,
             input,
             number: first + input as u64,
             is_emitted: false,
+            emitted_count: None,
+            retries,
             next_exit: 0,
         };
         let mut progress = Progress::default();
-        progress.items = batch.into_iter().enumerate().map(item).collect();
+        progress.items = batch.iter().cloned().zip(retries).enumerate().map(item).collect();
         for pool in &self.pools {
             progress.items.iter_mut().for_each(|item| item.next_exit = 0);
             pool.run(&mut progress).await;

@@ -1,7 +1,9 @@
 //! Tests of the chain with well-behaved and misbehaving exits. A message's payload selects what the exit
 //! does.
 
+mod emitting;
 mod inline;
+mod retries;
 mod sections;
 
 use std::collections::BTreeSet;
@@ -110,6 +112,9 @@ impl ReceiveExit for ScriptedExit {
             "close" => return Ok(ExitResponse::CloseChannel),
             "leave" => return Ok(ExitResponse::SuppressExit),
             "retry" => return Ok(ExitResponse::retry("not now")),
+            "count" => return Ok(ExitResponse::retry(format!("attempt {}", cx.attempt()))),
+            "third time" if cx.attempt() < 3 => return Ok(ExitResponse::retry("not yet")),
+            "multiply" => (0..200).for_each(|_| cx.emit(self::message("multiply"))),
             "discard" => return Ok(ExitResponse::discard("not needed")),
             text if let Some(parts) = text.strip_prefix("emit ") => {
                 parts.split(',').for_each(|part| cx.emit(self::message(part)));

@@ -65,7 +65,7 @@ impl ExitSet {
                     ..
                 }) => ExitResponse::SuppressFunction { reason: error.reason(), why: error.to_string() },
                 Ok(ExitResponse::Ok | ExitResponse::SuppressExit)
-                    if !instance.exit.context.take_emitted().is_empty() =>
+                    if !instance.exit.context.emitted.is_empty() =>
                 {
                     ExitResponse::suppress("a channel's exit cannot emit messages")
                 }

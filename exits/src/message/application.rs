@@ -200,6 +200,20 @@ impl ExitMessage {
             && (std::ptr::eq(payload, other_payload) || payload == other_payload)
     }
 
+    pub(crate) fn separate_properties(&self) -> &[(String, PropertyValue)] {
+        self.separate_properties.as_ref().map_or(&[], |properties| &properties.list)
+    }
+
+    /// Returns the approximate size of the properties that are not in the payload.
+    pub(crate) fn separate_property_bytes(&self) -> usize {
+        let bytes = |(name, value): &(String, PropertyValue)| match value {
+            PropertyValue::Bytes(bytes) => name.len() + bytes.len(),
+            PropertyValue::String(text) => name.len() + text.len(),
+            _ => name.len() + size_of::<u64>(),
+        };
+        self.separate_properties().iter().map(bytes).sum()
+    }
+
     fn edit_separate_properties(&mut self, edit: impl FnOnce(&mut Vec<(String, PropertyValue)>)) {
         if let Some(properties) = &mut self.separate_properties {
             let mut list = properties.list.to_vec();

@@ -71,9 +71,14 @@ impl Content {
 
     /// Makes a private copy shared, so that clones are cheap again.
     pub(super) fn freeze(&mut self) {
-        if let Self::Owned(bytes) = self {
-            *self = Self::Shared(std::mem::take(bytes).freeze());
-        }
+        let Self::Owned(bytes) = self else { return };
+        // Each part of a split message would otherwise keep a buffer as large as the original.
+        let is_oversized = bytes.capacity() / 2 > bytes.len();
+        *self = Self::Shared(if is_oversized {
+            Bytes::copy_from_slice(bytes)
+        } else {
+            std::mem::take(bytes).freeze()
+        });
     }
 
     pub(super) fn into_bytes(self) -> Bytes {

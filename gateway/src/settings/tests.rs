@@ -13,6 +13,7 @@ const EXIT_KEYS: &[&str] = &[
     "start_limit_ms",
     "message_bytes_max",
     "on_failure",
+    "retries_max",
     "direction",
     "sources",
     "queues",

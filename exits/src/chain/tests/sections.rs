@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::TestMessage;
 
 /// Starts scripted exits named a, b and so on, each with the given keys.
-async fn start_sections(probe: &Arc<Probe>, keys: &[&str], mode: ExecutionMode) -> Chain {
+pub(super) async fn start_sections(probe: &Arc<Probe>, keys: &[&str], mode: ExecutionMode) -> Chain {
     let section =
         |(name, keys)| toml::from_str(&format!("kind = 'scripted'\nname = '{name}'\n{keys}")).unwrap();
     let shop = crate::DeviceInfo { class: Some("shops".into()), ..Default::default() };
@@ -16,11 +16,11 @@ async fn start_sections(probe: &Arc<Probe>, keys: &[&str], mode: ExecutionMode) 
     builder.for_gateway(('a'..).zip(keys).map(section).collect(), devices).start().await.unwrap()
 }
 
-async fn tasks(keys: &[&str]) -> Chain {
+pub(super) async fn tasks(keys: &[&str]) -> Chain {
     start_sections(&Arc::default(), keys, ExecutionMode::Tasks).await
 }
 
-async fn process(chain: &Chain, batch: impl IntoIterator<Item = ExitMessage>) -> Vec<String> {
+pub(super) async fn process(chain: &Chain, batch: impl IntoIterator<Item = ExitMessage>) -> Vec<String> {
     let describe = |outcome| match outcome {
         ChainOutcome::Passed { message, emitted } => {
             Vec::from_iter(message.iter().chain(&emitted).map(payload)).join("+")
