@@ -81,7 +81,7 @@ pub(crate) struct SelectedDevice {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Finding {
     /// `moved`, `moving`, `disabled`, `refusing`, `paused`, `revoked`, `no-token`, `refused`, `needs-reset`,
-    /// `no-subscription`, `unmatched`, `never-connected`, `offline`, `not-receiving`, `full`, `refused-messages`,
+    /// `no-subscription`, `unmatched`, `never-connected`, `offline`, `not-receiving`, `unconfirmed`, `full`, `refused-messages`,
     /// `empty` or `source`.
     pub(crate) kind: String,
     /// The fact, without a remedy.

@@ -95,6 +95,8 @@ pub use onboard::OnboardError;
 pub use park::{ParkLimits, ParkedView};
 pub use pending_reports::PendingReport;
 #[doc(hidden)]
+pub use poison::SuspectView;
+#[doc(hidden)]
 pub use presence::{DevicePresence, DisconnectReason};
 pub use puts::{PutCheck, PutConflict};
 #[doc(hidden)]

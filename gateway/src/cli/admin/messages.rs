@@ -147,9 +147,19 @@ fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
         message.arrived_ms.map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms)),
         message.priority.to_string(),
         message.state.clone(),
-        message.deliveries.to_string(),
+        format!("{}{}", message.deliveries, if is_capped(message) { "+" } else { "" }),
         message.payload_bytes.map_or_else(|| message.bytes.to_string(), |bytes| bytes.to_string()),
     ]
+}
+
+fn describe_state(message: &MessageReport) -> String {
+    let at_least = if is_capped(message) { "at least " } else { "" };
+    format!("{}, sent {at_least}{}", message.state, human::count(message.deliveries, "time"))
+}
+
+/// Returns whether the message's delivery count has the highest value that the gateway keeps.
+fn is_capped(message: &MessageReport) -> bool {
+    message.deliveries >= 7
 }
 
 fn show(MessageName { device, id }: &MessageName, raw: bool, output: &ResultArgs) -> anyhow::Result<()> {
@@ -167,11 +177,12 @@ fn show(MessageName { device, id }: &MessageName, raw: bool, output: &ResultArgs
         return Ok(out.flush()?);
     }
     let (message, now_ms) = (content.message, crate::clock::now().wall_ms);
+    let state = describe_state(&message);
     let mut lines = vec![
         ("id", message.id),
         ("uid", message.uid),
         ("queue", message.queue.unwrap_or_default()),
-        ("state", format!("{}, sent {}", message.state, human::count(message.deliveries, "time"))),
+        ("state", state),
         ("arrived", message.arrived_ms.map(|at_ms| time_and_age(at_ms, now_ms)).unwrap_or_default()),
         (
             "expires",

@@ -49,6 +49,8 @@ pub(crate) enum SessionCommand {
     Dropped { device: DeviceName, count: u64 },
     /// Counts a failed delivery, in any device protocol. See [`mqe::area::Area::count_failed_delivery`].
     FailedDelivery { device: DeviceName, uid: Uid },
+    /// Counts the delivery that an MQTT client left unsettled. See [`mqe::area::Area::count_ignored_delivery`].
+    IgnoredDelivery { device: DeviceName, uid: Uid },
     /// Flags messages as suspected poison messages. See [`mqe::area::Area::suspect`].
     SuspectedPoison { device: DeviceName, uids: Vec<Uid> },
     /// Responds once the connection's earlier commands have been applied.
@@ -109,12 +111,21 @@ impl Core {
             }
             SessionCommand::Dropped { device, count } => self.drop_puts(device, count, None, turn),
             SessionCommand::FailedDelivery { device, uid } => {
-                let limit = self.rules(&device).deliveries_max;
+                let limit = self.deliveries_max(&device);
                 self.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
+            }
+            SessionCommand::IgnoredDelivery { device, uid } => {
+                let limit = self.deliveries_max(&device);
+                self.area.count_ignored_delivery(&device, uid, limit, &mut turn.batch);
             }
             SessionCommand::SuspectedPoison { device, uids } => self.area.suspect(&device, &uids),
             SessionCommand::Barrier { responder } => reply(responder, ()),
         }
+    }
+
+    /// Returns the device's delivery limit, or 0 if it has none.
+    pub(in crate::core) fn deliveries_max(&self, device: &DeviceName) -> u8 {
+        self.rules(device).deliveries_max
     }
 
     /// Puts a will or a QoS 0 publication, outside the put history. It is put, dead-lettered or counted as

@@ -1,7 +1,9 @@
 //! Explains why a device receives no messages, from the core's state. The service adds problems with sources.
 
 use mqe::DeviceName;
-use mqe::area::{Counter, Credential, DeviceView, Protocol, QueueFullPolicy, Role, UnmatchedMessages};
+use mqe::area::{
+    Counter, Credential, DeviceView, Protocol, QueueFullPolicy, Role, SuspectView, UnmatchedMessages,
+};
 
 use crate::core::event_loop::Core;
 use crate::schema::human::count;
@@ -53,6 +55,7 @@ impl Core {
         {
             self.diagnose_session(&view, states.contains(DeviceState::Stuck), &mut found);
         }
+        self.diagnose_suspect(name, &mut found);
         unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", &text, ""));
         if states.contains(DeviceState::Full) {
             let policy = self.area.classes().policy(name);
@@ -97,6 +100,28 @@ impl Core {
                 }
             }
         }
+    }
+
+    fn diagnose_suspect(&self, name: &DeviceName, found: &mut DeviceDiagnosis) {
+        let Some(SuspectView { id, failures, .. }) = self.area.first_suspect(name) else { return };
+        let outlook = match (failures, self.deliveries_max(name)) {
+            (None, _) => "it becomes a dead letter when the device next asks for messages".to_owned(),
+            (Some(_), 0) => "deliveries_max sets no limit".to_owned(),
+            (Some(failures), limit) => {
+                format!(
+                    "it becomes a dead letter after {}, and has had {failures}",
+                    human::count_with(limit, "failed delivery", "failed deliveries")
+                )
+            }
+        };
+        let text = format!(
+            "message {id} is sent again and again without being confirmed, and later ones wait for it; {outlook}"
+        );
+        found.obstacle(
+            "unconfirmed",
+            &text,
+            &format!("; `messages remove {name} {id} --force` removes it now"),
+        );
     }
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
@@ -225,8 +250,8 @@ fn diagnose_connection(view: &DeviceView) -> Option<String> {
         }
         None if in_doubt > 0 => {
             format!(
-                "it is not connected; its next connection will resolve {}",
-                count(in_doubt, "in-doubt message")
+                "it is not connected, and has not confirmed {} that it was sent",
+                count(in_doubt, "message")
             )
         }
         None => "it is not connected".to_owned(),

@@ -199,9 +199,14 @@ impl<'a> Session<'a> {
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
         let mut alarm = clock::DeadlineTimer::new();
         loop {
+            let was_open_and_flushed = self.closing.is_none() && wire.output_bytes() == 0;
             self.acknowledge(wire)?;
             if let Err(fault) = self.handle_packets(wire) {
                 self.closing = Some(Err(fault.into()));
+            }
+            if was_open_and_flushed && matches!(self.closing, Some(Ok(()))) {
+                // This precedes any further output, which a closed socket would answer with a reset.
+                Box::pin(self.report_ignored_message(core_conn, wire)).await?;
             }
             let was_blocked = self.is_blocked(wire);
             self.acknowledge(wire)?;
@@ -249,6 +254,8 @@ impl<'a> Session<'a> {
                     Err(failure) => {
                         if let Some(uid) = self.in_flight.single_message().filter(|_| wire.peer_read_all_output(&failure)) {
                             core_conn.count_failed_delivery(self.topics.id.name(), uid).await?;
+                        } else if wire.has_close_frame() {
+                            Box::pin(self.report_ignored_message(core_conn, wire)).await?;
                         }
                         self.closing = Some(Err(failure.into()));
                     }

@@ -30,6 +30,8 @@ const CONNECT_BYTES_MAX: usize = 16 * 1024;
 const CONNACK_BYTES_MIN: u32 = 17;
 /// The timeout for writing a WebSocket close frame.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
+/// The time after DISCONNECT in which a client that has unread output is expected to reset the connection.
+const RESET_TIME_MAX: Duration = Duration::from_secs(1);
 
 enum Codec {
     /// The version is not known until CONNECT arrives.
@@ -122,7 +124,7 @@ impl PacketStream {
         Ok(self.input.len() > before)
     }
 
-    fn has_close_frame(&self) -> bool {
+    pub(super) fn has_close_frame(&self) -> bool {
         self.framing.as_ref().is_some_and(|framing| framing.is_closed())
     }
 
@@ -132,6 +134,15 @@ impl PacketStream {
         matches!(failure, Failure::Closed)
             && !self.is_write_closed
             && !self.has_close_frame()
+            && self.pipe.peer_read_all_output()
+    }
+
+    /// Returns whether a client that has announced its departure has read everything. Waits briefly for it to close
+    /// its socket, because only a reset reveals unread output.
+    pub(super) async fn departing_peer_read_all_output(&mut self) -> bool {
+        let end = tokio::time::timeout(RESET_TIME_MAX, self.read()).await;
+        !matches!(end, Ok(Err(Failure::Socket(_))))
+            && !self.is_write_closed
             && self.pipe.peer_read_all_output()
     }
 

@@ -118,6 +118,61 @@ fn disconnects_and_restarts_are_not_failed_deliveries() {
     subscribe(&service).expect_message(&large);
 }
 
+/// Sends DISCONNECT, closes the socket, and waits until the gateway has noticed.
+fn leave(service: &Service, mut client: Client) {
+    client.send_bytes(&[0xE0, 0]);
+    drop(client);
+    wait_until_offline(service);
+}
+
+#[test]
+fn message_ignored_before_disconnect_meets_the_limit() {
+    for (qos, is_clean) in
+        [QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().flat_map(|qos| [(qos, true), (qos, false)])
+    {
+        let service = start("[devices]\ndeliveries_max = 2\n");
+        send(&service, "DEV1", &["ignored"]);
+        let log_in = |delivery| match is_clean || delivery == 1 {
+            true => Client::connect_and_subscribe(&service, "DEV1", qos),
+            false => Client::connect(&service, connect("DEV1", false), true),
+        };
+        // The first two deliveries do not count.
+        for delivery in 1..=4 {
+            let mut client = log_in(delivery);
+            if let Packet::Publish(Publish { pkid, qos: QoS::ExactlyOnce, .. }) = client.receive() {
+                client.send(Packet::PubRec(PubRec::new(pkid, None)));
+                expect!(client, Packet::PubRel(_));
+            }
+            leave(&service, client);
+            if delivery == 3 {
+                wait_for_device_details(&service, "DEV1", "after 2 failed deliveries, and has had 1");
+            }
+        }
+        let _client = log_in(5);
+        assert_eq!(dead_letters(&service, 1), [(POISON, "ignored".into())], "{qos:?} {is_clean}");
+    }
+}
+
+#[test]
+fn disconnect_with_unread_message_is_not_a_failed_delivery() {
+    let service = start("[devices]\ndeliveries_max = 1\n");
+    let large = "x".repeat(20_000);
+    send(&service, "DEV1", &[&large]);
+    for _ in 0..8 {
+        let mut client = Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce);
+        client.receive_bytes(100);
+        leave(&service, client);
+    }
+    assert!(run_tool(&service, &["messages", "list", "DEV1"]).contains(" 7+ "));
+    let details = run_tool(&service, &["devices", "show", "DEV1"]);
+    assert!(details.contains("and has had 0"), "{details}");
+
+    let remedy = details.split('`').find(|part| part.starts_with("messages remove")).unwrap();
+    run_tool(&service, &Vec::from_iter(remedy.split(' ')));
+    send(&service, "DEV1", &["later"]);
+    Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce).expect_message("later");
+}
+
 #[test]
 fn unacknowledged_message_is_isolated() {
     let service = start("[devices]\ndeliveries_max = 1\n[mqtt]\nack_seconds_max = 1\n");

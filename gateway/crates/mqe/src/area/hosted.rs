@@ -237,6 +237,12 @@ impl Area {
         if discard {
             session.slots.clear();
         }
+        if let Some(active) = self.devices.get_mut(number).and_then(|device| device.active.as_deref_mut()) {
+            // A repeated PUBREL is a delivery, because some clients handle a message only then.
+            for slot in session.slots.iter().filter(|slot| slot.received) {
+                active.in_doubt.entry(slot.id).and_modify(|doubt| doubt.entry.count_delivery());
+            }
+        }
         self.requeue_without_packet_id(number, session, discard, commit);
         self.prune_attempts(number, usize::MAX, commit);
         self.finish_resume_after_move(number, commit);

@@ -21,6 +21,16 @@ const UNACKNOWLEDGED_MAX: u8 = 2;
 /// The failure count that marks a message as having reached the delivery limit.
 const EXHAUSTED: u8 = u8::MAX;
 
+/// An in-doubt message that is delivered alone, because its device keeps leaving it unsettled.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SuspectView {
+    pub id: Id,
+    /// The deliveries that count towards the limit, or `None` if the limit has been reached.
+    pub failures: Option<u8>,
+}
+
 /// The unsuccessful deliveries of one message.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DeliveryAttempts {
@@ -85,6 +95,38 @@ impl Area {
             attempts.failures = if failures < limit { failures } else { EXHAUSTED };
         });
         self.commit(commit, batch);
+    }
+
+    /// Like [`Self::count_failed_delivery`], for an MQTT client that left in an orderly way. It may have left before
+    /// it could handle the message, so only the delivery of a suspect counts.
+    #[doc(hidden)]
+    pub fn count_ignored_delivery(&mut self, device: &DeviceName, uid: Uid, limit: u8, batch: &mut Batch) {
+        let Ok(number) = self.served_device_number(device) else { return };
+        let id = self.local_uids(number).get(&uid).unwrap_or(&uid).id;
+        if self.suspects(number).any(|suspect| suspect == id) {
+            self.count_failed_delivery(device, uid, limit, batch);
+        }
+    }
+
+    /// Returns the device's oldest in-doubt message that is suspected of being poison.
+    #[doc(hidden)]
+    pub fn first_suspect(&self, device: &DeviceName) -> Option<SuspectView> {
+        let number = self.served_device_number(device).ok()?;
+        let id = self.suspects(number).next()?;
+        let failures = self.attempts.get(&(number, id)).map_or(0, |attempts| attempts.failures);
+        Some(SuspectView { id, failures: (failures != EXHAUSTED).then_some(failures) })
+    }
+
+    fn suspects(&self, number: u32) -> impl Iterator<Item = Id> {
+        let session = self.hosted_sessions.sessions.get(&number);
+        let is_hosted = session.is_some_and(|session| session.receiver.is_some());
+        let active = self.devices.get(number).and_then(|device| device.active.as_deref());
+        let in_doubt = active.into_iter().flat_map(|active| active.in_doubt.values());
+        in_doubt
+            .filter(move |doubt| {
+                doubt.reject_reason.is_none() && is_suspect(&self.attempts, number, &doubt.entry, is_hosted)
+            })
+            .map(|doubt| doubt.entry.id)
     }
 
     /// Marks messages that were in flight together as suspected poison messages, so that each is delivered

@@ -1,4 +1,4 @@
-//! Sends a message to the client, or dead-letters it if it cannot be sent.
+//! Sends a message to the client, dead-letters it if it cannot be sent, and reports it if the client ignores it.
 
 use std::num::NonZeroU16;
 
@@ -12,7 +12,8 @@ use rmqtt_codec::v5::Packet;
 use super::Session;
 use super::selection::AddressedMessage;
 use crate::clock;
-use crate::core::RefusedAction;
+use crate::core::{RefusedAction, SessionCommand, Stopped};
+use crate::device::core_connection::CoreConnection;
 use crate::device::mqtt::publish;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::wire::PacketStream;
@@ -72,6 +73,25 @@ impl Session<'_> {
         } else if slot.qos == 0 {
             self.complete_delivery(slot.packet, None);
         }
+    }
+
+    /// Reports the only message in flight, if the client has read it and is leaving in an orderly way.
+    pub(super) async fn report_ignored_message(
+        &mut self,
+        core_conn: &mut CoreConnection<'_>,
+        wire: &mut PacketStream,
+    ) -> Result<(), Stopped> {
+        let Some(uid) = self.in_flight.single_message() else { return Ok(()) };
+        // A client cannot complete a message whose PUBREL has not been sent.
+        let mut unsent = self.awaiting_durable.iter().flatten().chain(&self.replies);
+        if unsent.any(|packet| matches!(packet, Packet::PublishRelease(_))) {
+            return Ok(());
+        }
+        if wire.departing_peer_read_all_output().await {
+            let device = self.topics.id.name();
+            core_conn.send_session_command(SessionCommand::IgnoredDelivery { device, uid }).await?;
+        }
+        Ok(())
     }
 
     /// Rejects a message that cannot be sent.

@@ -93,7 +93,7 @@ impl PacketIdClaim {
 #[derive(Debug, Default)]
 pub(in crate::area) struct Session {
     /// The protocol that the slots belong to, or `None` for the native protocol, which has no slots.
-    pub(super) receiver: Option<Protocol>,
+    pub(in crate::area) receiver: Option<Protocol>,
     /// Whether the device has connected with MQTT since it last used the native protocol.
     pub(super) has_mqtt: bool,
     /// The MQTT session expiry interval, in seconds.
