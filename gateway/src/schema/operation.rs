@@ -150,8 +150,8 @@ pub(crate) enum Operation {
         /// Device name.
         #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
-        /// Name of the destination peer, or `@here` to adopt a device whose move cannot finish because the
-        /// other gateway is lost.
+        /// Name of the destination peer, or `@here` to adopt a moving or moved device because the other
+        /// gateway is lost.
         #[schemars(with = "String")]
         to: MoveTarget,
     },

@@ -197,3 +197,36 @@ fn device_is_adopted_after_losing_old_gateway() {
     assert_pulls(&at_new, &["left behind"]);
     assert_eq!(peers.gateways[1].device("DEV1").unwrap()["counters"]["accepted"], 2);
 }
+
+#[test]
+fn devices_are_freed_after_losing_new_gateway() {
+    let Peers { gateways: [mut old, mut new], .. } = Peers::start(GATEWAY);
+    let device = Device::new(DEVICE_SIM, old.devices(), "DEV1", old.folder());
+    run_tool(&old, &["devices", "add", "DEV1", "DEV2"]);
+    device.push("DEV.QUEUE.1", &["at the old gateway".to_owned()]);
+    run_tool(&old, &["devices", "move", "DEV1", "DEV2", "--to", "GATE2", "--yes"]);
+    device.push("DEV.QUEUE.1", &["at the new gateway".to_owned()]);
+    new.kill();
+    put(&old, "waiting");
+    crate::mqtt::send(&old, "DEV2", &["returned"]);
+    old.wait_until_problem("remove its [[peer]] section, restart, and run `devices move DEV1 --adopt`");
+
+    let config = std::fs::read_to_string(old.config_file()).unwrap();
+    std::fs::write(old.config_file(), config.split("[[peer]]").next().unwrap()).unwrap();
+    old.kill();
+    old.restart();
+    old.wait_until_problem("run `devices move DEV2 --adopt` or `devices remove DEV2 --mode return`");
+    for command in ["devices move DEV1 --adopt", "devices remove DEV2 --mode return"] {
+        for option in [" --dry-run", ""] {
+            crate::groups::succeeds(&old, &format!("{command}{option} 2>&1"), "duplicates are possible");
+        }
+    }
+    assert_eq!(crate::mqtt::dead_letters(&old, 1)[0].1, "returned");
+    old.kill();
+    old.restart();
+    assert!(!old.problems().contains("GATE2"));
+    run_tool(&old, &["devices", "enable", "DEV1"]);
+    assert_pulls(&device, &["waiting"]);
+    device.push("DEV.QUEUE.1", &["back".to_owned()]);
+    assert_eq!(old.depth("DEV.QUEUE.1"), 2);
+}

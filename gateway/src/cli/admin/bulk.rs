@@ -13,7 +13,7 @@ use crate::cli::http::{OperationError, ServiceArgs};
 use crate::cli::response::ResultArgs;
 use crate::schema::human::count;
 use crate::schema::{
-    BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, Operation, OperationReport,
+    BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, MoveTarget, Operation, OperationReport,
 };
 
 /// The maximum number of devices that are listed individually. Larger sets get a summary.
@@ -99,9 +99,14 @@ impl Selection {
             && (self.selector.is_search() || io::stdout().is_terminal());
         for batch in devices.chunks(BATCH_OPERATIONS_MAX) {
             let operations = Vec::from_iter(batch.iter().map(|(device, _)| operation(device.clone())));
-            // These lines say which messages were deleted or kept.
+            // These lines say which messages were deleted or kept, and can include a warning.
             let is_listed = !is_summarised
-                || matches!(operations[0], Operation::PurgeDevice { .. } | Operation::RemoveDevice { .. });
+                || matches!(
+                    operations[0],
+                    Operation::PurgeDevice { .. }
+                        | Operation::RemoveDevice { .. }
+                        | Operation::MoveDevice { to: MoveTarget::Adopt, .. }
+                );
             let results = match &operations[..] {
                 [only] if devices.len() == 1 => {
                     vec![BatchResult { done: self.apply(only)?.done, error: None }]

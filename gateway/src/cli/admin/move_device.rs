@@ -40,8 +40,7 @@ pub(in crate::cli) struct MoveArgs {
     /// Cancel an unfinished move; the other gateway must be running to return the messages it received
     #[arg(long, conflicts_with = "to")]
     abandon: bool,
-    /// End an unfinished move at this gateway, with the messages that are here, because the other gateway is
-    /// lost
+    /// Serve a moving or moved device here, with the messages that are here, because the other gateway is lost
     #[arg(long, conflicts_with_all = ["to", "abandon", "wait"])]
     adopt: bool,
     /// Seconds to wait for the next move to finish; 0 starts the moves and returns immediately

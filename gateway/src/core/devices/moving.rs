@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::time::Instant;
 
 use mq_wire::QMgrName;
+use mqe::area::{AdoptError, Role};
 use mqe::peer::{Request, Response};
 use mqe::{ConnId, DeviceName};
 use store::{BodyRef, Id, Location, Position};
@@ -121,14 +122,16 @@ impl Core {
 
     pub(crate) fn adopt_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
         let device = self.resolve_device(device)?;
+        let warning = self.lost_gateway_warning(&device);
         let is_known = self.area.adopt(turn.mqe_now(), &device, &mut turn.batch)?;
         let mut lines = vec![format!("device {device} was adopted with the messages that are here")];
         if !is_known {
             lines.push(
-                "it is disabled, because its token and state did not arrive: check its token, then run `devices enable`"
+                "it is disabled, because its current token and state are not here: check its token, then run `devices enable`"
                     .to_owned(),
             );
         }
+        lines.extend(warning);
         Ok(lines)
     }
 
@@ -142,8 +145,33 @@ impl Core {
     pub(in crate::core) fn describe_stalled_moves(&self) -> impl Iterator<Item = String> {
         self.area.stalled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
             let (state, detail) = (view.role.name(), view.trouble.unwrap_or_default());
-            format!("device {device} ({state}) is waiting for gateway {}: {detail}", view.peer)
+            let remedy = self.lost_gateway_remedy(&device, view.role);
+            format!("device {device} ({state}) is waiting for gateway {}: {detail}{remedy}", view.peer)
         })
+    }
+
+    /// Returns the clause that tells an operator how to free a device whose other gateway is lost.
+    pub(in crate::core) fn lost_gateway_remedy(&self, device: &DeviceName, role: Role) -> String {
+        let adopt = format!("run `devices move {device} --adopt`");
+        let steps = match (role, self.area.may_adopt(device)) {
+            (Role::Leaving, _) => format!("run `devices move {device} --abandon`"),
+            (Role::Away, Ok(_)) => format!("{adopt} or `devices remove {device} --mode return`"),
+            (_, Err(AdoptError::StillAPeer { .. })) => {
+                format!("remove its [[peer]] section, restart, and {adopt}")
+            }
+            (_, Ok(_)) => adopt,
+            (_, Err(_)) => return String::new(),
+        };
+        format!("; if that gateway is lost for good, {steps}")
+    }
+
+    /// Returns the warning for an operation that takes back or removes a device that has moved to a lost gateway.
+    pub(in crate::core) fn lost_gateway_warning(&self, device: &DeviceName) -> Option<String> {
+        let peer = self.area.lost_gateway_of(device)?;
+        Some(format!(
+            "warning: duplicates are possible, because gateway {peer} may have delivered messages of device {device} \
+             that are still here, or accepted puts that the device will repeat; do not let {peer} serve the device again"
+        ))
     }
 }
 

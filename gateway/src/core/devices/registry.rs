@@ -356,6 +356,7 @@ impl Core {
     ) -> OperationResult {
         let device = self.resolve_device(device)?;
         let (messages, outcome) = (self.stored_message_count(&device), mode.describe_outcome());
+        let warning = self.lost_gateway_warning(&device);
         let is_removed = self.area.retire(
             turn.mqe_now(),
             &device,
@@ -365,7 +366,7 @@ impl Core {
             &mut turn.area_effects,
         )?;
         self.inspector.refusals.clear_reset_needed(&device);
-        Ok(vec![match (is_removed, messages) {
+        let removed = match (is_removed, messages) {
             (true, 0) => format!("device {device} is removed"),
             (true, _) => format!(
                 "device {device} is removed; its {} {outcome}",
@@ -377,7 +378,8 @@ impl Core {
                     human::count_with(messages, "message is", "messages are")
                 )
             }
-        }])
+        };
+        Ok([removed].into_iter().chain(warning).collect())
     }
 
     fn set_tokens(

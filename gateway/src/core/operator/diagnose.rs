@@ -21,7 +21,7 @@ impl Core {
                 found.obstacle(
                     "moving",
                     &format!("the transfer with gateway {peer} is blocked: {trouble}"),
-                    "",
+                    &self.lost_gateway_remedy(name, moving.role),
                 );
             }
             match moving.role {

@@ -71,6 +71,18 @@ impl Core {
         })
     }
 
+    /// Like [`Self::predict_removal`], with any warning.
+    pub(crate) fn predict_removal_by_operator(
+        &self,
+        device: &str,
+        mode: RemoveMode,
+        force: bool,
+    ) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        let removed = self.predict_removal(&device, mode, force)?;
+        Ok([removed].into_iter().chain(self.lost_gateway_warning(&device)).collect())
+    }
+
     pub(crate) fn predict_purge(&self, device: &str) -> OperationResult {
         let device = self.resolve_device(device)?;
         let cleared = self.area.may_clear(&device)?;
@@ -88,11 +100,12 @@ impl Core {
         let device = self.resolve_device(device)?;
         let (messages, is_known) = (self.stored_message_count(&device), self.area.may_adopt(&device)?);
         let disabled =
-            if is_known { "" } else { ", and disabled because its token and state did not arrive" };
-        Ok(vec![format!(
+            if is_known { "" } else { ", and disabled because its current token and state are not here" };
+        let adopted = format!(
             "device {device} would be adopted with the {} stored here{disabled}",
             human::count(messages, "message")
-        )])
+        );
+        Ok([adopted].into_iter().chain(self.lost_gateway_warning(&device)).collect())
     }
 
     pub(crate) fn predict_move(&self, device: &str, to: &str) -> OperationResult {

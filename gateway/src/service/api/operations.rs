@@ -217,9 +217,9 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         Operation::EnableDevice { device } => change(device, "enabled"),
         Operation::PauseDevice { device } => change(device, "paused"),
         Operation::ResumeDevice { device } => change(device, "resumed"),
-        Operation::RemoveDevice { device, mode, force } => Arc::new(move |core| {
-            Ok(vec![core.predict_removal(&core.resolve_device(&device)?, mode, force)?])
-        }),
+        Operation::RemoveDevice { device, mode, force } => {
+            Arc::new(move |core| core.predict_removal_by_operator(&device, mode, force))
+        }
         Operation::MoveDevice { device, to: MoveTarget::Peer(to) } => {
             Arc::new(move |core| core.predict_move(&device, &to))
         }

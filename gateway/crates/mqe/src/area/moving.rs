@@ -7,7 +7,7 @@
 //!                      └─ABANDON─> Returning ──END answered──> Away
 //! ```
 //!
-//! An abandoned move is a move back, under the same rules. This module has the parts that operators and
+//! An abandoned move is a move back, under the same rules. Adoption leads to Home without the peer. This module has the parts that operators and
 //! devices see. `send` is the old gateway's side, `receive` the new gateway's, and `state` the state that
 //! both keep. `flush` preserves message order when a device returns by way of a third gateway, and
 //! `unreachable_peer` handles unreachable peers.
@@ -259,6 +259,8 @@ impl Area {
     /// Returns the devices whose move or forwarding is stalled.
     pub fn stalled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
         let sending = self.moves.due.values().flatten().map(|(_, number)| *number);
+        // A device stays scheduled if its messages are purged while the peer is unreachable.
+        let sending = sending.filter(|number| self.has_peer_request(self.now, *number));
         let numbers = sending.chain(self.moves.unscheduled_incoming_moves());
         let views = numbers.filter_map(|number| self.name_of(number).zip(self.moves.view(number)));
         views.filter(|(_, view)| view.trouble.is_some())
@@ -360,29 +362,32 @@ impl Area {
     /// Resumes the moves after a restart. Any local message may be part of a batch whose response was lost.
     pub(super) fn resume_moves(&mut self, now: Now) {
         for number in self.moves.states.keys().copied().collect::<Vec<_>>() {
-            if self.reschedule(now, number)
-                && let Some(state) = self.moves.states.get_mut(&number)
-            {
-                state.progress.has_unacked_batch = true;
-                let is_unknown_peer = !self.settings.peers.contains_key(&state.peer);
-                state.progress.stall_reason =
-                    is_unknown_peer.then(|| MoveError::UnknownPeer(state.peer).to_string());
+            let has_work = self.reschedule(now, number);
+            let Some(state) = self.moves.states.get_mut(&number) else { continue };
+            if self.settings.peers.contains_key(&state.peer) {
+                state.progress.has_unacked_batch = has_work;
+            } else if state.role.can_send_to_peer() {
+                // The operator has given the peer up, so nothing may wait for its response.
+                state.progress.stall_reason = Some(MoveError::UnknownPeer(state.peer).to_string());
             }
         }
     }
 
     /// Updates the device's schedule, and returns whether it has a request to send.
     fn reschedule(&mut self, now: Now, number: u32) -> bool {
+        let has_work = self.has_peer_request(now.instant, number);
+        self.moves.schedule(number, has_work.then_some(now.instant));
+        self.moves.monitor.set_incoming(number, self.moves.role(number).is_move_target());
+        has_work
+    }
+
+    fn has_peer_request(&self, now: Instant, number: u32) -> bool {
         let forwards = self.devices.get(number).is_some_and(|device| {
             !device.access.is_retiring() && device.queue.len() + device.in_doubt_count() > 0
         });
         let role = self.moves.role(number);
-        let flushes =
-            self.moves.states.get(&number).is_some_and(|state| state.progress.is_flushing(now.instant));
-        let has_work = role.can_send_to_peer() && (role != Role::Away || forwards || flushes);
-        self.moves.schedule(number, has_work.then_some(now.instant));
-        self.moves.monitor.set_incoming(number, role.is_move_target());
-        has_work
+        let flushes = self.moves.states.get(&number).is_some_and(|state| state.progress.is_flushing(now));
+        role.can_send_to_peer() && (role != Role::Away || forwards || flushes)
     }
 
     /// Sets a new role, and stores the move state in the same unit as `commit`.

@@ -65,7 +65,7 @@ pub enum OnboardError {
     },
     /// The device's messages are being forwarded to another gateway.
     #[error(
-        "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded"
+        "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded, or if it is lost for good, after removing its [[peer]] section and restarting"
     )]
     Forwarding {
         /// The device.

@@ -29,9 +29,12 @@ pub enum AdoptError {
     /// The device does not exist.
     #[error(transparent)]
     Device(#[from] OnboardError),
-    /// The device is not held by an unfinished move.
-    #[error("device {0} is not held by an unfinished move")]
+    /// This gateway serves the device already.
+    #[error("device {0} has not moved away, and is not held by an unfinished move")]
     NotMoving(DeviceName),
+    /// The device has moved away, and its remaining messages are being removed.
+    #[error("device {0} is being removed")]
+    Retiring(DeviceName),
     /// The other gateway is still a peer, so both gateways could end up serving the device.
     #[error(
         "gateway {peer} may already serve device {device}; if that gateway is lost for good, remove its [[peer]] section, restart, and try again"
@@ -76,7 +79,7 @@ impl Moves {
             if !std::mem::take(was_active)
                 && let Some(state) = self.states.get_mut(number)
             {
-                let reason = "it has been silent for over a minute; if it is lost for good, see `devices move --adopt`";
+                let reason = "it has been silent for over a minute";
                 state.progress.stall_reason.get_or_insert_with(|| reason.to_owned());
             }
         }
@@ -104,9 +107,10 @@ impl Moves {
 }
 
 impl Area {
-    /// Completes an unfinished move without the other gateway, and keeps the messages that are stored here.
+    /// Serves a device whose move is unfinished or that has moved away, without the other gateway. The messages
+    /// that are stored here are kept.
     ///
-    /// Returns whether this gateway has the device's token and put history. If not, the device is disabled,
+    /// Returns whether this gateway has the device's current token and put history. If not, the device is disabled,
     /// and gets a new incarnation at its next login.
     ///
     /// An arriving device can always be adopted, because a sender that reconnects sees the move as complete.
@@ -140,13 +144,24 @@ impl Area {
     /// Returns the result that [`Area::adopt`] would have, without changing anything.
     #[doc(hidden)]
     pub fn may_adopt(&self, device: &DeviceName) -> Result<bool, AdoptError> {
-        let state = self.moves.states.get(&self.number(device)?);
-        let state = state.filter(|state| state.role.is_locked_by_move() && state.role != Role::Away);
+        let number = self.number(device)?;
+        let state = self.moves.states.get(&number).filter(|state| state.role.is_locked_by_move());
         let state = state.ok_or(AdoptError::NotMoving(*device))?;
         if state.role != Role::Arriving && self.settings.peers.contains_key(&state.peer) {
             return Err(AdoptError::StillAPeer { device: *device, peer: state.peer });
         }
+        if self.devices.get(number).is_some_and(|found| found.access.is_retiring()) {
+            return Err(AdoptError::Retiring(*device));
+        }
         Ok(!state.role.belongs_to_peer())
+    }
+
+    /// Returns the gateway to which the device has moved, if that is no longer a peer. It may have received some of
+    /// the messages that still wait here.
+    #[doc(hidden)]
+    pub fn lost_gateway_of(&self, device: &DeviceName) -> Option<QMgrName> {
+        let state = self.moves.states.get(&self.number(device).ok()?)?;
+        (state.role == Role::Away && !self.settings.peers.contains_key(&state.peer)).then_some(state.peer)
     }
 
     pub(in crate::area) fn next_move_check(&self) -> Option<Instant> {

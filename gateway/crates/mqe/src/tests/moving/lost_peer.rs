@@ -34,7 +34,7 @@ fn unresponsive_peer_is_reported_until_it_resumes() {
         assert_eq!(stall_reason(&world, B), None);
         world.advance(61);
         world.advance(61);
-        assert!(stall_reason(&world, B).unwrap().contains("--adopt"));
+        assert!(stall_reason(&world, B).unwrap().contains("silent"));
         world.steps(A, B, 3);
     }
     world.finish();
@@ -102,9 +102,52 @@ fn forced_takeover_requires_peer_removal_unless_receiving() {
         assert!(world.run_session(at));
         assert_eq!(world.received(), [1, 2], "{role:?}");
     }
-    for at in [A, B] {
-        assert_eq!(adopt(&mut move_after_steps(ENDED), at), Err(AdoptError::NotMoving(device_name(0))));
+    assert_eq!(adopt(&mut move_after_steps(ENDED), B), Err(AdoptError::NotMoving(device_name(0))));
+}
+
+/// Moves the device to B, where it receives messages 1 and 2, and then gives B up. Message 3 is queued at A before
+/// or after that.
+fn lose_new_gateway(is_queued_before: bool) -> World {
+    let mut world = move_after_steps(ENDED);
+    assert!(world.run_session(B));
+    assert!(matches!(adopt(&mut world, A), Err(AdoptError::StillAPeer { .. })));
+    if is_queued_before {
+        world.gateways[A].enqueue(3, 0);
     }
+    world.remove_peer(A, B);
+    if !is_queued_before {
+        assert_eq!(stall_reason(&world, A), None);
+        world.gateways[A].enqueue(3, 0);
+    }
+    assert!(stall_reason(&world, A).is_some());
+    world
+}
+
+#[test]
+fn device_is_taken_back_from_lost_gateway() {
+    for is_queued_before in [true, false] {
+        let mut world = lose_new_gateway(is_queued_before);
+        assert_eq!(adopt(&mut world, A), Ok(false));
+        world.crash(A);
+        assert_eq!((world.role(A), stall_reason(&world, A)), (Role::Home, None));
+        enable(&mut world, A);
+        world.gateways[A].put(0, 7);
+        assert!(world.run_session(A));
+        assert_eq!((world.received(), world.gateways[A].messages_in_mq()), (vec![1, 2, 3], vec![7]));
+    }
+}
+
+#[test]
+fn device_at_lost_gateway_is_purged_or_removed() {
+    let mut world = lose_new_gateway(true);
+    let removed = world.gateways[A].turn(|area, now, batch, out| {
+        area.retire(now, &device_name(0), RemovalMode::Return, false, batch, out)
+    });
+    assert_eq!(removed, Ok(true));
+
+    let mut world = lose_new_gateway(true);
+    world.gateways[A].turn(|area, _, batch, _| area.clear(&device_name(0), batch)).unwrap();
+    assert_eq!(stall_reason(&world, A), None);
 }
 
 #[test]
