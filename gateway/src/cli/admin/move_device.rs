@@ -23,11 +23,14 @@ use crate::schema::{
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval for several devices, for which each poll visits the whole fleet.
 const BULK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Each gateway decides a group's members when it copies a message, so no order of puts is safe during a move.
+const GROUP_ADVICE: &str = "a moving device can miss a message to a group, or get it twice; stop such messages and \
+     wait until they are copied before you move devices";
 
 #[derive(Debug, Args)]
 #[command(
     after_help = "Each gateway needs a [[peer]] section for the other. A move continues in the background and \
-         survives restarts.\n\n\
+         survives restarts. Stop messages to groups and wait until they are copied before you move devices.\n\n\
          Example:\n  mqe-gateway devices move --group north --to GATE2\n  mqe-gateway devices move DEV00042 \
          --abandon"
 )]
@@ -56,6 +59,9 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     };
     let (selection, output) = (&args.devices, &args.devices.output);
     let waits = args.wait > 0 && !args.adopt && !selection.dry_run;
+    if args.to.is_some() && !output.json {
+        eprintln!("note: {GROUP_ADVICE}");
+    }
     if let Some(device) = selection.selector.only_name() {
         let operation = operation(device.to_owned());
         if !waits {
@@ -76,9 +82,6 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
         None => "kept at this gateway".to_owned(),
     };
     let Some(list) = selection.read_devices(&verb, ListPurpose::Select, &[])? else { return Ok(()) };
-    if let Some(to) = args.to.as_ref().filter(|_| !output.json) {
-        eprintln!("note: messages to groups are not forwarded; send them to gateway {to} as well");
-    }
     let mut outcome = selection.apply_in_batches(&list.devices, operation)?;
     if waits {
         wait_for_all(args, &mut outcome)
