@@ -297,8 +297,12 @@ fn signal_gives_partial_report_and_run_resumes() {
 
 #[test]
 fn unfinished_run_of_older_version_resumes() {
+    ["fleet-1", "fleet-2"].into_iter().for_each(check_run_resumes);
+}
+
+fn check_run_resumes(fixture: &str) {
     let mut service = Service::prepare(GATEWAY).with_protocols();
-    upgrade::extract_fixture("fleet-1", &service.data());
+    upgrade::extract_fixture(fixture, &service.data());
     fs::rename(service.data().join("fleet"), service.folder().join("fleet")).unwrap();
     service.restart();
     let report =

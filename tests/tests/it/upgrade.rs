@@ -16,7 +16,7 @@ use mq_client::{ConnectOptions, Password};
 use mq_wire::Reason;
 use mqe::frame::Hello;
 
-use crate::{DEVICE_SIM, GATEWAY, run_tool};
+use crate::{DEVICE_SIM, GATEWAY, ibm_mq, inputs, run_tool, written_bytes};
 
 const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n[park]\nhours_max = 87600\n\
                       [devices]\nonboarding = \"listed\"\nrequire_token = true\nin_doubt_seconds_max = 0\n";
@@ -206,4 +206,40 @@ fn previous_release_backup_replays_audit_trail() {
     assert!(report.contains("Add these operators again (`operators add`): cy"), "{report}");
     gateway.restart();
     assert_indexed_state_intact(&gateway, &["ann"]);
+}
+
+/// Checks the group, the delivery record and the replacement key in a store of release 947db214.
+pub(crate) fn assert_deliveries_intact(gateway: &Service) {
+    let list: serde_json::Value = serde_json::from_str(&gateway.get("/deliveries").1).unwrap();
+    let pending =
+        list["items"].as_array().unwrap().iter().find(|delivery| delivery["state"] == "pending").unwrap();
+    assert_eq!(pending["counts"]["waiting"], 3, "{list}");
+    assert_eq!(written_bytes::pull(gateway, "SHOP2", 1), ["tuesday ".repeat(100)]);
+
+    let replace = "echo friday | gw amqsput --persistent --property mqe_replace=list PRICES%/north GATE1";
+    inputs::assert_shell(gateway, replace, true, "");
+    let summary = ibm_mq::receive(&mut linked::app(gateway), "DEV.QUEUE.2", 1).remove(0);
+    let summary: serde_json::Value = serde_json::from_slice(&summary.data).unwrap();
+    assert_eq!(summary["message_id"], pending["message_id"]);
+    assert_eq!([&summary["counts"]["delivered"], &summary["counts"]["replaced"]], [1, 2], "{summary}");
+    assert_eq!(written_bytes::pull(gateway, "SHOP3", 1), ["friday"]);
+}
+
+#[test]
+fn delivery_records_and_presence_of_0_1_7_load_intact() {
+    for is_restored in [false, true] {
+        let config = "[store]\nsegment_bytes = 1048576\n[devices]\nevents_queue = 'DEV.QUEUE.3'\n";
+        let mut gateway = Service::prepare(GATEWAY).with_config(config);
+        let fixture = gateway.folder().join("fixture");
+        extract_fixture("release-947db214", &fixture);
+        if is_restored {
+            run_tool(&gateway, &["store", "restore", fixture.join("backup").to_str().unwrap()]);
+        } else {
+            fs::rename(fixture.join("data"), gateway.data()).unwrap();
+        }
+        gateway.restart();
+        assert_deliveries_intact(&gateway);
+        let events = linked::get_texts(&mut linked::app(&gateway), "DEV.QUEUE.3", 3);
+        assert!(events.iter().all(|event| event.contains(r#""enrolled""#)), "{events:?}");
+    }
 }

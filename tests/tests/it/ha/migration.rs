@@ -1,4 +1,4 @@
-//! Upgrades from version 1 of the PostgreSQL schema, and from the first format of a node's marker file.
+//! Upgrades from the released versions of the PostgreSQL schema, and of a node's marker file.
 
 use std::process::Command;
 
@@ -8,10 +8,10 @@ use super::*;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 
-fn cluster_with_version_1() -> Option<Cluster> {
+fn cluster_with_version(version: u32) -> Option<Cluster> {
     let cluster = Cluster::start(0)?;
     let dump = Command::new("gzip")
-        .args(["-dc", &format!("{FIXTURES}/mirror-1/dump.sql.gz")])
+        .args(["-dc", &format!("{FIXTURES}/mirror-{version}/dump.sql.gz")])
         .output()
         .unwrap()
         .stdout;
@@ -21,7 +21,7 @@ fn cluster_with_version_1() -> Option<Cluster> {
 
 #[test]
 fn version_1_is_migrated_beside_an_older_active_node() {
-    let Some(cluster) = cluster_with_version_1() else { return };
+    let Some(cluster) = cluster_with_version(1) else { return };
     let sql =
         |statement: &str| cluster.sql(0, &format!("SET ROLE gate; SET search_path = mqe_gate1; {statement}"));
     // These are the statements of a program that knows only version 1.
@@ -81,7 +81,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
 
 #[test]
 fn older_node_directory_recovers_a_restored_dump() {
-    let Some(cluster) = cluster_with_version_1() else { return };
+    let Some(cluster) = cluster_with_version(1) else { return };
     let mut node = node(&cluster, "a", "");
     crate::upgrade::extract_fixture("mirror-1-node", &node.data());
     node.start();
@@ -90,4 +90,18 @@ fn older_node_directory_recovers_a_restored_dump() {
     node.start();
     node.wait_until(Role::Active);
     assert_eq!(drain(&node), ["written by schema version 1", "written after the dump"]);
+}
+
+#[test]
+fn version_2_is_served_with_or_without_the_nodes_directory() {
+    for has_directory in [false, true] {
+        let Some(cluster) = cluster_with_version(2) else { return };
+        let mut node = node(&cluster, "a", SMALL_SEGMENTS);
+        if has_directory {
+            crate::upgrade::extract_fixture("mirror-2", &node.data());
+        }
+        node.start();
+        node.wait_until(Role::Active);
+        crate::upgrade::assert_deliveries_intact(&node);
+    }
 }
