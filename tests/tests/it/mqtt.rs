@@ -50,8 +50,8 @@ fn command(service: &Service, address: &str, text: &str, options: &str) {
 /// Waits for `count` dead letters, drains the queue, and returns each one's reason and data.
 #[track_caller]
 pub(crate) fn dead_letters(service: &Service, count: u64) -> Vec<(Reason, bytes::Bytes)> {
-    wait::until("dead letters", TIMEOUT, || (service.depth("DEV.DEAD.LETTER.QUEUE") >= count).then_some(()));
-    let letters = app(service).drain("DEV.DEAD.LETTER.QUEUE");
+    // The depth would include letters that a remote source has not committed yet.
+    let letters = crate::ibm_mq::receive(&mut app(service), "DEV.DEAD.LETTER.QUEUE", count as usize);
     letters.iter().map(dead_letter).map(|(header, data)| (header.reason, data)).collect()
 }
 
