@@ -43,7 +43,7 @@ pub(crate) use command::{Candidate, ExitEffects};
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
 pub(crate) use delivery::control::is_cancel_queue;
 pub(crate) use delivery::copies::copy_for_exits;
-pub(crate) use delivery::dead_letter::{application_data, dead_letter, split_xqh};
+pub(crate) use delivery::dead_letter::{application_data, data_for_file, dead_letter, split_xqh};
 pub(crate) use delivery::explanation::{EXPLANATION_PROPERTY, without_explanation};
 pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;

@@ -122,11 +122,11 @@ pub(super) fn to_verb(
     })
 }
 
-/// Returns the data of a put.
-pub(super) fn put_data(verb: &Verb) -> Option<&Bytes> {
+/// Returns the descriptor and data of a put.
+pub(super) fn put_message(verb: &Verb) -> Option<(&Mqmd, &Bytes)> {
     match verb {
-        Verb::Put(put) => Some(&put.body),
-        Verb::Put1(put) => Some(&put.body),
+        Verb::Put(put) => Some((&put.md, &put.body)),
+        Verb::Put1(put) => Some((&put.md, &put.body)),
         _ => None,
     }
 }

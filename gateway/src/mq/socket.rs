@@ -518,14 +518,14 @@ impl Socket<'_> {
         };
         let in_unit = state.begin_call(&verb);
         self.pending.insert(id, PendingCall { call, conversation, reply_context, in_unit });
-        let data_bytes = convert::put_data(&verb).map_or(0, Bytes::len);
+        let data_bytes = convert::put_message(&verb).map_or(0, |(_, data)| data.len());
         self.reservations.extend(self.upload.complete(data_bytes).map(|charge| (id, charge)));
         if data_bytes > store::BODY_FILE_BYTES {
             let core = Arc::clone(&state.core);
             self.pending_ops.push(async move {
                 let verb = Box::new(verb);
-                let file = match convert::put_data(&verb) {
-                    Some(data) => core::write_body_file(&core, data).await,
+                let file = match convert::put_message(&verb) {
+                    Some((md, data)) => core::write_body_file(&core, &core::data_for_file(md, data)).await,
                     None => Ok(None),
                 };
                 Completion::Written { id, verb, extras, file }

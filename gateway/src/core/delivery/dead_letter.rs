@@ -10,6 +10,9 @@ use store::{Batch, BodyFile};
 
 use crate::core::DeadLetter;
 
+/// The longest headers that stay in the journal when the data after them is in a file.
+const INLINE_HEADER_BYTES_MAX: usize = 64 << 10;
+
 /// Builds the dead letter for a message from a transmission queue. If the MQXQH is unreadable, the whole
 /// message is kept.
 ///
@@ -43,6 +46,13 @@ pub(in crate::core) fn keep_shared(md: &Mqmd, body: &Bytes, batch: &mut Batch) {
     if data.len() <= mqe::frame::FRAME_BYTES_MAX {
         batch.deduplicate(data);
     }
+}
+
+/// Returns the part of a long message that belongs in a body file. It leaves out short headers, so that the message
+/// for a device, and any other copy, can use the same file.
+pub(crate) fn data_for_file(md: &Mqmd, body: &Bytes) -> Bytes {
+    let data = application_data(md, body);
+    if body.len() - data.len() <= INLINE_HEADER_BYTES_MAX { data } else { body.clone() }
 }
 
 /// Returns the data after the dead-letter header and the properties, which can differ between copies.
