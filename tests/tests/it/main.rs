@@ -79,6 +79,7 @@ mod scenarios;
 mod secrets;
 mod sending;
 mod services;
+mod shared_bodies;
 mod simulator;
 mod slow_link;
 mod start_errors;
