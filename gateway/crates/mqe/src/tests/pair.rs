@@ -611,7 +611,7 @@ impl Pair {
                 progressed = true;
             }
             if !progressed {
-                return;
+                return self.area.recount().unwrap();
             }
         }
         panic!("the pair does not settle");
