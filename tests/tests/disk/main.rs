@@ -4,6 +4,7 @@
 // Test helpers panic on failure, as the tests do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests panic on failure")]
 
+mod ageing;
 mod backup;
 mod bodies;
 mod checks;
