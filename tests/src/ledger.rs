@@ -51,12 +51,20 @@ pub fn message(sequence: &str, number: u64, size: usize) -> (String, Vec<u8>) {
 
 /// Builds a body from the name, followed by padding that differs for each message.
 fn body(name: &str, size: usize) -> Vec<u8> {
+    // Generating every byte is slow without optimisation, so long padding repeats a numbered block.
+    const BLOCK_BYTES: usize = 4_093;
     let mut bytes = format!("{name} ").into_bytes();
+    let size = size.max(bytes.len());
     let mut state = name.bytes().fold(1_u64, |state, byte| state.wrapping_mul(31) + u64::from(byte));
-    while bytes.len() < size {
+    while bytes.len() < size.min(BLOCK_BYTES) {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         bytes.push(b'a' + u8::try_from((state >> 33) % 26).unwrap_or(0));
     }
+    while bytes.len() < size {
+        bytes.extend_from_slice(bytes.len().to_string().as_bytes());
+        bytes.extend_from_within(..BLOCK_BYTES);
+    }
+    bytes.truncate(size);
     bytes
 }
 

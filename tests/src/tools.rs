@@ -13,6 +13,12 @@ pub fn count<T>(full_count: T, short_count: T) -> T {
     if is_full_run() { full_count } else { short_count }
 }
 
+/// Returns all cases if `MQE_TESTS=full` is set, and otherwise every `step`th from the one at `first`. Callers that
+/// pass different values of `first` share the cases among them.
+pub fn sample<T>(cases: impl IntoIterator<Item = T>, first: usize, step: usize) -> impl Iterator<Item = T> {
+    cases.into_iter().skip(count(0, first % step)).step_by(count(1, step))
+}
+
 /// Returns the path of a program, or `None` after calling [`skip_or_fail`].
 #[track_caller]
 pub fn program(name: &str) -> Option<PathBuf> {

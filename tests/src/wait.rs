@@ -2,20 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-/// The interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The bounds of the interval between two checks of a condition. It grows with the time waited, because a check
+/// that starts a program or calls the gateway takes processor time from the other tests.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// Polls `condition` until it returns `Some`. Panics if `within` elapses first, with `description` in the
 /// message.
 #[track_caller]
 pub fn until<T>(description: &str, within: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + within;
+    let start = Instant::now();
     loop {
         if let Some(found) = condition() {
             return found;
         }
-        assert!(Instant::now() < deadline, "timed out after {within:?} waiting for: {description}");
-        pause(POLL_INTERVAL);
+        assert!(start.elapsed() < within, "timed out after {within:?} waiting for: {description}");
+        pause((start.elapsed() / 10).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
 }
 

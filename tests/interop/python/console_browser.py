@@ -7,7 +7,7 @@ import urllib.request
 
 from selenium.webdriver.common.action_chains import ActionChains
 
-from console_driver import CONSOLE, PHONE, ConsoleTest
+from console_driver import CONSOLE, IS_FULL, PHONE, ConsoleTest, full_run_only
 
 MARKUP = "<script>document.title='run'</script><img src=x onerror=alert(1)><b>bold</b>"
 PAGES = ["overview", "devices?name=many00", "device?name=OFF", "groups", "group?name=sale", "deliveries", "dead-letters",
@@ -62,6 +62,7 @@ class Tasks(ConsoleTest):
         self.navigate(lambda: self.script("[1, 2].forEach(() => arguments[0].form.requestSubmit())", self.find("[name=data]")))
         self.assertEqual(self.script("sessionStorage.sent"), "1")
 
+    @full_run_only
     def test_back_skips_a_confirmation(self) -> None:
         self.open("device?name=MANY078")
         self.press("Issue a new token")
@@ -69,12 +70,14 @@ class Tasks(ConsoleTest):
         self.browser.back()
         self.until(lambda: "MANY078" in self.text("h1"))
 
+    @full_run_only
     def test_only_obstacles_are_warnings(self) -> None:
         self.open("device?name=MARKUP")
         self.press("Pause")
         self.press("Resume", "#why")
         self.assertEqual((self.text("#result"), self.count("#why")), ("Resumed MARKUP.", 0))
 
+    @full_run_only
     def test_counted_devices_are_paused(self) -> None:
         self.enter_search("till-")
         self.press("Pause", "#bulk")
@@ -88,12 +91,14 @@ class Tasks(ConsoleTest):
         self.press("Search")
         self.assertEqual(self.text("#total"), "1–50 of 500 devices")
 
+    @full_run_only
     def test_list_is_paged_and_sorted(self) -> None:
         self.enter_search("many")
         for link, first in [("Next", "MANY050"), ("Next", "MANY100"), ("Previous", "MANY050"), ("Name", "MANY119")]:
             self.press(link)
             self.assertEqual(self.text("tbody a"), first)
 
+    @full_run_only
     def test_ticked_rows_survive_and_failures_are_listed(self) -> None:
         self.enter_search("many02")
         for name in ["MANY022", "MANY023"]:
@@ -159,6 +164,7 @@ class Tasks(ConsoleTest):
         self.enter("name", "of")
         self.assertEqual(self.text("#total"), "1 letter")
 
+    @full_run_only
     def test_group_message_is_sent_and_cancelled(self) -> None:
         self.open("group?name=sale")
         self.enter("queue", "PRICES")
@@ -196,7 +202,7 @@ class Tasks(ConsoleTest):
 
     def test_read_only_operator_has_no_controls(self) -> None:
         self.log_in("READER_TOKEN")
-        for page in PAGES:
+        for page in PAGES if IS_FULL else PAGES[::3]:
             self.open(page)
             self.assertEqual((self.count("h1"), self.count("main :is([method=post], [type=checkbox], .menu, [role=alert])")), (1, 0), page)
 
@@ -217,6 +223,7 @@ class Tasks(ConsoleTest):
         self.assertIn("MARKUP", self.text("#ends"))
         self.assertEqual(self.count(elements), 0)
 
+    @full_run_only
     def test_values_are_read_from_a_chart(self) -> None:
         self.until(lambda: self.count("#charts svg") == 3)
         ActionChains(self.browser, 0).move_to_element(self.find("#charts svg")).perform()

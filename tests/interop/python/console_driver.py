@@ -3,6 +3,7 @@
 The environment has CONSOLE (its address), ADMIN_TOKEN, READER_TOKEN and AXE (the script of axe-core).
 """
 
+import itertools
 import os
 import shutil
 import unittest
@@ -19,9 +20,11 @@ from selenium.webdriver.support.wait import WebDriverWait
 CONSOLE = os.environ["CONSOLE"]
 PATIENCE = 60
 DESKTOP, PHONE = 1360, 390
-VIEWS = [(PHONE, "dark"), (DESKTOP, "light")]
-if os.environ.get("MQE_TESTS") == "full" or "SCREENSHOTS" in os.environ:
-    VIEWS += [(PHONE, "light"), (DESKTOP, "dark")]
+VIEWS = [(PHONE, "dark"), (DESKTOP, "light"), (PHONE, "light"), (DESKTOP, "dark")]
+IS_FULL = os.environ.get("MQE_TESTS") == "full" or "SCREENSHOTS" in os.environ
+# A short run checks each page in only one view, and takes the views in turn.
+NEXT_VIEW = itertools.cycle(VIEWS)
+full_run_only = unittest.skipUnless(IS_FULL, "runs with MQE_TESTS=full")
 
 
 class ConsoleTest(unittest.TestCase):
@@ -115,7 +118,7 @@ class ConsoleTest(unittest.TestCase):
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
 
     def inspect(self, name: str) -> None:
-        """Checks the open page at both widths and in both themes, and saves pictures if SCREENSHOTS names a directory."""
+        """Checks the open page in each view, and saves pictures if SCREENSHOTS names a directory."""
         headings = "[...main.querySelectorAll('h1, h2, label')].map(heading => heading.firstChild.textContent.replace(/\\d+/, ''))"
         with self.subTest(name):
             before = self.script(headings)
@@ -125,7 +128,7 @@ class ConsoleTest(unittest.TestCase):
             # A hidden page does not refresh, so it holds still while it is checked.
             self.script("Object.defineProperty(document, 'hidden', {value: true}).hidden")
             self.browser.execute_script(Path(os.environ["AXE"]).read_text())
-            for width, theme in VIEWS:
+            for width, theme in VIEWS if IS_FULL else [next(NEXT_VIEW)]:
                 self.resize(width)
                 features = [{"name": "prefers-color-scheme", "value": theme}]
                 self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})

@@ -30,30 +30,31 @@ enum Step {
 
 #[test]
 fn survives_fault_with_data_in_flight() {
-    check_faults_at(Step::Message(1));
+    check_faults_at(Step::Message(1), 0);
 }
 
 #[test]
 fn survives_fault_with_confirm_request_in_flight() {
-    check_faults_at(Step::Message(2));
+    check_faults_at(Step::Message(2), 1);
 }
 
 #[test]
 fn survives_fault_after_receiver_commit() {
-    check_faults_at(Step::Confirmation(1));
+    check_faults_at(Step::Confirmation(1), 2);
 }
 
 #[test]
 fn survives_fault_after_sender_commit() {
-    check_faults_at(Step::Message(3));
+    check_faults_at(Step::Message(3), 3);
 }
 
-/// Runs each kind of channel up to `step`, and then drops the link, kills either end, or kills both.
-fn check_faults_at(step: Step) {
+/// Runs each kind of channel up to `step`, and then drops the link, kills either end, or kills both. A
+/// short run gives each kind one of these faults, which `rotation` selects.
+fn check_faults_at(step: Step, rotation: usize) {
     let mut ends = ["QM.ONE", "QM.TWO"].map(|name| queue_manager(GATEWAY, name));
     ends.iter_mut().for_each(Service::restart);
     let proxies = ends.each_ref().map(|end| FaultProxy::start(end.mq()).unwrap());
-    for channel @ Channel { name, kind } in Channel::ALL {
+    for (number, channel @ Channel { name, kind }) in Channel::ALL.into_iter().enumerate() {
         channel.define(&ends[0], proxies[0].address(), &ends[1], proxies[1].address(), "BATCHSZ(2)");
         let sender_connects = kind != ChannelKind::ServerRequester;
         let proxy = &proxies[usize::from(sender_connects)];
@@ -81,7 +82,7 @@ fn check_faults_at(step: Step) {
         };
         channel.start(&ends[0], &ends[1]);
         settle(&ends);
-        for victims in [0..0, 0..1, 1..2, 0..2] {
+        for victims in tools::sample([0..0, 0..1, 1..2, 0..2], number + rotation, 4) {
             proxy.arm(fault, None);
             put_numbers(&ends[0], "QM.TWO", 0..3);
             let held = proxy.wait_for_held(TIMEOUT);
@@ -102,7 +103,7 @@ fn check_faults_at(step: Step) {
 fn channel_chain_delivers_exactly_once_across_kills() {
     let seed = Seed::new("crash_channels");
     let mut rng = seed.rng();
-    let kills = tools::count(300, 9);
+    let kills = tools::count(300, 6);
     let mut chain = ["QM.ONE", "QM.TWO", "QM.THREE"].map(|name| queue_manager(GATEWAY, name));
     chain.iter_mut().for_each(Service::restart);
     for (name, from, to) in [("ONE.TWO", 0, 1), ("TWO.THREE", 1, 2)] {

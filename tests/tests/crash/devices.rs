@@ -103,7 +103,7 @@ type RunningFleet = (Process, PathBuf);
 fn fleets_deliver_exactly_once_across_kills() {
     let seed = Seed::new("crash_devices");
     let mut rng = seed.rng();
-    let kills: u32 = tools::count(300, 8);
+    let kills: u32 = tools::count(300, 5);
     let mut service = Service::prepare(GATEWAY).with_config(&format!("{CONFIG}index_bytes_max = 0\n"));
     service.restart();
     let (mut killed, mut fleets) = (0, 0);

@@ -66,7 +66,7 @@ impl Scenario {
 
 #[test]
 fn disconnect_at_any_request_delivers_exactly_once() {
-    let step = tools::count(1, 3) as usize;
+    let step = tools::count(1, 5) as usize;
     let mut rounds = Scenario::new("wait_seconds = 1");
     let mut disconnects = 0;
     for n in (1..=ROUND_REQUESTS).step_by(step) {
@@ -106,10 +106,9 @@ fn ambiguous_commit_outcome_is_looked_up() {
 /// the recovery.
 #[test]
 fn disconnect_during_recovery_delivers_exactly_once() {
-    let step = tools::count(3, 6) as usize;
     let mut rounds = Scenario::new("wait_seconds = 1\nbatch_messages_max = 2");
-    for first in [8, 9, 10] {
-        for n in (1..=RECOVERY_REQUESTS).step_by(step) {
+    for (number, first) in [8, 9, 10].into_iter().enumerate() {
+        for n in tools::sample((1..=RECOVERY_REQUESTS).step_by(3), 2 * number, 5) {
             rounds.round(Fault::DisconnectAfter(first), Some(Fault::DisconnectAfter(n)));
             rounds.round(Fault::DisconnectBefore(first), Some(Fault::DisconnectBefore(n)));
         }

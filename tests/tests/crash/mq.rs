@@ -26,7 +26,7 @@ fn java_client_gets_exactly_once_across_kills() {
     let Some(java) = Java::prepare(&folder) else { return };
     let seed = Seed::new("crash_mq");
     let mut rng = seed.rng();
-    let (messages, kills): (u64, u64) = tools::count((10_000, 50), (1_000, 5));
+    let (messages, kills): (u64, u64) = tools::count((10_000, 50), (400, 3));
     let mut service = Service::start(GATEWAY);
     let args = [service.mq().port().to_string(), "DEV.APP.SVRCONN".to_owned()]
         .into_iter()

@@ -26,7 +26,7 @@ fn pipelined_gets_deliver_exactly_once_across_kills() {
 /// Runs the test. `source` holds extra keys for the `[[source]]` section.
 fn run_with_kills(seed: Seed, source: &str) {
     let mut rng = seed.rng();
-    let kills: u32 = tools::count(300, 6);
+    let kills: u32 = tools::count(300, 4);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let mut service = remote::gateway(

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 fn native_fleet_survives_all_faults_and_kills() {
     let (seed, results) = (Seed::new("ordeal"), process::folder());
     let run =
-        fleet_stress::run(GATEWAY, DEVICE_SIM, "native", tools::count(500, 100), seed.number, results.path());
+        fleet_stress::run(GATEWAY, DEVICE_SIM, "native", tools::count(500, 40), seed.number, results.path());
     assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= fleet_stress::KILLS, "{}", run.table);
     let last = run.report["timeline"].as_array().unwrap().last().unwrap();
     for direction in ["down", "up"] {
@@ -47,7 +47,7 @@ fn native_fleet_survives_all_faults_and_kills() {
 fn mixed_fleet_survives_all_faults_and_kills() {
     let (seed, results) = (Seed::new("mixed ordeal"), process::folder());
     let run =
-        fleet_stress::run(GATEWAY, DEVICE_SIM, "mixed", tools::count(1_000, 60), seed.number, results.path());
+        fleet_stress::run(GATEWAY, DEVICE_SIM, "mixed", tools::count(1_000, 30), seed.number, results.path());
     assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= fleet_stress::KILLS, "{}", run.table);
 }
 

@@ -13,7 +13,7 @@ use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, RemoteFixture, TIMEOUT};
 /// For each request of a batch, holds first the request and then its reply, and calls `stop`, which must stop
 /// and restart the source. Asserts that the batch arrives exactly once.
 fn check_stop_at_each_step(stop: fn(&mut RemoteFixture, HeldSegment)) {
-    let step = tools::count(1, 3) as usize;
+    let step = tools::count(1, 4) as usize;
     let faults =
         (1..=BATCH_REQUESTS).step_by(step).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
     let mut world = RemoteFixture::new("wait_seconds = 1");

@@ -8,7 +8,7 @@
 use integration_tests::device::Device;
 use integration_tests::fault_proxy::Fault;
 use integration_tests::service::Service;
-use integration_tests::{remote, wait};
+use integration_tests::{remote, tools, wait};
 
 use crate::world::{RemoteFixture, TIMEOUT};
 use crate::{DEVICE_SIM, GATEWAY};
@@ -48,7 +48,7 @@ fn source_waits_for_uncommitted_transaction() {
 
 #[test]
 fn outbox_waits_for_uncommitted_transaction() {
-    for commits in [true, false] {
+    for commits in tools::sample([true, false], 0, 2) {
         let mut world = RemoteFixture::new("wait_seconds = 1");
         world.proxy.arm(Fault::HoldCommit(1), None);
         world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
@@ -74,7 +74,7 @@ fn outbox_waits_for_uncommitted_transaction() {
 /// other.
 #[test]
 fn standby_takes_over_after_old_transaction_ends() {
-    for commits in [true, false] {
+    for commits in tools::sample([true, false], 1, 2) {
         let mut world = RemoteFixture::new("wait_seconds = 1");
         let mut standby = remote::gateway(GATEWAY, &world.queue_manager, "wait_seconds = 1", "");
         standby.restart();

@@ -38,7 +38,7 @@ fn body_file_lives_as_long_as_message() {
     let mut putter = Putter::new(&options, "ORDERS%DEV00001", "GATE1", "long", &ledger);
     let mut devices = Devices::new(service.devices(), &["DEV00001".to_owned()], &ledger);
     let mut getter = Getter::new(&options, QUEUE, &ledger);
-    for round in 0..tools::count(40, 2) {
+    for round in 0..tools::count(40, 1) {
         assert_eq!(putter.put(&[LARGE_BODY_BYTES]), Outcome::Committed);
         wait::pause(Duration::from_micros(rng.random_range(0..100_000)));
         service.kill();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use integration_tests::mq::{Mq, reason};
 use integration_tests::process::Process;
 use integration_tests::service::{STOP_TIMEOUT, Service};
+use integration_tests::tools;
 use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 
 use crate::GATEWAY;
@@ -96,22 +97,23 @@ fn ignstate_makes_state_commands_idempotent() {
 }
 
 #[test]
-fn displays_and_filters_twenty_thousand_queues() {
+fn displays_and_filters_thousands_of_queues() {
+    let count = tools::count(20_000, 3_000);
     let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "many.mqsc"]);
     let mut script = String::new();
-    for number in 0..20_000 {
+    for number in 0..count {
         _ = writeln!(script, "DEFINE QLOCAL({}.{number:05}) NOREPLACE", ["ABC", "XYZ"][number % 2]);
     }
     fs::write(service.folder().join("many.mqsc"), script).unwrap();
     service.restart();
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-    for queue in ["ABC.00002", "XYZ.19999"] {
+    for queue in ["ABC.00002", "XYZ.02999"] {
         app.put_one(queue, "", "x").unwrap();
     }
     let (all, _) = runmqsc(&service, "DISPLAY QUEUE(*) ALL\n");
-    assert!(all.matches("AMQ8409I").count() > 20_000);
+    assert!(all.matches("AMQ8409I").count() > count);
     let (some, _) = runmqsc(&service, "DISPLAY QUEUE(ABC*) CURDEPTH\n");
-    assert_eq!((some.matches("AMQ8409I").count(), some.matches("CURDEPTH(1)").count()), (10_000, 1));
+    assert_eq!((some.matches("AMQ8409I").count(), some.matches("CURDEPTH(1)").count()), (count / 2, 1));
     let (filled, _) = runmqsc(&service, "DISPLAY QL(*) WHERE(CURDEPTH GT 0)\n");
     // The third queue holds the queue manager's start event.
     assert_eq!(filled.matches("AMQ8409I").count(), 3, "{filled}");

@@ -17,7 +17,7 @@ use std::time::Duration;
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
-use integration_tests::wait;
+use integration_tests::{tools, wait};
 use mq_client::ConnectOptions;
 use mq_wire::{OpenOptions, PutOptions};
 use rand::rngs::StdRng;
@@ -34,8 +34,6 @@ const CONFIG: &str = "[queue_manager]\nfap_level_max = 13\n";
 /// Defines the well-behaved client's queue, and allows messages as long as the recorded channel did.
 const SCRIPT: &str = "DEFINE QLOCAL(APP.GOOD)\n\
                       ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) MAXMSGL(104857600)\n";
-/// The number of corrupted conversations.
-const CONVERSATIONS: usize = 480;
 /// The number of corrupted conversations that run concurrently.
 const CONCURRENCY: usize = 6;
 /// The maximum growth in resident memory after all conversations, in KiB.
@@ -403,17 +401,22 @@ fn bad_calls_do_not_affect_other_clients() {
     let options = service.connect_options("DEV.APP.SVRCONN");
     let recordings = RECORDINGS.map(load_steps);
     let to = service.mq();
-    for (name, steps) in RECORDINGS.iter().zip(&recordings) {
+    for (number, (name, steps)) in RECORDINGS.iter().zip(&recordings).enumerate() {
         // The conversation must succeed however its bytes are split, even byte by byte.
-        for pieces in
-            [WriteSplit::Whole, WriteSplit::FixedSize(1), WriteSplit::FixedSize(7), WriteSplit::FixedSize(29)]
-        {
+        let splits = [
+            WriteSplit::Whole,
+            WriteSplit::FixedSize(1),
+            WriteSplit::FixedSize(7),
+            WriteSplit::FixedSize(29),
+        ];
+        for pieces in tools::sample(splits, number, 2) {
             let stats = play(to, steps, pieces);
             let expected = steps.iter().filter(|step| step.reply == Some(MQDISC_REPLY)).count();
             assert!(expected > 0 && stats.disconnect_replies == expected, "{name}, {pieces:?}: {stats:?}");
         }
     }
 
+    let conversations = tools::count(480, 120);
     let next = AtomicUsize::new(0);
     let replies = AtomicUsize::new(0);
     let finished = AtomicUsize::new(0);
@@ -435,12 +438,12 @@ fn bad_calls_do_not_affect_other_clients() {
     };
     service.warm_up_store();
     // Warm up, so that one-time allocations do not count as a leak.
-    run_conversations(CONVERSATIONS / 6);
+    run_conversations(conversations / 6);
     let before = service.resident_kib();
     let stop = AtomicBool::new(false);
     let rounds = thread::scope(|scope| {
         let good = scope.spawn(|| run_good_client(&options, &stop));
-        run_conversations(CONVERSATIONS);
+        run_conversations(conversations);
         stop.store(true, Ordering::Relaxed);
         good.join().unwrap()
     });
@@ -452,7 +455,7 @@ fn bad_calls_do_not_affect_other_clients() {
     assert_eq!(app.drain("APP.GOOD").len(), 1);
     let after = service.resident_kib();
     eprintln!(
-        "bad_calls: {} replies, {} of {CONVERSATIONS} reached MQDISC, {rounds} good rounds; \
+        "bad_calls: {} replies, {} of {conversations} reached MQDISC, {rounds} good rounds; \
          memory {before} KiB before, {after} KiB after",
         replies.into_inner(),
         finished.into_inner()

@@ -171,7 +171,10 @@ pub(crate) fn dissect_each_channel_type(attributes: &str, filter: &str, packets_
     let Some(tshark) = tools::program("tshark") else { return };
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let (mut from, mut to) = (app(&one), app(&two));
-    for channel @ Channel { name, .. } in Channel::ALL {
+    // The packets differ little between the types, and tshark is slow to start.
+    for channel @ Channel { name, .. } in
+        tools::sample(Channel::ALL, if attributes.is_empty() { 2 } else { 0 }, 4)
+    {
         let capture = |end: &str| one.folder().join(format!("{name}.{end}.pcap"));
         let [to_one, to_two] = [(&one, "one"), (&two, "two")].map(|(service, end)| {
             (CapturingProxy::start(service.mq(), &capture(end)).unwrap(), capture(end))

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use integration_tests::service::{STOP_TIMEOUT, Service};
 use integration_tests::tls::Pki;
+use integration_tests::tools;
 use mq_wire::{QMgrName, Reason};
 use mqe::frame::PutOutcome;
 use mqe_device::{Device, DeviceOptions, NewPut, text_message};
@@ -157,7 +158,7 @@ fn encoded_variants(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static s
 #[test]
 fn accepts_all_encodings_and_line_endings() {
     let (service, commands) = file_commands();
-    for FileCommand { file, contents, command, expected_text } in commands {
+    for (number, FileCommand { file, contents, command, expected_text }) in commands.into_iter().enumerate() {
         let path = service.folder().join(file);
         fs::write(&path, &contents).unwrap();
         let expected = assert_shell(&service, command, true, expected_text);
@@ -165,7 +166,7 @@ fn accepts_all_encodings_and_line_endings() {
         let forms = encoded_variants(&contents)
             .into_iter()
             .filter(|(form, ..)| !(command.contains("od -c") && *form == "Windows-1252"));
-        for (form, bytes, cause) in forms {
+        for (form, bytes, cause) in tools::sample(forms, number, 4) {
             fs::write(&path, bytes).unwrap();
             let (succeeded, output) = shell(&service, command);
             let names_cause = !succeeded && cause.is_some_and(|cause| output.contains(cause));

@@ -18,8 +18,6 @@ use serde_json::Value;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-const DEVICES: usize = 100;
-const MESSAGES: usize = 1000;
 const SIZE: usize = 200;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// The number of devices that are simulated concurrently.
@@ -107,23 +105,23 @@ fn java_client_exchanges_messages_with_fleet() {
     let relay = CapturingProxy::start(service.mq(), &capture).unwrap();
     let port = relay.address().port();
 
-    let put = strings(&[&"put", &port, &DEVICES, &MESSAGES, &50, &SIZE]);
+    let put = strings(&[&"put", &port, &device_count(), &message_count(), &50, &SIZE]);
     let exited = java.run("Fleet", &put, service.folder(), TIMEOUT).assert_success();
-    assert!(exited.stdout.contains(&format!("put {MESSAGES}")), "{}", exited.stdout);
+    assert!(exited.stdout.contains(&format!("put {}", message_count())), "{}", exited.stdout);
     service.wait_until_transferred();
 
     let pulled = run_devices(&service);
     let numbers: Vec<BTreeSet<usize>> = pulled.iter().map(|messages| payload_numbers(messages)).collect();
     for (device, numbers) in numbers.iter().enumerate() {
-        let expected: BTreeSet<usize> = (device..MESSAGES).step_by(DEVICES).collect();
+        let expected: BTreeSet<usize> = (device..message_count()).step_by(device_count()).collect();
         assert_eq!(*numbers, expected, "device {device}");
     }
     check_message(&pulled[42][0]);
 
-    let replies = strings(&[&"answers", &port, &"DEV.QUEUE.1", &MESSAGES, &30_000]);
+    let replies = strings(&[&"answers", &port, &"DEV.QUEUE.1", &message_count(), &30_000]);
     let exited = java.run("Fleet", &replies, service.folder(), TIMEOUT).assert_success();
     let received: BTreeSet<&str> = exited.stdout.lines().collect();
-    let expected: BTreeSet<String> = (0..MESSAGES).map(|number| format!("answer {number}")).collect();
+    let expected: BTreeSet<String> = (0..message_count()).map(|number| format!("answer {number}")).collect();
     assert_eq!(received, expected.iter().map(String::as_str).collect());
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
     assert_eq!(service.status()["area"]["messages"], 0);
@@ -131,19 +129,27 @@ fn java_client_exchanges_messages_with_fleet() {
     relay.with_capture_locked(|| dissect(&tshark, &capture, port));
 }
 
+fn device_count() -> usize {
+    tools::count(100, 44)
+}
+
+fn message_count() -> usize {
+    device_count() * tools::count(10, 3)
+}
+
 /// Runs every device, which pulls all of its messages and replies to each. Returns the messages of each
 /// device.
 fn run_devices(service: &Service) -> Vec<Vec<Value>> {
-    let pulled = Mutex::new(vec![Vec::new(); DEVICES]);
+    let pulled = Mutex::new(vec![Vec::new(); device_count()]);
     let (gateway, folder) = (service.devices(), service.folder());
     std::thread::scope(|scope| {
         for first in 0..CONCURRENT_DEVICES {
             let pulled = &pulled;
             scope.spawn(move || {
-                for index in (first..DEVICES).step_by(CONCURRENT_DEVICES) {
+                for index in (first..device_count()).step_by(CONCURRENT_DEVICES) {
                     let name = format!("DEV{index:05}");
                     let device = Device::new(DEVICE_SIM, gateway, &name, folder);
-                    let messages = device.pull(MESSAGES / DEVICES);
+                    let messages = device.pull(message_count() / device_count());
                     let replies: Vec<String> =
                         payload_numbers(&messages).iter().map(|number| format!("answer {number}")).collect();
                     device.push("DEV.QUEUE.1@QM1", &replies);
@@ -205,7 +211,7 @@ fn dissect(tshark: &Path, capture: &Path, port: u16) {
     };
     let all = lines("tshark-mq", "mq");
     // Each message has a put and a get, and each of those has a request and a reply.
-    assert!(all.len() > 4 * MESSAGES, "the dissector saw {} segments only", all.len());
+    assert!(all.len() > 4 * message_count(), "the dissector saw {} segments only", all.len());
     for verb in ["MQPUT", "MQGET", "MQCMIT", "MQDISC"] {
         assert!(all.iter().any(|line| line.contains(verb)), "no {verb} was recognised");
     }

@@ -20,6 +20,9 @@ use crate::{DEVICE_SIM, GATEWAY, mqsc, set_user};
 const TIMEOUT: Duration = Duration::from_secs(600);
 const PASSWORD: &str = "longer-than-twelve-characters";
 const ALL_CHECKS: &[&str] = &["Sending", "Selecting", "Consuming"];
+/// TLS changes only the transport, so a short run leaves the other checks to the plain connections.
+const TRANSPORT_CHECKS: &[&str] =
+    &["Sending.longMessagesArriveWhole", "Consuming.closingEndsAWaitingReceive"];
 
 pub(crate) fn client(api: Api) -> Option<&'static Java> {
     static CLIENTS: [OnceLock<Option<Java>>; 2] = [OnceLock::new(), OnceLock::new()];
@@ -41,7 +44,8 @@ fn run(java: &Java, service: &Service, mut options: Vec<String>, program: &str, 
     java.start_with(&options, program, &args, service.folder()).wait(TIMEOUT).assert_success().stdout
 }
 
-fn check_all(api: Api, with_user: bool, with_tls: bool) {
+/// Runs all checks if `MQE_TESTS=full` is set, and otherwise `short_checks`.
+fn check_all(api: Api, with_user: bool, with_tls: bool, short_checks: &[&str]) {
     let (Some(java), Some(_)) = (client(api), tools::program("openssl")) else { return };
     let pki = Pki::default();
     let service =
@@ -53,29 +57,32 @@ fn check_all(api: Api, with_user: bool, with_tls: bool) {
         );
         options.extend(pki.java_options("TLS_AES_256_GCM_SHA384", None));
     }
-    // TLS changes only the transport, so the short run leaves the other checks to the plain connections.
-    let checks = if with_tls && !tools::is_full_run() { &["Consuming"] } else { ALL_CHECKS };
-    run(java, &service, options, "Checks", checks);
+    run(java, &service, options, "Checks", tools::count(ALL_CHECKS, short_checks));
 }
 
 #[test]
 fn javax_without_users() {
-    check_all(Api::Javax, false, false);
+    check_all(
+        Api::Javax,
+        false,
+        false,
+        &["Sending", "Selecting", "Consuming.closingABusyListenerLosesNothing"],
+    );
 }
 
 #[test]
 fn javax_with_password_over_tls() {
-    check_all(Api::Javax, true, true);
+    check_all(Api::Javax, true, true, TRANSPORT_CHECKS);
 }
 
 #[test]
 fn jakarta_without_users_over_tls() {
-    check_all(Api::Jakarta, false, true);
+    check_all(Api::Jakarta, false, true, TRANSPORT_CHECKS);
 }
 
 #[test]
 fn jakarta_with_password() {
-    check_all(Api::Jakarta, true, false);
+    check_all(Api::Jakarta, true, false, &["Consuming"]);
 }
 
 /// With SHARECNV(1), the client opens a socket for each session, and interrupts a receive through another

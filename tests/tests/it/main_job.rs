@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::service::Service;
-use integration_tests::{swarm, wait};
+use integration_tests::{swarm, tools, wait};
 use mqe_device::{Device, DeviceOptions, MemoryDisk, PutOutcome, StateLocation};
 use pretty_assertions::assert_eq;
 
@@ -13,20 +13,18 @@ use crate::interop::java;
 use crate::{GATEWAY, mqsc};
 
 const DEVICES: usize = 1500;
-const PER_DEVICE: usize = 2;
-const MESSAGES: usize = DEVICES * PER_DEVICE;
 const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Pulls a device's messages, echoes each one as a reply, and returns the numbers at the start of their
 /// payloads.
-async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
+async fn pull_and_reply(gateway: String, number: usize, count: usize) -> Vec<usize> {
     let options = DeviceOptions {
         place: StateLocation::Memory(MemoryDisk::default()),
         ..DeviceOptions::new(&gateway, format!("DEV{number:05}").parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
     let mut numbers = Vec::new();
-    for _ in 0..PER_DEVICE {
+    for _ in 0..count {
         let request = device.next(TIMEOUT).await.unwrap().expect("a message arrives");
         let text = String::from_utf8(request.message.payload.to_vec()).unwrap();
         numbers.push(text.split(':').next().unwrap().parse().unwrap());
@@ -70,15 +68,16 @@ fn large_fleet_pulls_and_replies_exactly_once() {
         let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
         java.run("Fleet", &args, hq.folder(), TIMEOUT).assert_success().stdout
     };
+    let messages = DEVICES * tools::count(2, 1);
     let port = hq.mq().port();
-    fleet(format!("put {port} {DEVICES} {MESSAGES} 100 200"));
+    fleet(format!("put {port} {DEVICES} {messages} 100 200"));
 
     let address = gateway.devices().to_string();
     let run_device = move |number| {
         let address = address.clone();
         async move {
-            let expected: Vec<usize> = (number..MESSAGES).step_by(DEVICES).collect();
-            assert_eq!(pull_and_reply(address, number).await, expected);
+            let expected: Vec<usize> = (number..messages).step_by(DEVICES).collect();
+            assert_eq!(pull_and_reply(address, number, expected.len()).await, expected);
         }
     };
     assert_eq!(
@@ -86,11 +85,11 @@ fn large_fleet_pulls_and_replies_exactly_once() {
         DEVICES
     );
 
-    let replies = fleet(format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000"));
+    let replies = fleet(format!("answers {port} DEV.QUEUE.1 {messages} 60000"));
     let mut numbers: Vec<usize> =
         replies.lines().map(|reply| reply.split(':').next().unwrap().parse().unwrap()).collect();
     numbers.sort_unstable();
-    assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
+    assert_eq!(numbers, Vec::from_iter(0..messages));
     wait::until("an empty device message store", TIMEOUT, || {
         (gateway.status()["area"]["messages"] == 0).then_some(())
     });

@@ -24,9 +24,8 @@ const QUIESCE_FOLDER: &str = "quiesce";
 const REASONS_MIN: usize = 200;
 /// The minimum total number of cases.
 const ROWS_MIN: usize = 400;
-/// The groups of cases that run for non-default protocol levels and byte orders, unless `MQE_TESTS=full` is
-/// set.
-const SHORT_RUN_GROUPS: &[&str] = &["connect", "group", "inquire", "property"];
+/// The number of protocol variants. Unless `MQE_TESTS=full` is set, each case runs with only one of them.
+const VARIANTS: usize = 4;
 
 /// The protocol settings for one run of the cases.
 struct ProtocolVariant {
@@ -46,31 +45,33 @@ struct Row {
 
 #[test]
 fn mqi_without_shared_conversations() {
-    run_all("unshared conversations", &ProtocolVariant { sharing: 0, config: "" });
+    run_share("unshared conversations", 0, &ProtocolVariant { sharing: 0, config: "" });
 }
 
 #[test]
 fn mqi_with_shared_conversations() {
-    run_all("shared conversations", &ProtocolVariant { sharing: 10, config: "" });
+    run_share("shared conversations", 1, &ProtocolVariant { sharing: 10, config: "" });
 }
 
 #[test]
 fn mqi_at_fap_13() {
     let variant = ProtocolVariant { sharing: 10, config: "[queue_manager]\nfap_level_max = 13\n" };
-    run_all_or_subset("shared conversations, FAP 13", &variant);
+    run_share("shared conversations, FAP 13", 2, &variant);
 }
 
 #[test]
 fn mqi_big_endian() {
     let variant = ProtocolVariant { sharing: 10, config: "[queue_manager]\nbyte_order = \"big\"\n" };
-    run_all_or_subset("shared conversations, big-endian", &variant);
+    run_share("shared conversations, big-endian", 3, &variant);
 }
 
 /// Runs the cases in the subfolders, each of which needs a differently configured queue manager.
 #[test]
 fn mqi_with_other_qmgr_configurations() {
-    for folder in folders().into_iter().filter(|folder| !folder.ends_with(QUIESCE_FOLDER)) {
-        for sharing in [0, 10] {
+    for (number, folder) in
+        folders().into_iter().filter(|folder| !folder.ends_with(QUIESCE_FOLDER)).enumerate()
+    {
+        for sharing in tools::sample([0, 10], number, 2) {
             run_subfolder(&folder, &ProtocolVariant { sharing, config: "" });
         }
     }
@@ -80,8 +81,8 @@ fn mqi_with_other_qmgr_configurations() {
 #[test]
 fn mqi_during_quiesce() {
     let folder = cases_dir().join(QUIESCE_FOLDER);
-    for sharing in [0, 10] {
-        for row in rows(&folder) {
+    for (number, sharing) in [0, 10].into_iter().enumerate() {
+        for row in tools::sample(rows(&folder), number, 2) {
             let Some(java) = java() else { return };
             let mut service = start(&folder, &ProtocolVariant { sharing, config: "" });
             let pid = format!("pid={}", service.process().id());
@@ -189,47 +190,34 @@ fn parse_table(text: &str) -> Vec<Row> {
     text.lines().skip(1).filter(|line| !line.trim().is_empty()).map(row).collect()
 }
 
+/// Runs the share of the main cases that belongs to the variant with this number.
 #[track_caller]
-fn run_all(name: &str, variant: &ProtocolVariant) {
-    run_tables(name, &cases_dir(), variant);
-}
-
-/// Runs all cases if `MQE_TESTS=full` is set, and otherwise only the groups in [`SHORT_RUN_GROUPS`].
-#[track_caller]
-fn run_all_or_subset(name: &str, variant: &ProtocolVariant) {
-    if tools::is_full_run() {
-        return run_all(name, variant);
-    }
-    let is_short = |id: &str| SHORT_RUN_GROUPS.iter().any(|group| id.to_ascii_lowercase().starts_with(group));
-    let expected_ids = rows(&cases_dir()).into_iter().map(|row| row.id).filter(|id| is_short(id)).collect();
-    run_rows(name, &cases_dir(), variant, SHORT_RUN_GROUPS, &expected_ids);
+fn run_share(name: &str, number: usize, variant: &ProtocolVariant) {
+    let ids = tools::sample(rows(&cases_dir()), number, VARIANTS).map(|row| row.id).collect();
+    let selection = if tools::is_full_run() { Vec::new() } else { Vec::from_iter(BTreeSet::clone(&ids)) };
+    run_rows(name, &cases_dir(), variant, selection, &ids);
 }
 
 #[track_caller]
 fn run_subfolder(folder: &Path, variant: &ProtocolVariant) {
     let name = format!("{}, {} conversations", folder.file_name().unwrap().display(), variant.sharing);
-    run_tables(&name, folder, variant);
-}
-
-/// Runs the tables in a folder. Every case must run and give the expected result.
-#[track_caller]
-fn run_tables(name: &str, folder: &Path, variant: &ProtocolVariant) {
     let expected_ids = rows(folder).into_iter().map(|row| row.id).collect();
-    run_rows(name, folder, variant, &[], &expected_ids);
+    run_rows(&name, folder, variant, Vec::new(), &expected_ids);
 }
 
+/// Runs the selected cases of a folder, or all if none is selected. Each must give the expected result.
 #[track_caller]
 fn run_rows(
     name: &str,
     folder: &Path,
     variant: &ProtocolVariant,
-    groups: &[&str],
+    selection: Vec<String>,
     expected_ids: &BTreeSet<String>,
 ) {
     let Some(java) = java() else { return };
     let service = start(folder, variant);
     let mut args = arguments(&service, folder);
-    args.extend(groups.iter().map(|group| (*group).to_owned()));
+    args.extend(selection);
     let exited = java.run("Mqi", &args, service.folder(), TIMEOUT);
     let passed: BTreeSet<String> =
         exited.stdout.lines().filter_map(|line| line.strip_prefix("ok ")).map(str::to_owned).collect();

@@ -118,14 +118,14 @@ fn check_shipped(name: &str, short_form: &str, deliveries_before_kill: u64, shar
 
 #[test]
 fn retail_day_is_exact_across_kills() {
-    for shards in [1, 2] {
+    for shards in tools::sample([1, 2], 0, 2) {
         check_shipped("retail-day", "--scale 0.01 --speed 30000", tools::count(9_000, 60), shards);
     }
 }
 
 #[test]
 fn logistics_shift_is_exact_across_kills() {
-    for shards in [1, 2] {
+    for shards in tools::sample([1, 2], 1, 2) {
         check_shipped("logistics-shift", "--scale 0.002 --speed 10000", tools::count(35_000, 50), shards);
     }
 }

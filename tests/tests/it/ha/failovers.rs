@@ -129,7 +129,7 @@ fn nodes_pass_over_stale_primary() {
     let (current, stale) = (cluster.primary(), format!("127.0.0.1:{} is a stale primary", cluster.port(0)));
     let end_connections =
         "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = 'gate'";
-    for round in 0..4 {
+    for round in 0..tools::count(4, 2) {
         cluster.sql(current, end_connections);
         nodes[round % 2].stop();
         nodes[round % 2].start();

@@ -12,8 +12,6 @@ use crate::interop::java;
 use crate::{mqsc, run_tool};
 
 const DEVICES: usize = 40;
-const PER_DEVICE: usize = 40;
-const MESSAGES: usize = DEVICES * PER_DEVICE;
 const SUITE: &str = "TLS_AES_128_GCM_SHA256";
 
 fn device_name(number: usize) -> String {
@@ -22,6 +20,10 @@ fn device_name(number: usize) -> String {
 
 fn message_number(text: &str) -> usize {
     text.split(':').next().unwrap().parse().unwrap()
+}
+
+fn messages_per_device() -> usize {
+    tools::count(40, 8)
 }
 
 /// Runs one device, which replies to every message. Even-numbered devices keep one connection, and
@@ -36,8 +38,8 @@ async fn run_device(
 ) {
     let open = async || Device::open_with(options.clone(), Some(tls.clone())).await.unwrap();
     let mut device = open().await;
-    for index in 0..PER_DEVICE {
-        rotated.wait_for(|done| *done || index < PER_DEVICE * 3 / 4).await.unwrap();
+    for index in 0..messages_per_device() {
+        rotated.wait_for(|done| *done || index < messages_per_device() * 3 / 4).await.unwrap();
         if number % 2 == 1 && index % 5 == 4 {
             device.close(TIMEOUT).await.unwrap();
             device = open().await;
@@ -104,8 +106,9 @@ fn delivery_is_exactly_once_during_rotation() {
         let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
         java.start_with(&pki.java_options(SUITE, Some("java")), "Fleet", &args, hq.folder())
     };
+    let messages = DEVICES * messages_per_device();
     let (port, old_connector) = (hq.mq().port(), pki.connector("DEV99999"));
-    let putter = fleet(&pki, format!("put {port} {DEVICES} {MESSAGES} 20 500"));
+    let putter = fleet(&pki, format!("put {port} {DEVICES} {messages} 20 500"));
 
     let (replied, (rotation_done, rotated)) = (Arc::new(AtomicUsize::new(0)), watch::channel(false));
     let address = gateway.devices().to_string();
@@ -123,7 +126,7 @@ fn delivery_is_exactly_once_during_rotation() {
         };
         scope.spawn(|| swarm::runtime().block_on(swarm::map_concurrent(devices, DEVICES, run)));
         wait::until("the first replies", TIMEOUT, || {
-            (replied.load(Ordering::Relaxed) > MESSAGES / 10).then_some(())
+            (replied.load(Ordering::Relaxed) > messages / 10).then_some(())
         });
         let (done, new) = (rotation_done, rotate(&pki, [&hq, &gateway]));
         done.send(true).unwrap();
@@ -131,13 +134,13 @@ fn delivery_is_exactly_once_during_rotation() {
     });
     putter.wait(TIMEOUT).assert_success();
 
-    let replies = fleet(&new, format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000"))
+    let replies = fleet(&new, format!("answers {port} DEV.QUEUE.1 {messages} 60000"))
         .wait(TIMEOUT)
         .assert_success()
         .stdout;
     let mut numbers: Vec<usize> = replies.lines().map(message_number).collect();
     numbers.sort_unstable();
-    assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
+    assert_eq!(numbers, Vec::from_iter(0..messages));
     wait::until("an empty device store", TIMEOUT, || {
         (gateway.status()["area"]["messages"] == 0).then_some(())
     });
