@@ -131,7 +131,7 @@ fn device_is_taken_back_from_lost_gateway() {
         world.crash(A);
         assert_eq!((world.role(A), stall_reason(&world, A)), (Role::Home, None));
         enable(&mut world, A);
-        world.gateways[A].put(0, 7);
+        world.gateways[world.device_gateway].put(0, 7);
         assert!(world.run_session(A));
         assert_eq!((world.received(), world.gateways[A].messages_in_mq()), (vec![1, 2, 3], vec![7]));
     }
