@@ -1,5 +1,6 @@
 //! Recounts the area's running totals from its messages, so that tests can check them.
 
+use super::clear::PendingPurge;
 use super::device::Device;
 use super::queue::{Entry, SubQueue};
 use super::{Area, Usage};
@@ -66,7 +67,7 @@ impl Area {
             active.into_iter().flat_map(|active| active.in_doubt.values()).map(|doubt| doubt.entry);
         let mut usage = sum(device.queue.iter().chain(in_doubt)).combine(uncommitted, u64::saturating_add);
         let purge = active.and_then(|active| active.purge.as_deref());
-        let mut purging = sum(purge.into_iter().flat_map(|purge| purge.remaining()).flat_map(SubQueue::iter));
+        let mut purging = sum(purge.into_iter().flat_map(PendingPurge::remaining).flat_map(SubQueue::iter));
         let is_waiting = self.offloaded.waiting_count(number) > 0;
         let offloaded = if is_waiting { &mut usage } else { &mut purging };
         offloaded.messages += self.offloaded.count(number) as u64;
