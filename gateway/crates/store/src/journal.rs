@@ -19,6 +19,7 @@ mod recover;
 mod replay;
 mod shared;
 mod shorten;
+mod simulated;
 mod snapshot;
 mod space;
 #[cfg(test)]
@@ -40,12 +41,14 @@ use committer::Committer;
 use compaction::Compactor;
 use reader::{MessageSource, MissingSource, Slot};
 use shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
+use simulated::InlineCommitter;
 use upkeep::MaintenanceState;
 
 pub(crate) use compaction::visit_records;
 pub use entries::EntriesTicket;
 pub(crate) use reader::{SegmentFile, Segments, parse_segment_number};
 pub(crate) use recover::RESTORED;
+pub use simulated::SimulatedDisk;
 pub use snapshot::SnapshotTicket;
 
 use crate::batch::{Batch, PlannedRecord};
@@ -145,17 +148,14 @@ pub struct Journal {
 #[derive(Debug)]
 enum Worker {
     Thread(JoinHandle<()>),
-    /// A committer that the test drives on its own thread.
-    #[cfg(test)]
-    Inline(Box<Committer>),
+    Inline(InlineCommitter),
 }
 
 /// Whether the committer and the compactor run on their own threads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 enum Threads {
     Dedicated,
-    #[cfg(test)]
-    Inline,
+    Inline(InlineCommitter),
 }
 
 impl Journal {
@@ -235,7 +235,7 @@ impl Journal {
         let index = index_config.as_ref().zip(index);
         let index = index
             .map(|(config, recovered_index)| {
-                Index::start(config, recovered_index, threads == Threads::Dedicated)
+                Index::start(config, recovered_index, matches!(threads, Threads::Dedicated))
             })
             .transpose()?;
         let committer = Committer::new(
@@ -249,8 +249,10 @@ impl Journal {
             Threads::Dedicated => {
                 (thread::start_thread(&shared, committer)?, Compactor::start(Arc::clone(&shared))?)
             }
-            #[cfg(test)]
-            Threads::Inline => (Worker::Inline(Box::new(committer)), Compactor::Inline(None)),
+            Threads::Inline(inline) => {
+                inline.replace(committer, Arc::clone(&shared));
+                (Worker::Inline(inline), Compactor::Inline(None))
+            }
         };
         let mut journal = Self {
             shared,
@@ -415,9 +417,7 @@ impl Journal {
         self.shared.stop();
         let joined = match self.worker.take() {
             Some(Worker::Thread(thread)) => thread.join().is_ok(),
-            #[cfg(test)]
-            Some(Worker::Inline(_)) => true,
-            None => true,
+            Some(Worker::Inline(_)) | None => true,
         };
         if !joined {
             tracing::error!("the committer's thread has panicked");
@@ -567,9 +567,8 @@ impl Store for Journal {
     }
 
     fn recover(&mut self) -> Result<Recovered, StoreError> {
-        let threads = match self.worker {
-            #[cfg(test)]
-            Some(Worker::Inline(_)) => Threads::Inline,
+        let threads = match &self.worker {
+            Some(Worker::Inline(inline)) => Threads::Inline(inline.clone()),
             _ => Threads::Dedicated,
         };
         self.stop();

@@ -46,6 +46,8 @@ use bytes::Bytes;
 pub use batch::{Batch, Commit, Deletion, KeyedChange, MessagePlacement, NewMessage, Op, Prepare};
 pub use bodies::{BODY_FILE_BYTES, BodyFile, BodyFiles};
 pub use index::{Candidates, IndexStat, Lookup, QueueIndex, ScratchIndex, Summary};
+#[doc(hidden)]
+pub use journal::SimulatedDisk;
 pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
 #[doc(hidden)]
 pub use released::*;

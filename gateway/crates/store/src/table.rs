@@ -195,5 +195,4 @@ fn remove(path: &Path) {
     }
 }
 
-#[cfg(test)]
 pub(crate) mod sim;

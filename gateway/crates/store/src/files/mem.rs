@@ -1,7 +1,8 @@
-//! An in-memory file system for the in-memory store. It simulates no faults.
+//! An in-memory file system for the in-memory store and the simulated disk. Its writes never fail.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{File, Files, Lock};
@@ -9,6 +10,7 @@ use super::{File, Files, Lock};
 #[derive(Debug, Default)]
 pub(crate) struct MemFiles {
     files: Mutex<BTreeMap<String, Arc<MemFile>>>,
+    pub(crate) is_over_quota: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -24,6 +26,11 @@ impl Lock for MemLock {
 }
 
 impl MemFiles {
+    /// Returns the path and length of each file.
+    pub(crate) fn lengths(&self) -> Vec<(String, u64)> {
+        self.lock().iter().map(|(path, file)| (path.clone(), file.lock().len() as u64)).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<MemFile>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -40,8 +47,9 @@ impl Files for MemFiles {
         Ok(names.map(ToOwned::to_owned).collect())
     }
 
-    fn create(&self, path: &str, _reserve: u64) -> io::Result<Arc<dyn File>> {
+    fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>> {
         let file = Arc::<MemFile>::default();
+        file.reserve(reserve)?;
         self.lock().insert(path.to_owned(), Arc::clone(&file));
         Ok(file)
     }
@@ -71,6 +79,10 @@ impl Files for MemFiles {
 
     fn display_path(&self, path: &str) -> String {
         format!("memory:{path}")
+    }
+
+    fn is_over_quota(&self) -> bool {
+        self.is_over_quota.load(Ordering::Relaxed)
     }
 }
 
@@ -106,8 +118,8 @@ impl File for MemFile {
         Ok(self.lock().len() as u64)
     }
 
-    fn reserve(&self, _length: u64) -> io::Result<()> {
-        Ok(())
+    fn reserve(&self, length: u64) -> io::Result<()> {
+        self.set_length(length.max(self.length()?))
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

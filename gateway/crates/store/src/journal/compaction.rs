@@ -83,7 +83,6 @@ pub(crate) enum Compactor {
         thread: Option<JoinHandle<()>>,
     },
     /// Reads synchronously in `progress`, for single-threaded tests.
-    #[cfg(test)]
     Inline(Option<Box<SegmentReader>>),
 }
 
@@ -106,7 +105,6 @@ impl Compactor {
             // Ignore a failed send. The channel is full only while a segment is being read, and closed only
             // once the thread has exited.
             Self::Thread { work, .. } => drop(work.try_send(selection)),
-            #[cfg(test)]
             Self::Inline(reader) => *reader = Some(Box::new(SegmentReader::new(selection))),
         }
     }
@@ -115,7 +113,6 @@ impl Compactor {
     pub(crate) fn progress(&mut self) -> Option<Progress> {
         match self {
             Self::Thread { progress, .. } => progress.try_recv().ok(),
-            #[cfg(test)]
             Self::Inline(reader) => {
                 let next = reader.as_mut()?.next();
                 if !matches!(next, Progress::Records(_)) {
@@ -140,7 +137,6 @@ impl Drop for Compactor {
                     tracing::warn!("the compactor's thread has panicked");
                 }
             }
-            #[cfg(test)]
             Self::Inline(_) => {}
         }
     }

@@ -8,13 +8,19 @@ use super::{Journal, OpenOptions, Threads, Worker};
 use crate::files::Files;
 use crate::{Recovered, StoreError};
 
+impl Threads {
+    pub(super) fn inline() -> Self {
+        Self::Inline(super::InlineCommitter::default())
+    }
+}
+
 impl Journal {
     /// Opens a journal on `files`, with a committer that the caller must drive.
     pub(super) fn open_inline(
         files: Arc<dyn Files>,
         options: &OpenOptions,
     ) -> Result<(Self, Recovered), StoreError> {
-        Self::open_on(files, options.clone(), None, Threads::Inline)
+        Self::open_on(files, options.clone(), None, Threads::inline())
     }
 
     /// Lets the inline committer process the queued jobs.
@@ -47,11 +53,8 @@ impl Journal {
         &mut self,
         work: impl FnOnce(&mut Committer, &Shared) -> Result<(), StoreError>,
     ) {
-        if let Some(Worker::Inline(committer)) = &mut self.worker
-            && self.shared.failure().is_none()
-            && let Err(error) = work(committer, &self.shared)
-        {
-            self.shared.fail(error);
+        if let Some(Worker::Inline(inline)) = &self.worker {
+            inline.run(work);
         }
     }
 }

@@ -143,9 +143,12 @@ impl Shared {
     }
 
     /// Takes the queued jobs without waiting.
-    #[cfg(test)]
     pub(crate) fn take(&self) -> Vec<Job> {
         self.lock().take()
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        !self.lock().jobs.is_empty()
     }
 
     /// Makes the committer stop once the queue is empty.

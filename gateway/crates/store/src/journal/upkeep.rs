@@ -9,7 +9,7 @@ use super::compaction::{Candidate, Compactor, Progress, Selection, Task};
 use super::measure::MeasureQueue;
 use super::shared::Job;
 use super::shorten::Boundary;
-use super::{Journal, JournalOffset};
+use super::{Journal, JournalOffset, Worker};
 use crate::batch::{Batch, MovedKind, MovedRecord};
 use crate::format::copies::Copier;
 use crate::format::message::COMPACT_HEAD;
@@ -23,8 +23,8 @@ use crate::{DiskSpace, MovedMessage, Op, SegmentStat, StoreError, UnitId};
 const CHECKPOINT_BYTES: u64 = 64 << 20;
 const CHECKPOINT_AFTER_MS: u64 = 60_000;
 /// The minimum interval between early checkpoints, which are taken as soon as they would free half a segment.
-/// It is zero in tests, so that a simulation seed does not depend on timing.
-const EARLY_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
+/// It does not apply in tests and simulations, so that a seed does not depend on timing.
+const EARLY_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(50);
 /// The idle time after which a checkpoint is taken, to flush the index's buffer to sled.
 const FLUSH_INDEX_AFTER_MS: u64 = 1_500;
 /// The idle time after which spare disk space is released.
@@ -196,7 +196,8 @@ impl Journal {
 
     /// Returns whether an early checkpoint would free enough space, and the previous one is long enough ago.
     fn is_early_checkpoint_due(&mut self) -> bool {
-        let due = self.maintenance.checkpoint_at.elapsed() >= EARLY_CHECKPOINT_INTERVAL
+        let is_simulated = cfg!(test) || matches!(self.worker, Some(Worker::Inline(_)));
+        let due = (is_simulated || self.maintenance.checkpoint_at.elapsed() >= EARLY_CHECKPOINT_INTERVAL)
             && match self.shared.disk_space() {
                 DiskSpace::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
                 // When space is low, any amount is worth a checkpoint.

@@ -1,9 +1,11 @@
 //! A simulated `Folder` in memory, which can lose unsynced writes, fail, be copied and be damaged.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Folder, Table, TableError};
+#[cfg(test)]
 use crate::files::sim::Random;
 
 type Change = (Vec<u8>, Option<Vec<u8>>);
@@ -38,9 +40,12 @@ pub(crate) struct SimFolder(Arc<Mutex<Content>>);
 
 impl SimFolder {
     pub(crate) fn content(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().unwrap()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
+#[cfg(test)]
+impl SimFolder {
     /// Simulates a crash, which loses a random number of the newest unsynced changes.
     pub(crate) fn crash(&self, random: &mut Random) {
         for database in self.content().databases.values_mut() {
@@ -75,7 +80,7 @@ impl Folder for SimFolder {
 
     fn open(&self, number: u32) -> Result<Arc<dyn Table>, TableError> {
         self.content().databases.entry(number).or_default();
-        Ok(Arc::new(SimTable { folder: self.clone(), number, is_discarded: Mutex::new(false) }))
+        Ok(Arc::new(SimTable { folder: self.clone(), number, is_discarded: AtomicBool::new(false) }))
     }
 
     fn delete(&self, number: u32) {
@@ -99,7 +104,7 @@ impl Folder for SimFolder {
 struct SimTable {
     folder: SimFolder,
     number: u32,
-    is_discarded: Mutex<bool>,
+    is_discarded: AtomicBool,
 }
 
 impl SimTable {
@@ -144,13 +149,13 @@ impl Table for SimTable {
     }
 
     fn discard(&self) {
-        *self.is_discarded.lock().unwrap() = true;
+        self.is_discarded.store(true, Ordering::Relaxed);
     }
 }
 
 impl Drop for SimTable {
     fn drop(&mut self) {
-        if *self.is_discarded.lock().unwrap() {
+        if *self.is_discarded.get_mut() {
             self.folder.delete(self.number);
         }
     }

@@ -66,7 +66,7 @@ fn take_over(files: &SimFiles, mirror: &Arc<MemMirror>) -> Result<ActiveReplica,
 fn content_of(files: Arc<dyn Files>) -> Content {
     let watch = Arc::new(RecordingWatch::default());
     let options = OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", watch) };
-    to_state(&Journal::open_on(files, options, None, Threads::Inline).unwrap().1)
+    to_state(&Journal::open_on(files, options, None, Threads::inline()).unwrap().1)
 }
 
 impl World {

@@ -104,7 +104,7 @@ impl World {
             let watch = Arc::clone(&self.watch) as Arc<dyn Watch>;
             let options =
                 OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
-            let opened = Journal::open_on(files, options, self.index_client.index_config(), Threads::Inline);
+            let opened = Journal::open_on(files, options, self.index_client.index_config(), Threads::inline());
             self.files.set_crash_after(None);
             match opened {
                 Ok((journal, mut recovered)) => {
@@ -618,7 +618,7 @@ impl World {
             Arc::new(self.files.clone()),
             options,
             self.index_client.index_config(),
-            Threads::Inline,
+            Threads::inline(),
         );
         self.journal = opened.ok().map(|(journal, _)| Box::new(journal));
         (0..self.random.below(12)).for_each(|_| self.random_operation());

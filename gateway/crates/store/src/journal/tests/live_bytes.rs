@@ -36,7 +36,7 @@ impl Fleet {
             OpenOptions { index: false, segment_bytes: SEGMENT_BYTES, ..OpenOptions::new("", watch) };
         let files = Arc::new(self.rig.files.clone());
         let (journal, _) =
-            Journal::open_on(files, options, Some(self.index.clone()), Threads::Inline).unwrap();
+            Journal::open_on(files, options, Some(self.index.clone()), Threads::inline()).unwrap();
         self.rig.journal = Some(Box::new(journal));
     }
 
