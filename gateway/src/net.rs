@@ -208,6 +208,12 @@ pub(crate) async fn accept<F, Fut>(
 /// Connects to `address` from the first free address in `locals`, or from any local address if `locals` is
 /// empty.
 pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Result<Pipe> {
+    #[cfg(test)]
+    if turmoil::in_simulation() {
+        let host = address.ip().to_string();
+        let stream = crate::tests::simulation::Stream::connect(&host, address.port());
+        return Ok(Pipe::with_own_slot(Stream::Simulated(stream.await?)));
+    }
     let connect = async |local: Option<&SocketAddr>| {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if let Some(local) = local {

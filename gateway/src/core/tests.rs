@@ -6,6 +6,7 @@ mod merge;
 mod offload;
 mod outbox;
 pub(crate) mod read_first;
+pub(crate) mod recount;
 mod recovery;
 
 use std::collections::{HashMap, VecDeque};

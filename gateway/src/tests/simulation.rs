@@ -3,16 +3,18 @@
 //!
 //! ```text
 //!  applications ── [hq] ══ gateway ──┬── site0: SHOP0, DEV3, DEV6
-//!                             │      ├── site1: SHOP1, DEV4
-//!                          operator  └── site2: SHOP2, DEV5
+//!                             ║      ├── site1: SHOP1, DEV4
+//!                           [east] ──┴── site2: SHOP2, DEV5
 //! ```
 //!
 //! A seed chooses the configuration (`scenario`), the messages (`workload`) and the faults (`world`), and
-//! determines every byte of the run. The `model` then checks the `history` of the run.
+//! determines every byte of the run. `resources` checks the totals and the disk space while it runs, and the
+//! `model` then checks its `history`.
 
 mod application;
 mod context;
 mod device;
+mod disk;
 mod exits;
 mod feature;
 mod history;
@@ -20,6 +22,7 @@ mod host;
 mod model;
 mod net;
 mod operator;
+mod resources;
 mod run;
 mod scenario;
 mod workload;
@@ -43,7 +46,7 @@ pub(crate) use net::{Listener, Stream, connect};
 use context::{Guard, SentBytes};
 use feature::Coverage;
 use history::Event;
-use model::{Counters, Violation};
+use model::Violation;
 use run::Run;
 use scenario::Scenario;
 use world::World;
@@ -81,14 +84,7 @@ fn simulate_with_deadline(seed: u64, with_log: bool) -> Result<Arc<Run>, RecvTim
 }
 
 fn violations(run: &Run) -> Vec<Violation> {
-    let mut counters = Counters::default();
-    for status in run.status.lock().unwrap().values() {
-        let completions = |outcome: &str| status.report.area.ends.get(outcome).copied().unwrap_or_default();
-        counters.reports_dropped += status.health.reports_dropped;
-        counters.purged += completions("purged");
-        counters.displaced += completions("displaced");
-        counters.delivered += completions("delivered");
-    }
+    let counters = *run.counters.lock().unwrap();
     model::check(&run.scenario, &run.history().entries, counters)
 }
 
@@ -130,6 +126,8 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::Report(_)
         | Event::Summary
         | Event::StoppedByExit
+        | Event::Recounted
+        | Event::MoveRequested
         | Event::RetriedByExit
         | Event::ParkedReleased) => Some(format!("{event:?}")),
         _ => None,

@@ -45,8 +45,6 @@ struct State {
     move_results: Vec<bool>,
     /// The synced data.
     synced: MemStore,
-    /// The operations synced since a test last took them, if it records them.
-    recorded: Option<Vec<Op>>,
 }
 
 impl FaultyStore {
@@ -81,7 +79,6 @@ impl Disk {
             pending_relocations: Vec::new(),
             move_results: Vec::new(),
             synced: MemStore::new(None).0,
-            recorded: None,
         };
         Self { state: Mutex::new(state), work: Notify::new() }
     }
@@ -146,10 +143,6 @@ impl Disk {
         self.notifier().turn_wanted();
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.state().disk_space == DiskSpace::Short
-    }
-
     /// Makes compaction report this relocation in the next event loop iteration.
     pub(crate) fn move_message(&self, moved: MovedMessage) {
         self.state().pending_relocations.push(moved);
@@ -171,38 +164,14 @@ impl Disk {
         self.state().synced.body(id, Location::default()).read().ok().map(|record| record.body)
     }
 
-    /// Starts to record the synced operations for [`Self::take_synced`].
-    pub(crate) fn record_synced(&self) {
-        self.state().recorded = Some(Vec::new());
-    }
-
-    pub(crate) fn take_synced(&self) -> Vec<Op> {
-        self.state().recorded.as_mut().map(std::mem::take).unwrap_or_default()
-    }
-
     /// Waits until a batch is submitted. May wake spuriously.
     pub(crate) async fn submitted(&self) {
         self.work.notified().await;
     }
 
-    /// Returns whether the disk has failed and was not recovered since.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.state().failed
-    }
-
     /// Returns the state that a restart would recover.
     pub(crate) fn recovered(&self) -> Recovered {
         self.state().synced.recovered()
-    }
-
-    /// Simulates a crash. The first `written` pending batches reach the disk without a notification, and the
-    /// rest are lost.
-    pub(crate) fn crash(&self, written: usize) {
-        let mut state = self.state();
-        let written = written.min(state.pending.len());
-        let batches: Vec<_> = state.pending.drain(..written).collect();
-        batches.into_iter().for_each(|(position, ops)| state.write(position, ops));
-        state.pending.clear();
     }
 
     /// Syncs or fails the next pending batch, and notifies the core. Returns whether a batch was processed.
@@ -217,7 +186,7 @@ impl Disk {
             let number = state.batches;
             state.failed = state.fail_at.remove(&number);
             if !state.failed {
-                state.write(position, ops);
+                state.synced.replay(position, ops);
             }
             ((!state.failed).then_some(position), Arc::clone(&state.notifier))
         };
@@ -246,11 +215,6 @@ fn io_error() -> StoreError {
 }
 
 impl State {
-    fn write(&mut self, position: Position, ops: Vec<Op>) {
-        self.recorded.iter_mut().for_each(|recorded| recorded.extend_from_slice(&ops));
-        self.synced.replay(position, ops);
-    }
-
     fn start(&mut self) -> (MemStore, Recovered) {
         self.pending.clear();
         self.failed = false;

@@ -288,6 +288,7 @@ pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     let address = match message.route {
         Route::ToDevice(device) => device_name(device),
         Route::ToGroup => "/north".to_owned(),
+        Route::ToCrowd => "/crowd".to_owned(),
         _ => "/shops".to_owned(),
     };
     let od = Mqod {

@@ -178,7 +178,11 @@ struct Link {
 
 impl Link {
     async fn connect(device: &Device, port: u16) -> io::Result<Self> {
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, Stream::connect("gateway", port)).await??;
+        // The roaming device tries both gateways until one admits it.
+        let may_have_moved =
+            device.run.scenario.has(Feature::Moves) && device.index == scenario::ROAMING_DEVICE;
+        let host = if may_have_moved && chance(50) { "east" } else { "gateway" };
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, Stream::connect(host, port)).await??;
         Ok(Self {
             stream,
             input: BytesMut::new(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_wire::{Mqmd, Mqxqh};
+use mq_wire::{Mqmd, Mqxqh, MsgType};
 use mqe_exits::{
     ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, Registry, UndeliveredAction,
     UndeliveredMessage, UndeliveredRule, async_trait,
@@ -14,7 +14,7 @@ use super::feature::Feature;
 use super::history::Event;
 use super::run::Run;
 use super::scenario::{EXIT_TIME_LIMIT_MS, device_name};
-use super::workload::{EXIT_EXPIRY, ExitAction, Message, SUFFIX, find_tag};
+use super::workload::{EXIT_EXPIRY, ExitAction, Message, Route, SUFFIX, find_tag};
 use super::world::FAULT_PERIOD;
 
 /// The time at which the cause of the permanent refusals and failures is repaired, after the other faults
@@ -72,7 +72,9 @@ impl ReceiveExit for ScriptedExit {
         let Some(planned) = self.planned_message(message) else { return Ok(ExitResponse::Ok) };
         let limit = Duration::from_millis(EXIT_TIME_LIMIT_MS);
         // Devices check the property, which only the call for their copy restores.
-        if cx.is_copy() {
+        if planned.route == Route::ToCrowd {
+            return Ok(ExitResponse::Ok);
+        } else if cx.is_copy() {
             if planned.has_property {
                 message.set_property(PROPERTY, planned.number as i32)?;
             }
@@ -119,6 +121,7 @@ impl ReceiveExit for ScriptedExit {
             ExitAction::SetExpiry => {
                 message.xqh_mut()?.msg_desc.expiry = (EXIT_EXPIRY.as_millis() / 100) as i32;
             }
+            ExitAction::Invalidate => message.xqh_mut()?.msg_desc.msg_type = MsgType(0),
             ExitAction::SetPriority(priority) => message.xqh_mut()?.msg_desc.priority = priority,
             ExitAction::Redirect(device) => {
                 message.xqh_mut()?.remote_q_mgr_name = device_name(device).parse().unwrap();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use mq_wire::Reason;
 use store::{Id, Op, UnitId};
 
+use super::disk::Disk;
 use super::workload::find_tag;
-use crate::core::tests::faulty::Disk;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReportKind {
@@ -86,6 +86,10 @@ pub(super) enum Event {
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
     ParkedReleased,
+    /// The operator asked to move the roaming device to the other gateway.
+    MoveRequested,
+    /// The totals of a service matched a recount of its disk.
+    Recounted,
     /// The gateway acknowledged the addition of the members to the group.
     GroupFilled,
     /// The application retrieved a presence event.
@@ -110,6 +114,8 @@ pub(super) struct History {
     pub(super) entries: Vec<Entry>,
     pub(super) now: Duration,
     pub(super) has_violation: bool,
+    /// The time of the last event other than a recount.
+    pub(super) last_activity: Duration,
     disks: Vec<WatchedDisk>,
 }
 
@@ -124,18 +130,25 @@ struct WatchedDisk {
 
 impl History {
     pub(super) fn watch(&mut self, host: &'static str, disk: Arc<Disk>) {
-        disk.record_synced();
         self.disks.push(WatchedDisk { host, disk, records: BTreeMap::new(), uncommitted: BTreeMap::new() });
     }
 
     pub(super) fn add(&mut self, message: Option<usize>, event: Event) {
         tracing::info!(?message, ?event, "history");
         self.has_violation |= matches!(event, Event::Violation(_));
+        if event != Event::Recounted {
+            self.last_activity = self.now;
+        }
         self.entries.push(Entry { at: self.now, message, event });
     }
 
     pub(super) fn events_for_message(&self, message: usize) -> impl Iterator<Item = &Event> {
         self.entries.iter().filter(move |entry| entry.message == Some(message)).map(|entry| &entry.event)
+    }
+
+    /// Returns the number of the message whose data a live record has.
+    pub(super) fn message_in(&self, host: &str, id: Id) -> Option<usize> {
+        self.disks.iter().find(|disk| disk.host == host)?.records.get(&id).copied()
     }
 
     /// Adds the records that the disks have synced since the last call.

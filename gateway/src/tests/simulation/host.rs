@@ -1,17 +1,19 @@
 //! A service on a simulated host, with a disk that survives its crashes. It is the real service except for
 //! signals, the admin listener and threads.
 
+use std::fmt::Write;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::feature::Feature;
+use super::disk::Disk;
+use super::exits;
 use super::net::Listener;
 use super::operator::Operator;
 use super::run::Run;
 use super::scenario::service_config;
-use super::{context, exits};
 use crate::core::DurabilityNotifier;
-use crate::core::tests::faulty::{Disk, FaultyStore};
 use crate::net;
 use crate::service::{Invocation, Service, Sockets, start_core_with_store, undelivered_rule};
 use crate::settings::{Config, Overrides};
@@ -22,11 +24,8 @@ pub(super) const MQTT_PORT: u16 = 1883;
 pub(super) const HTTP_PORT: u16 = 8080;
 
 const QUEUES: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\nDEFINE QLOCAL(EVENTS)\n\
-    DEFINE QLOCAL(REPORTS)\nDEFINE QLOCAL(SALES)\nDEFINE QLOCAL(SENDER.UNITS)\nDEFINE QLOCAL(READER.UNITS)\n";
-
-/// The maximum duration of a sync in milliseconds, and of a slow one. A third of the syncs are slow.
-const SYNC_MS_MAX: u64 = 4;
-const SLOW_SYNC_MS_MAX: u64 = 300;
+    DEFINE QLOCAL(REPORTS)\nDEFINE QLOCAL(SALES)\nDEFINE QLOCAL(SENDER.UNITS)\nDEFINE QLOCAL(READER.UNITS)\n\
+    DEFINE QLOCAL(GATE2) USAGE(XMITQ)\n";
 
 #[derive(Debug)]
 pub(super) struct Host {
@@ -34,38 +33,54 @@ pub(super) struct Host {
     pub(super) run: Arc<Run>,
     pub(super) disk: Arc<Disk>,
     folder: PathBuf,
+    /// The address of the other gateway, if there is one.
+    peer: Option<IpAddr>,
 }
 
 impl Host {
-    pub(super) fn new(name: &'static str, run: &Arc<Run>, parent: &Path) -> Self {
-        let (folder, disk) = (parent.join(name), Arc::new(Disk::new(DurabilityNotifier::new().0)));
+    pub(super) fn new(name: &'static str, run: &Arc<Run>, parent: &Path, peer: Option<IpAddr>) -> Self {
+        let folder = parent.join(name);
+        let disk = Arc::new(Disk::new(run.scenario.segment_bytes));
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("queues.mqsc"), QUEUES).unwrap();
+        let secret = folder.join("peer.secret");
+        std::fs::write(&secret, "the secret that both simulated gateways share").unwrap();
+        std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).unwrap();
         run.history().watch(name, Arc::clone(&disk));
-        let host = Self { name, run: Arc::clone(run), disk, folder };
+        let host = Self { name, run: Arc::clone(run), disk, folder, peer };
         host.write_config(Some(0));
         host
     }
 
+    /// Returns whether this is the gateway that the applications address.
     pub(super) fn is_gateway(&self) -> bool {
         self.name == "gateway"
     }
 
+    /// Returns the name of the gateway to which this one can move a device.
+    pub(super) fn peer_name(&self) -> Option<&'static str> {
+        self.peer.map(|_| if self.is_gateway() { "GATE2" } else { "GATE1" })
+    }
+
     /// Writes the configuration file with one of the scenario's sets of limits, or with none.
     pub(super) fn write_config(&self, limits: Option<usize>) {
-        let text = if self.is_gateway() {
-            self.run.scenario.gateway_config(&self.folder, limits)
-        } else {
-            assert!(self.run.scenario.has(Feature::RemoteSource));
-            service_config("HQ", &self.folder) + "[gateway]\nname = 'GATEHQ'\nlocal = false\n"
+        let mut text = match self.name {
+            "gateway" => self.run.scenario.gateway_config(&self.folder, limits),
+            "east" => self.run.scenario.peer_config(&self.folder),
+            _ => service_config("HQ", &self.folder) + "[gateway]\nname = 'GATEHQ'\nlocal = false\n",
         };
+        if let Some((name, address)) = self.peer_name().zip(self.peer) {
+            let peer =
+                format!("name = '{name}'\naddress = '{address}:{NATIVE_PORT}'\nsecret_file = 'peer.secret'");
+            writeln!(text, "[[peer]]\n{peer}").unwrap();
+        }
         std::fs::write(self.config_file(), text).unwrap();
     }
 
     /// Runs until the host crashes. A service may exit only if its disk fails or is full during a start.
     pub(super) async fn serve(self: Arc<Self>) -> turmoil::Result {
         match self.run_service().await {
-            Err(_) if self.disk.has_failed() || self.disk.is_full() => Ok(()),
+            Err(_) if self.disk.journal.has_failed() || self.disk.is_full() => Ok(()),
             outcome => outcome,
         }
     }
@@ -81,8 +96,7 @@ impl Host {
             (self.config_file(), Overrides { listen_mqtt, listen_http, ..Overrides::default() });
         let config = Arc::new(Config::load(Some(&file), &overrides)?);
         let (notifier, durable) = DurabilityNotifier::new();
-        let (store, recovered) = FaultyStore::start(&self.disk, Arc::clone(&notifier));
-        tokio::spawn(sync(Arc::clone(&self.disk)));
+        let (store, recovered) = self.disk.open(Arc::clone(&notifier))?;
         let (core, parts) = start_core_with_store(
             &config,
             qmgr::ExitNames::default(),
@@ -112,20 +126,6 @@ impl Host {
             outcome = core => Err(outcome?.err().map_or_else(|| "the core stopped".into(), Into::into)),
             failure = tasks.failure() => Err(failure.into()),
             never = operator.run() => match never {},
-        }
-    }
-}
-
-/// Simulates the store's committer.
-async fn sync(disk: Arc<Disk>) {
-    loop {
-        disk.submitted().await;
-        loop {
-            let longest = if context::random_below(3) == 0 { SLOW_SYNC_MS_MAX } else { SYNC_MS_MAX };
-            tokio::time::sleep(context::random_duration(longest)).await;
-            if !disk.sync() {
-                break;
-            }
         }
     }
 }

@@ -22,7 +22,7 @@ use mq_wire::Reason;
 
 use super::feature::Feature;
 use super::history::{Entry, Event};
-use super::scenario::{Device, Scenario, Session};
+use super::scenario::{CROWD, Device, OUTBOX_BYTES_MAX, Scenario, Session};
 use super::workload::{ExitAction, Message, Route};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +39,8 @@ pub(super) struct Counters {
     pub(super) purged: u64,
     pub(super) displaced: u64,
     pub(super) delivered: u64,
+    /// The copies that wait for the crowd.
+    pub(super) crowd_copies: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +85,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
         model.check_device_puts();
         model.check_outcomes(counters);
         model.check_records(counters);
+        model.check_backlog(counters);
     }
     [observed, model.violations].concat()
 }
@@ -153,6 +156,22 @@ impl Model<'_> {
         }
     }
 
+    /// Checks that the crowd still has a copy of each message that nothing could have removed, and no others.
+    fn check_backlog(&mut self, counters: Counters) {
+        let mut copies = 0..=0;
+        for message in self.scenario.messages.iter().filter(|message| message.route == Route::ToCrowd) {
+            let may_be_gone = message.expiry.is_some_and(|expiry| expiry.as_secs() < 3_600)
+                || self.scenario.has(Feature::AgeLimit)
+                || self.scenario.has(Feature::GatewayLimit) && !self.scenario.has(Feature::FleetRule)
+                || self.count(message, &Event::CancelRequested) > 0;
+            copies = copies.start() + if may_be_gone { 0 } else { CROWD }..=copies.end() + CROWD;
+        }
+        if !copies.contains(&counters.crowd_copies) {
+            let text = format!("the crowd has {} copies, not {copies:?}", counters.crowd_copies);
+            self.violations.push(Violation { messages: Vec::new(), text });
+        }
+    }
+
     fn check_device_puts(&mut self) {
         for message in &self.scenario.messages {
             let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { continue };
@@ -171,7 +190,12 @@ impl Model<'_> {
             let was_blocked = self.count(message, &stopped_exits) > 0
                 && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
             let may_be_full = [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk];
+            let exceeds_outbox = self.scenario.has(Feature::RemoteSource)
+                && self.scenario.has(Feature::InvalidMessages)
+                && message.data_bytes() > OUTBOX_BYTES_MAX;
             let has_cause = to_unknown_queue
+                || message.defect.is_some()
+                || exceeds_outbox
                 || self.count(message, &Event::StoppedByExit) > 0
                 || guarantee == Guarantee::AtMostOnce
                     && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)));

@@ -19,15 +19,17 @@ use super::device::REJECTED;
 use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
-use super::run::Status;
+use super::run::{Status, crowd_copies};
 use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
+use super::scenario::{ROAMING_DEVICE, crowd};
 use super::workload::ExitAction;
 use crate::admin::AdminService;
 use crate::audit::Actor;
+use crate::core::tests::recount::Recount;
 use crate::core::{CopyScan, Core};
 use crate::schema::{
     BatchRequest, CopyFilter, DeadLetterOutcome, DeadLetterRequest, DevicePassword, DeviceQuery, Intake,
-    MessageQuery, Operation, ParkAct, RemoveMode, SourceAct,
+    MessageQuery, MoveTarget, Operation, ParkAct, RemoveMode, SourceAct,
 };
 use crate::service::api::backend::Backend;
 use crate::service::api::dead_letters::actions;
@@ -54,6 +56,10 @@ impl Operator<'_> {
         }
         while !run.faults_have_stopped() {
             self.block_or_unblock_queues().await;
+            self.recount().await;
+            if let Some(peer) = self.host.peer_name().filter(|_| chance(20)) {
+                self.move_roaming_device(peer).await;
+            }
             if self.host.is_gateway() {
                 self.act_at_random().await;
             }
@@ -69,9 +75,36 @@ impl Operator<'_> {
                 if self.host.is_gateway() {
                     self.fix_reported_problems(&status).await;
                 }
+                self.restore_devices().await;
+                if run.is_settled() && crowd_copies(&status.report) > 0 {
+                    for device in crowd() {
+                        self.operate(Operation::PurgeDevice { device }).await;
+                    }
+                }
                 run.status.lock().unwrap().insert(self.host.name, status);
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Compares the service's totals with its disk, unless the core is busy.
+    async fn recount(&self) -> Option<Recount> {
+        let disk = Arc::clone(&self.host.disk);
+        let core = self.admin.core.live_connection().await.ok()?;
+        let recount = core.update(move |core, turn| core.recount(turn, || disk.content()));
+        let recount = recount.await.ok()?.0?;
+        let violation = |difference| Event::Violation(format!("{}: {difference}", self.host.name));
+        self.host.run.record_global(recount.differences.first().map_or(Event::Recounted, violation));
+        Some(recount)
+    }
+
+    async fn move_roaming_device(&self, peer: &str) {
+        let device = device_name(ROAMING_DEVICE);
+        self.host.run.record_global(Event::MoveRequested);
+        if chance(15) {
+            self.operate(Operation::AbandonMove { device }).await;
+        } else {
+            self.operate(Operation::MoveDevice { device, to: MoveTarget::Peer(peer.to_owned()) }).await;
         }
     }
 
@@ -264,7 +297,8 @@ impl Operator<'_> {
         let waiting =
             messages::devices(&self.admin.core, DeviceQuery { waiting: true, ..DeviceQuery::default() })
                 .await;
-        for device in waiting.into_iter().flat_map(|page| page.items) {
+        let waiting = waiting.into_iter().flat_map(|page| page.items);
+        for device in waiting.filter(|device| device.class.as_deref() != Some("crowd")) {
             let diagnosis_text = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
             diagnoses.push(format!("{}: {:?}", device.name, diagnosis_text.unwrap_or_default()));
         }
@@ -275,7 +309,7 @@ impl Operator<'_> {
         let read_records =
             move |core: &Core| (0..count).map(|number| core.scan_copies(scan(number)).listed).collect();
         let records = self.admin.core.query(read_records).await.ok()?;
-        Some(Status { at, report, health, diagnoses, records })
+        Some(Status { at, report, health, diagnoses, records, recount: self.recount().await })
     }
 
     async fn fix_reported_problems(&self, status: &Status) {
@@ -299,12 +333,16 @@ impl Operator<'_> {
             }
             self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await;
         }
+    }
+
+    /// Undoes what keeps devices from receiving their messages.
+    async fn restore_devices(&self) {
         let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
         let unknown = device_name(UNKNOWN_DEVICE);
-        if !devices.items.iter().any(|device| device.name == unknown) {
+        if self.host.is_gateway() && !devices.items.iter().any(|device| device.name == unknown) {
             self.operate(Operation::AddDevice { device: unknown }).await;
         }
-        for device in devices.items {
+        for device in devices.items.into_iter().filter(|device| device.moving.is_none()) {
             if device.name == device_name(REMOVED_DEVICE) && device.waiting > 0 {
                 self.remove_device(RemoveMode::Return).await;
             } else if device.paused {

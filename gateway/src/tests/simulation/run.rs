@@ -1,13 +1,16 @@
 //! The state that the hosts of one run share. It survives their crashes.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::history::{Event, History};
+use super::model::Counters;
 use super::scenario::{Scenario, device_name};
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
+use crate::core::tests::recount::Recount;
 use crate::schema::{CopyReport, HealthReport, StatusReport};
 
 #[derive(Debug)]
@@ -16,6 +19,9 @@ pub(super) struct Run {
     history: Mutex<History>,
     /// The latest status of each service, once the faults have stopped.
     pub(super) status: Mutex<BTreeMap<&'static str, Status>>,
+    /// The services' counters when the run settled.
+    pub(super) counters: Mutex<Counters>,
+    is_settled: AtomicBool,
 }
 
 #[derive(Debug, Clone)]
@@ -27,6 +33,8 @@ pub(super) struct Status {
     pub(super) diagnoses: Vec<String>,
     /// The copies in each message's delivery record.
     pub(super) records: Vec<Vec<CopyReport>>,
+    /// The recount of the disk, unless the core was busy.
+    pub(super) recount: Option<Recount>,
 }
 
 impl Run {
@@ -37,7 +45,13 @@ impl Run {
     }
 
     pub(super) fn new(scenario: Scenario) -> Self {
-        Self { scenario, history: Mutex::default(), status: Mutex::default() }
+        Self {
+            scenario,
+            history: Mutex::default(),
+            status: Mutex::default(),
+            counters: Mutex::default(),
+            is_settled: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
@@ -63,16 +77,31 @@ impl Run {
         self.history().add(None, event);
     }
 
-    /// Adds the gateway's final delivery records to the history.
-    pub(super) fn record_deliveries(&self) {
-        let records = self.status.lock().unwrap()["gateway"].records.clone();
-        for (message, copies) in self.scenario.messages.iter().zip(records) {
-            for CopyReport { name, state } in copies {
-                // A removed device has no name, and is in no group.
-                let device = message
-                    .recipients()
-                    .find(|device| name.as_ref().is_none_or(|name| *name == device_name(*device)));
-                self.record(message.number, Event::Recorded { device, state });
+    /// Returns whether every message has its outcome, except the crowd's.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_settled.load(Ordering::Relaxed)
+    }
+
+    /// Takes the services' final counters, and adds their delivery records to the history.
+    pub(super) fn settle(&self) {
+        self.is_settled.store(true, Ordering::Relaxed);
+        let mut counters = self.counters.lock().unwrap();
+        for Status { report, health, records, .. } in self.status.lock().unwrap().values() {
+            let completions = |outcome: &str| report.area.ends.get(outcome).copied().unwrap_or_default();
+            counters.reports_dropped += health.reports_dropped;
+            counters.purged += completions("purged");
+            counters.displaced += completions("displaced");
+            counters.delivered += completions("delivered");
+            counters.crowd_copies += crowd_copies(report);
+            let records = self.scenario.messages.iter().zip(records);
+            for (message, copies) in records.filter(|(message, _)| !message.recipients().is_empty()) {
+                for CopyReport { name, state } in copies {
+                    // A removed device has no name, and is in no group.
+                    let device = message
+                        .recipients()
+                        .find(|device| name.as_ref().is_none_or(|name| *name == device_name(*device)));
+                    self.record(message.number, Event::Recorded { device, state: state.clone() });
+                }
             }
         }
     }
@@ -97,4 +126,9 @@ impl Run {
     pub(super) async fn sleep_until_due(&self, message: &Message) {
         tokio::time::sleep(message.due.saturating_sub(self.now())).await;
     }
+}
+
+/// Returns the number of copies that wait for the devices that never connect.
+pub(super) fn crowd_copies(report: &StatusReport) -> u64 {
+    report.area.classes.iter().filter(|class| class.name == "crowd").map(|class| class.messages).sum()
 }

@@ -20,14 +20,24 @@ pub(super) const GROUP_MEMBERS: std::ops::Range<usize> = 1..5;
 pub(super) const UNKNOWN_DEVICE: usize = 6;
 /// A device that never connects, and that the operator removes.
 pub(super) const REMOVED_DEVICE: usize = 7;
+/// A device in no group, which the operator moves between the gateways.
+pub(super) const ROAMING_DEVICE: usize = 5;
+/// The number of devices in the class `crowd`. They never connect, so their copies outlive the other messages.
+pub(super) const CROWD: u64 = 40;
 /// The password that MQTT devices send. It is ignored until the operator imports it.
 pub(super) const PASSWORD: &str = "short";
 pub(super) const RELEASES_MAX: u32 = 3;
 pub(super) const EXIT_TIME_LIMIT_MS: u64 = 400;
+/// The size of the outbox in a run with invalid messages. It is below that of a large message.
+pub(super) const OUTBOX_BYTES_MAX: usize = 16_000;
 pub(super) const AGE_SECONDS_MAX: u64 = 8;
 
 pub(super) fn device_name(device: usize) -> String {
     format!("{}{device}", if device < MEMBERS { "SHOP" } else { "DEV" })
+}
+
+pub(super) fn crowd() -> impl Iterator<Item = String> {
+    (0..CROWD).map(|number| format!("CROWD{number}"))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,8 +103,11 @@ pub(super) struct Scenario {
     pub(super) devices: Vec<Device>,
     /// The messages, indexed by their number.
     pub(super) messages: Vec<Message>,
+    pub(super) segment_bytes: u64,
     /// The gateway's configuration without its limits.
     settings: String,
+    /// The sections that both gateways have.
+    exit_settings: String,
     /// The initial limits, and a second set. Reloads switch between the two.
     limits: [Limits; 2],
 }
@@ -105,6 +118,8 @@ struct Limits {
     devices: String,
     class: String,
     park: String,
+    total_messages_max: Option<u64>,
+    total_bytes_max: Option<u64>,
 }
 
 impl Scenario {
@@ -112,7 +127,14 @@ impl Scenario {
         let mut scenario = Self::default();
         scenario.choose_features();
         scenario.choose_devices();
+        scenario.segment_bytes = pick(&[64 << 10, 64 << 10, 256 << 10]);
         scenario.settings = scenario.choose_settings();
+        scenario.exit_settings = format!(
+            "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'scripted'\n\
+             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n{}\n[mqtt]\nack_seconds_max = 8\n",
+            pick(&["dead-letter", "dead-letter", "pass", "stop", "retry"]),
+            pick(&["", "", "concurrency = 4"]),
+        );
         scenario.limits[0] = scenario.choose_limits();
         if scenario.has(Reloads) {
             scenario.limits[1] = scenario.choose_limits();
@@ -130,28 +152,59 @@ impl Scenario {
         if self.has(RemoteSource) { "hq" } else { "gateway" }
     }
 
+    /// Returns the lowest `total_messages_max` and `total_bytes_max` that are ever in effect.
+    pub(super) fn lowest_total_limits(&self) -> (u64, u64) {
+        let lowest = |limit: fn(&Limits) -> Option<u64>| self.limits.iter().filter_map(limit).min();
+        let messages = lowest(|limits| limits.total_messages_max);
+        let bytes = lowest(|limits| limits.total_bytes_max);
+        (messages.unwrap_or(u64::MAX), bytes.unwrap_or(u64::MAX))
+    }
+
     /// Returns the gateway's configuration with the first or second set of limits, or with none.
     pub(super) fn gateway_config(&self, folder: &Path, limits: Option<usize>) -> String {
         let none = Limits::default();
-        let Limits { devices, class, park } = limits.map_or(&none, |index| &self.limits[index]);
+        let limits = limits.map_or(&none, |index| &self.limits[index]);
+        let Limits { class, park, .. } = limits;
         let listed = (0..=REMOVED_DEVICE).filter(|device| *device != UNKNOWN_DEVICE);
-        let listed: Vec<String> = listed.map(device_name).collect();
+        let mut listed: Vec<String> = listed.map(device_name).collect();
+        if self.has(Backlog) {
+            listed.extend(crowd());
+        }
+        let events_queue = if self.has(Presence) { "EVENTS" } else { "" };
+        format!(
+            "{}{}{}{}listed = {listed:?}\nevents_queue = '{events_queue}'\nevents_http_idle_seconds = 3\n\
+             [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
+             [[class]]\nname = 'crowd'\npattern = 'CROWD*'\nmessages_max = 1000\nbytes_max = 100000000\n\
+             [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
+            service_config("QM1", folder),
+            self.settings,
+            self.exit_settings,
+            self.devices_section(limits),
+        )
+    }
+
+    /// Returns the configuration of the second gateway, which has no limits.
+    pub(super) fn peer_config(&self, folder: &Path) -> String {
+        let service = service_config("QM2", folder);
+        let devices = self.devices_section(&Limits::default());
+        format!("{service}[gateway]\nname = 'GATE2'\n{}{devices}", self.exit_settings)
+    }
+
+    fn devices_section(&self, limits: &Limits) -> String {
+        let Limits { devices, total_messages_max, total_bytes_max, .. } = limits;
         // A device that crashes with unread data resets its connection, which the delivery limit does not
         // count.
         let needs_limit = self.has(PoisonMessages) && !devices.contains("in_doubt_seconds_max");
         let last_resort = if needs_limit { "in_doubt_seconds_max = 240\n" } else { "" };
-        let events_queue = if self.has(Presence) { "EVENTS" } else { "" };
         let rules = format!("'ORDERS -> shop/{{id}}/orders', '* -> $cfg/{{queue}}/{{property:{PROPERTY}}}'");
         let deliver = if self.has(Templates) { &rules } else { "" };
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
         format!(
-            "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
-             events_queue = '{events_queue}'\nevents_http_idle_seconds = 3\ndeliver = [{deliver}]\n\
-             releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}{last_resort}\
-             [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
-             [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
-            service_config("QM1", folder),
-            self.settings
+            "[devices]\nonboarding = 'listed'\nheartbeat_seconds = 5\nqos_min = 0\ndeliver = [{deliver}]\n\
+             releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n\
+             total_messages_max = {}\ntotal_bytes_max = {}\n{devices}{last_resort}",
+            total_messages_max.unwrap_or(0),
+            total_bytes_max.unwrap_or(0),
         )
     }
 
@@ -194,6 +247,7 @@ impl Scenario {
             Passwords,
             OperatorSends,
             LetterRetries,
+            InvalidMessages,
         ];
         let rare = [
             ExitStopsSource,
@@ -205,6 +259,7 @@ impl Scenario {
             UnknownReplyQueue,
             RemovedDevice,
             FullDisk,
+            Moves,
         ];
         self.features.extend(common.into_iter().filter(|_| chance(percent)));
         self.features.extend(rare.into_iter().filter(|_| chance(percent / 2)));
@@ -213,6 +268,7 @@ impl Scenario {
         let is_fast = !self.has(ByteRate) && !self.has(SlowLink);
         let dependent = [
             (PutWait, self.has(RemoteSource)),
+            (Backlog, is_fast),
             (BodyFiles, self.has(LargeMessages) && is_fast),
             // Only these two rules apply, because the others would retry a refused group forever.
             (GroupsRefused, self.has(Groups) && (self.has(FleetRule) || self.has(DlqRule))),
@@ -276,13 +332,9 @@ impl Scenario {
         let segments = if self.has(GroupsRefused) { "refuse" } else { "carry" };
         let mut text = format!(
             "[gateway]\nlocal = {}\nbatch_messages_max = {batch}\nundelivered = {rule}\nsegments = '{segments}'\n\
-             exit_instances = {}\n[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'scripted'\n\
-             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n{}\n\
-             [mqtt]\nack_seconds_max = 8\n",
+             exit_instances = {}\n",
             self.has(LocalSource),
             1 + random_below(3),
-            pick(&["dead-letter", "dead-letter", "pass", "stop", "retry"]),
-            pick(&["", "", "concurrency = 4"]),
         );
         if self.has(ByteRate) {
             let (scope, rate) = pick(&[("device", 2_000), ("device", 8_000), ("fleet", 8_000)]);
@@ -297,11 +349,12 @@ impl Scenario {
                 text,
                 "[[source]]\nname = 'hq'\nconnect = 'DEV.ADMIN.SVRCONN/TCP/hq(1414)'\nwait_seconds = 2\n\
                  batch_messages_max = {batch}\npipelined_gets = {}\nasynchronous_puts = {}\nput_wait = {}\n\
-                 outbox_messages_max = {}",
+                 outbox_messages_max = {}\noutbox_bytes_max = {}",
                 chance(50),
                 chance(50),
                 self.has(PutWait),
                 pick(&[3, 1_000, 1_000]),
+                if self.has(InvalidMessages) { OUTBOX_BYTES_MAX } else { 256 << 20 },
             )
             .unwrap();
         }
@@ -326,15 +379,14 @@ impl Scenario {
             });
         }
         if self.has(GatewayLimit) {
-            // Keep the byte limit above the largest message, which would otherwise wait forever, as `status`
-            // reports.
-            set(if self.has(BodyFiles) || chance(70) {
-                // The same applies to the three parts of a split message, which are stored together.
-                let lowest = if self.has(ExitSplits) { 3 } else { 2 };
-                format!("total_messages_max = {}", (2 + random_below(10)).max(lowest))
+            if self.has(Backlog) {
+                // The crowd's copies fit only if they share their bodies, and if delivered data does not count.
+                limits.total_bytes_max = Some(700_000);
+            } else if chance(60) {
+                limits.total_messages_max = Some(2 + random_below(10));
             } else {
-                format!("total_bytes_max = {}", if self.has(LargeMessages) { 50_000 } else { 4_000 })
-            });
+                limits.total_bytes_max = Some(pick(&[4_000, 30_000, 50_000]));
+            }
         }
         if self.has(AgeLimit) {
             set(format!("age_seconds_max = {AGE_SECONDS_MAX}"));

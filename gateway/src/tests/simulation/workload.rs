@@ -25,6 +25,8 @@ pub(super) enum Route {
     #[default]
     ToClass,
     ToGroup,
+    /// To the devices that never connect.
+    ToCrowd,
     FromDevice {
         device: usize,
         over_http: bool,
@@ -49,6 +51,8 @@ pub(super) enum ExitAction {
     SetPriority(i32),
     Redirect(usize),
     Retry(u32),
+    /// Makes the descriptor one that MQ refuses, which matters once the message becomes a dead letter.
+    Invalidate,
     /// Discards the message, and emits this many of the following ones.
     Split(usize),
 }
@@ -63,6 +67,15 @@ pub(super) enum Reaction {
     Reject,
     /// The firmware crashes whenever it has read the message.
     Crash,
+}
+
+/// A reason why MQ refuses a device's put.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defect {
+    RequestWithoutReplyQueue,
+    InvalidType,
+    /// The format names an MQRFH2, but the data has none.
+    MissingHeader,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -90,6 +103,7 @@ pub(super) struct Message {
     /// Whether the operator may send the message, once, instead of an application.
     pub(super) is_from_operator: bool,
     pub(super) reaction: Reaction,
+    pub(super) defect: Option<Defect>,
 }
 
 impl Message {
@@ -108,16 +122,20 @@ impl Message {
         data.into()
     }
 
+    pub(super) fn data_bytes(&self) -> usize {
+        TAG.len() + TAG_DIGITS + 1 + self.filler_bytes
+    }
+
     /// Returns the data after the exits.
     pub(super) fn changed_data(&self) -> Bytes {
         let suffix = if self.exit == ExitAction::AppendSuffix { SUFFIX } else { b"" };
         [&self.data(), suffix].concat().into()
     }
 
-    /// Returns the devices that should receive the message.
+    /// Returns the devices that should receive the message. The crowd is not among them.
     pub(super) fn recipients(&self) -> std::ops::Range<usize> {
         match (self.route, self.exit) {
-            (Route::FromDevice { .. }, _) | (_, ExitAction::Split(_)) => 0..0,
+            (Route::FromDevice { .. } | Route::ToCrowd, _) | (_, ExitAction::Split(_)) => 0..0,
             (_, ExitAction::Redirect(device)) | (Route::ToDevice(device), _) => device..device + 1,
             (Route::ToClass, _) => 0..MEMBERS,
             (Route::ToGroup, _) => GROUP_MEMBERS,
@@ -153,9 +171,13 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
                 let over_http =
                     plan.protocol == Protocol::Http || plan.secondary_http != SecondaryHttp::No && chance(50);
                 let route = Route::FromDevice { device, over_http, to_unknown_queue: chance(5) };
+                let defects = [Defect::RequestWithoutReplyQueue, Defect::InvalidType, Defect::MissingHeader];
+                let has_descriptor = over_http || plan.protocol == Protocol::Native;
+                let is_invalid = scenario.has(InvalidMessages) && has_descriptor && chance(15);
                 messages.push(Message {
                     route,
                     due,
+                    defect: is_invalid.then(|| pick(&defects)),
                     exit: exit_action(scenario, false),
                     ..Message::default()
                 });
@@ -176,31 +198,54 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
             ..Message::default()
         });
     }
+    if scenario.has(Backlog) {
+        add_backlog(scenario, &mut messages);
+    }
     messages.sort_by_key(|message| message.due);
     for (number, message) in messages.iter_mut().enumerate() {
-        (message.number, message.filler_bytes) = (number, random_below(200) as usize);
+        message.number = number;
+        message.filler_bytes += random_below(200) as usize;
         let cancels = scenario.has(Cancellations) && chance(12);
         message.cancels = cancels.then(|| number.saturating_sub(random_below(6) as usize));
     }
-    let count = messages.len() as u64;
+    // The crowd's messages keep their sizes, so that they fit within the gateway's limit.
+    let mut others: Vec<_> = messages.iter_mut().filter(|message| message.route != Route::ToCrowd).collect();
+    let count = others.len() as u64;
     for _ in 0..if scenario.has(LargeMessages) { 3 } else { 0 } {
-        messages[random_below(count) as usize].filler_bytes = 20_000 + random_below(20_000) as usize;
+        others[random_below(count) as usize].filler_bytes = 20_000 + random_below(20_000) as usize;
     }
     if scenario.has(TightMemory) {
         // Create a burst in which no two messages fit in the budget together.
-        let burst = &mut messages[random_below(count) as usize..];
+        let burst = &mut others[random_below(count) as usize..];
         let due = burst[0].due;
         for message in burst.iter_mut().take(6) {
-            (message.due, message.filler_bytes) = (due, 500_000 + random_below(100_000) as usize);
+            message.due = due;
+            message.filler_bytes = 500_000 + random_below(100_000) as usize;
         }
     }
     if scenario.has(BodyFiles) {
-        messages[random_below(count) as usize].filler_bytes = store::BODY_FILE_BYTES + 1;
+        others[random_below(count) as usize].filler_bytes = store::BODY_FILE_BYTES + 1;
     }
     if scenario.has(PoisonMessages) {
-        messages[random_below(count) as usize].reaction = Reaction::Crash;
+        others[random_below(count) as usize].reaction = Reaction::Crash;
     }
     messages
+}
+
+/// Adds messages that stay for the crowd, between large ones that are soon delivered. Their records share segments,
+/// but differ in size and lifetime by orders of magnitude.
+fn add_backlog(scenario: &Scenario, messages: &mut Vec<Message>) {
+    let segment_bytes = scenario.segment_bytes as usize;
+    for round in 0..8 + random_below(12) {
+        let due = random_duration(FAULT_PERIOD.as_millis() as u64);
+        let expiry = pick(&[None, None, None, Some(2), Some(20), Some(3_600)]).map(Duration::from_secs);
+        let filler_bytes = if round == 0 { 30_000 } else { 0 };
+        messages.push(Message { route: Route::ToCrowd, due, expiry, filler_bytes, ..Message::default() });
+        let route = Route::ToDevice(random_below(scenario.devices.len() as u64) as usize);
+        let filler_bytes = pick(&[segment_bytes / 4, segment_bytes / 2, segment_bytes]).min(100_000);
+        let filler_bytes = if round == 1 { segment_bytes } else { filler_bytes };
+        messages.push(Message { route, due, filler_bytes, ..Message::default() });
+    }
 }
 
 /// Adds a message that the exit discards, and the parts that it emits instead.
@@ -290,6 +335,7 @@ fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
         ]),
         24..=27 if scenario.has(ExitRetries) => ExitAction::Retry(attempts),
         28..=31 if scenario.has(ExitSplits) && !is_to_device => ExitAction::Split(0),
+        32..=35 if scenario.has(InvalidMessages) && is_to_device => ExitAction::Invalidate,
         _ => ExitAction::Pass,
     }
 }

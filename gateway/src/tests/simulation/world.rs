@@ -7,18 +7,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use store::DiskSpace;
 use tokio::task::JoinSet;
 use turmoil::Sim;
 
 use super::application::Application;
-use super::context::{self, TriggerFilter, chance, random_below, random_duration};
+use super::context::{self, TriggerFilter, chance, pick, random_below, random_duration};
 use super::device::Device;
 use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
 use super::net::Kernel;
-use super::run::{Run, Status};
+use super::resources::{find_excess, find_remainder};
+use super::run::{Run, Status, crowd_copies};
+use super::scenario::ROAMING_DEVICE;
 
 /// How long faults are injected and messages are put.
 pub(super) const FAULT_PERIOD: Duration = Duration::from_secs(30);
@@ -26,6 +27,8 @@ pub(super) const FAULT_PERIOD: Duration = Duration::from_secs(30);
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 /// How long everything must stay drained, so that a late duplicate would be detected.
 const QUIET_TIME: Duration = Duration::from_secs(3);
+/// How long upkeep may take to release what is no longer needed.
+const UPKEEP_TIME_MAX: Duration = Duration::from_secs(120);
 
 const TICK: Duration = Duration::from_millis(10);
 const LATENCY_MAX: Duration = Duration::from_millis(20);
@@ -47,7 +50,7 @@ pub(super) struct World<'a> {
     run: Arc<Run>,
     /// The kernels of all hosts: the services, the applications and the sites.
     kernels: Vec<Rc<Kernel>>,
-    /// The gateway, and the remote queue manager if there is one.
+    /// The gateway, followed by the second gateway and the remote queue manager if the run has them.
     services: Vec<Arc<Host>>,
     applications: Vec<Rc<Application>>,
     /// The outages in progress, with their end times.
@@ -66,8 +69,16 @@ impl World<'_> {
             .max_message_latency(LATENCY_MAX)
             .tcp_capacity(4096)
             .build();
-        let names = &["gateway", "hq"][..1 + usize::from(run.scenario.has(RemoteSource))];
-        let services: Vec<_> = names.iter().map(|name| Arc::new(Host::new(name, run, folder))).collect();
+        let mut names = vec!["gateway"];
+        names.extend(run.scenario.has(Moves).then_some("east"));
+        names.extend(run.scenario.has(RemoteSource).then_some("hq"));
+        let peer = |name| match name {
+            "gateway" if run.scenario.has(Moves) => Some(sim.lookup("east")),
+            "east" => Some(sim.lookup("gateway")),
+            _ => None,
+        };
+        let services: Vec<_> =
+            names.iter().map(|name| Arc::new(Host::new(name, run, folder, peer(name)))).collect();
         let sender = Application::new(run, run.scenario.source_host());
         let readers: Vec<_> = names.iter().map(|name| Application::new(run, name)).collect();
         let mut world = Self {
@@ -96,8 +107,17 @@ impl World<'_> {
         world
     }
 
-    /// Injects faults, and then waits until everything has drained. Stops early at a violation.
+    /// Runs each phase in turn, and stops at the first violation.
     pub(super) fn run(mut self) {
+        if !(self.inject_faults() && self.drain() && self.wait_for_upkeep(find_excess)) {
+            return;
+        }
+        // The operator now purges the crowd's backlog.
+        self.run.settle();
+        self.wait_for_upkeep(|host, status| find_remainder(status).or_else(|| find_excess(host, status)));
+    }
+
+    fn inject_faults(&mut self) -> bool {
         while !self.run.faults_have_stopped() {
             if context::take_due_trigger() {
                 let (server, client) = self.armed_link;
@@ -107,26 +127,54 @@ impl World<'_> {
                 if chance(50) { self.arm_fault(server, client) } else { self.inject_fault(server, client) }
             }
             if !self.advance() {
-                return;
+                return false;
             }
         }
         self.outages.iter_mut().for_each(|(end, _)| *end = Duration::ZERO);
         self.sim.set_max_message_latency(LATENCY_MAX);
-        // The time at which the system was first seen drained, and the length of the history at that time.
-        let mut quiet = (self.sim.elapsed(), 0);
-        while (0..100).all(|_| self.advance()) {
-            let (now, length) = (self.sim.elapsed(), self.run.history().entries.len());
+        true
+    }
+
+    /// Waits until everything but the crowd's backlog has drained.
+    fn drain(&mut self) -> bool {
+        let mut last_undrained = self.sim.elapsed();
+        while self.advance_one_second() {
+            let now = self.sim.elapsed();
             let undrained = self.find_undrained();
-            if undrained.is_some() || length != quiet.1 {
-                quiet = (now, length);
+            if undrained.is_some() {
+                last_undrained = now;
             }
-            if now >= quiet.0 + QUIET_TIME {
-                return self.run.record_deliveries();
+            if now >= last_undrained.max(self.run.history().last_activity) + QUIET_TIME {
+                return true;
             }
             if now > FAULT_PERIOD + DRAIN_TIME_MAX {
-                return self.report_stuck(&undrained.unwrap_or_else(|| "events keep occurring".to_owned()));
+                self.report_stuck(&undrained.unwrap_or_else(|| "events keep occurring".to_owned()));
+                break;
             }
         }
+        false
+    }
+
+    /// Waits until `find_fault` has nothing to say about any service.
+    fn wait_for_upkeep(&mut self, find_fault: impl Fn(&Host, &Status) -> Option<String>) -> bool {
+        let deadline = self.sim.elapsed() + UPKEEP_TIME_MAX;
+        loop {
+            let all = self.run.status.lock().unwrap();
+            let describe =
+                |host: &Arc<Host>| Some(format!("{}: {}", host.name, find_fault(host, &all[host.name])?));
+            let Some(fault) = self.services.iter().find_map(describe) else { return true };
+            drop(all);
+            if self.sim.elapsed() > deadline {
+                self.run.record_global(Event::Violation(format!("after upkeep, {fault}")));
+            }
+            if !self.advance_one_second() {
+                return false;
+            }
+        }
+    }
+
+    fn advance_one_second(&mut self) -> bool {
+        (0..100).all(|_| self.advance())
     }
 
     fn add_host<F: Future<Output = turmoil::Result> + 'static>(
@@ -168,7 +216,7 @@ impl World<'_> {
                     self.sim.repair(self.kernels[server].host(), self.kernels[client].host());
                 }
                 Outage::Host(host) => self.sim.bounce(self.kernels[host].host()),
-                Outage::FullDisk(host) => self.services[host].disk.set_disk_space(DiskSpace::Enough),
+                Outage::FullDisk(host) => self.services[host].disk.set_full(false),
             }
         }
         self.tick();
@@ -182,6 +230,7 @@ impl World<'_> {
         if context::take_panic() {
             self.run.record_global(Event::Violation("a connection's task panicked".to_owned()));
         }
+        self.services.iter().for_each(|service| service.disk.advance(self.sim.elapsed()));
         let mut history = self.run.history();
         history.now = self.sim.elapsed();
         history.read_disks();
@@ -189,7 +238,11 @@ impl World<'_> {
 
     /// Returns a random server and one of its clients.
     fn random_link(&self) -> (usize, usize) {
-        let (applications, source) = (self.services.len(), self.services.len() - 1);
+        let applications = self.services.len();
+        let source = if self.run.scenario.has(RemoteSource) { applications - 1 } else { 0 };
+        if self.run.scenario.has(Moves) && chance(30) {
+            return (1, pick(&[0, 0, applications + 1 + ROAMING_DEVICE % SITES]));
+        }
         match random_below(6) {
             0..=1 if source != 0 => (source, 0),
             0..=2 => (source, applications),
@@ -226,7 +279,7 @@ impl World<'_> {
                 self.services[service].disk.fail_next();
             }
             8 if run.scenario.has(FullDisk) && self.begin_outage(Outage::FullDisk(service)) => {
-                self.services[service].disk.set_disk_space(DiskSpace::Short);
+                self.services[service].disk.set_full(true);
             }
             9 => self.sim.set_max_message_latency(Duration::from_millis(1 + random_below(100))),
             _ => {}
@@ -258,7 +311,7 @@ impl World<'_> {
             self.sim.crash(self.kernels[host].host());
             if let Some(service) = self.services.get(host) {
                 self.run.record_global(Event::Restart { host: service.name.to_owned() });
-                service.disk.crash(random_below(3) as usize);
+                service.disk.crash();
             }
         }
     }
@@ -306,12 +359,15 @@ fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
     let queue = report.queues.iter().find(|queue| queue.depth > 0 && !is_permanent(&queue.name));
     let source = report.sources.iter().find(|source| source.waiting > 0 || source.state != "RUNNING");
     match () {
-        () if area.messages + area.parked + area.owed > 0 => Some(format!(
+        () if area.messages + area.parked + area.owed > crowd_copies(report) => Some(format!(
             "{} messages for devices, {} parked, {} pending reports",
             area.messages, area.parked, area.owed
         )),
-        () if health.deliveries.pending + health.deliveries.requests > 0 => {
+        () if health.deliveries.requests > 0 || health.deliveries.pending > 0 && area.messages == 0 => {
             Some(format!("{:?}", health.deliveries))
+        }
+        () if area.states.get("moving").is_some_and(|count| *count > 0) => {
+            Some("a device is moving".to_owned())
         }
         () if health.presence.devices_waiting > 0 => Some(format!("{:?}", health.presence)),
         () => queue.map(|queue| format!("{queue:?}")).or_else(|| source.map(|source| format!("{source:?}"))),

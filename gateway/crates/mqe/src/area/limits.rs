@@ -73,6 +73,12 @@ impl Area {
         self.limit_state.stored_bytes.unwrap_or(self.bytes)
     }
 
+    /// Returns the usage that the gateway-wide limits apply to.
+    #[doc(hidden)]
+    pub fn total_usage(&self) -> Usage {
+        Usage { bytes: self.used_bytes(), ..self.devices.usage(None) }
+    }
+
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
     /// allows. Counts the refusal if the device is disabled, or if it or its class is full. `freed` has the
     /// messages that it replaces.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::{Device, IncomingMessage, Link, REJECTED, destination_queue};
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::host::HTTP_PORT;
-use crate::tests::simulation::workload::Reaction;
+use crate::tests::simulation::workload::{Defect, Reaction};
 
 /// The time without input after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -81,7 +81,13 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
         device.http.borrow_mut().incarnation = response.headers.remove("mq-incarnation");
     }
     let incarnation = device.http.borrow().incarnation.clone().unwrap();
-    let headers = format!("Mq-Incarnation: {incarnation}\r\nMq-Sequence: {sequence}\r\n");
+    let defect = match message.defect {
+        Some(Defect::RequestWithoutReplyQueue) => "Mq-Type: 1\r\n",
+        Some(Defect::InvalidType) => "Mq-Type: 0\r\n",
+        Some(Defect::MissingHeader) => "Mq-Format: MQHRF2\r\n",
+        None => "",
+    };
+    let headers = format!("Mq-Incarnation: {incarnation}\r\nMq-Sequence: {sequence}\r\n{defect}");
     let path = format!("queues/{}", destination_queue(message));
     let response =
         request(device, link, "POST", &path, &headers, &message.data()).await?.expect(&[201, 422])?;

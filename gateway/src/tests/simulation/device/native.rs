@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use mq_wire::{Persistence, QMgrName};
+use mq_wire::{FormatName, MsgType, Persistence, QMgrName};
 use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings};
 use mqe::fields::Value;
 use mqe::frame::PutOutcome;
@@ -14,7 +14,7 @@ use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::context::{chance, pick, random_below, random_duration};
 use crate::tests::simulation::host::NATIVE_PORT;
-use crate::tests::simulation::workload::{Message, Reaction};
+use crate::tests::simulation::workload::{Defect, Message, Reaction};
 
 const WRITE_MS_MAX: u64 = 3;
 
@@ -66,6 +66,12 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
             Some(put) = async { device.run.sleep_until_due(put?).await; put } => {
                 let mut message = DeviceMessage::new(destination_queue(put).parse().unwrap(), put.data());
                 message.descriptor.persistence = Persistence::PERSISTENT;
+                match put.defect {
+                    Some(Defect::RequestWithoutReplyQueue) => message.descriptor.msg_type = MsgType::REQUEST,
+                    Some(Defect::InvalidType) => message.descriptor.msg_type = MsgType(0),
+                    Some(Defect::MissingHeader) => message.descriptor.format = FormatName::RF_HEADER_2,
+                    None => {}
+                }
                 machine.put(now(), message.queue, QMgrName::BLANK, &message);
             }
         }

@@ -11,7 +11,12 @@ use crate::tests::simulation::workload::{ExitAction, Message, Route};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stream {
     ToDevice(usize),
-    FromDevice { device: usize, over_http: bool },
+    /// The two gateways put to different queue managers.
+    FromDevice {
+        device: usize,
+        over_http: bool,
+        is_from_east: bool,
+    },
 }
 
 impl Model<'_> {
@@ -36,7 +41,10 @@ impl Model<'_> {
                     if is_mqtt && self.count(message, &Event::StoppedByExit) > 0 {
                         continue;
                     }
-                    Stream::FromDevice { device, over_http }
+                    let is_from_east = self.events[message.number]
+                        .iter()
+                        .any(|event| matches!(event, Event::Written { host: "east", .. }));
+                    Stream::FromDevice { device, over_http, is_from_east }
                 }
                 _ => continue,
             };

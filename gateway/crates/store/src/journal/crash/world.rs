@@ -104,7 +104,8 @@ impl World {
             let watch = Arc::clone(&self.watch) as Arc<dyn Watch>;
             let options =
                 OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
-            let opened = Journal::open_on(files, options, self.index_client.index_config(), Threads::inline());
+            let opened =
+                Journal::open_on(files, options, self.index_client.index_config(), Threads::inline());
             self.files.set_crash_after(None);
             match opened {
                 Ok((journal, mut recovered)) => {
