@@ -48,6 +48,7 @@ mod mq;
 mod net;
 mod outbox;
 mod program;
+mod refusal;
 mod released;
 mod remote;
 mod schema;

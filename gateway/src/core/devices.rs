@@ -22,6 +22,7 @@ use super::command::{
 use super::event_loop::{Core, Turn};
 use super::lanes::Lane;
 use crate::core::{DeviceCommand, RefusedAction};
+use crate::refusal::RefusedBy;
 use crate::settings::QueueAddress;
 
 /// The property with the authenticated id of the device that put a message.
@@ -108,7 +109,7 @@ impl Core {
             Ok(entry) => entry,
             Err(reason) => {
                 self.discard_put(&written, turn);
-                if is_temporary(reason) {
+                if RefusedBy::Gateway(reason).is_temporary() {
                     return false;
                 }
                 self.record_refused_put(device, RefusedAction::Put, &written.msg_id, reason);
@@ -197,7 +198,7 @@ impl Core {
         });
         if let Err(reason) = outcome
             && options.dead_letter_on_refusal
-            && !(can_wait && is_temporary(reason))
+            && !(can_wait && RefusedBy::Gateway(reason).is_temporary())
             && let Some(letter) = body.ok().or_else(|| options.refused_body.take().map(|body| *body))
         {
             dead_letter_reason = Some(reason);
@@ -505,20 +506,6 @@ impl Core {
             self.back_out_unit(unit, turn);
         }
     }
-}
-
-/// Returns whether a refused put may succeed later. The device then keeps the put, and later ones wait for it
-/// (exactly-once.md#device-to-mq).
-pub(super) fn is_temporary(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::Q_FULL
-            | Reason::PUT_INHIBITED
-            | Reason::Q_SPACE_NOT_AVAILABLE
-            | Reason::STORAGE_NOT_AVAILABLE
-            | Reason::MEDIUM_FULL
-            | Reason::Q_MGR_QUIESCING
-    )
 }
 
 /// Returns the retry delay after BUSY. It varies from one to two seconds, so that devices do not all retry at

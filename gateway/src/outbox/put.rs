@@ -9,7 +9,8 @@ use qmgr::{ReportKind, ReportMessage, report_message};
 use super::OpenConnection;
 use crate::clock;
 use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome, entry_reporter};
-use crate::remote::{LinkError, Put, Refusal, RemoteSettings, is_temporary, qmgr_now};
+use crate::refusal::RefusedBy;
+use crate::remote::{LinkError, Put, Refusal, RemoteSettings, qmgr_now};
 use crate::schema::SourceReport;
 use crate::settings::MessageContext;
 
@@ -103,14 +104,16 @@ impl OpenConnection {
                 // An exception report may be the only trace of its message, so it is never dropped.
                 return Ok(match self.dead_letters.try_put_report(&mut self.link, &report).await? {
                     None => PutResult::Done(EntryOutcome::Forwarded),
-                    Some(Refusal { reason, .. }) if is_temporary(reason) => PutResult::Deferred(reason),
+                    Some(Refusal { reason, .. }) if RefusedBy::RemoteQueueManager(reason).is_temporary() => {
+                        PutResult::Deferred(reason)
+                    }
                     Some(Refusal { reason, detail, .. }) => PutResult::Refused(reason, detail),
                 });
             }
             EntryKind::DeadLetter(reason) => Some((reason, String::new())),
         };
         let Some((reason, detail)) = refused else { return Ok(PutResult::Done(EntryOutcome::Forwarded)) };
-        if is_temporary(reason) && entry.kind == EntryKind::Put {
+        if RefusedBy::RemoteQueueManager(reason).is_temporary() && entry.kind == EntryKind::Put {
             return Ok(PutResult::Deferred(reason));
         }
         if awaited {
@@ -130,7 +133,9 @@ impl OpenConnection {
             None => {
                 PutResult::Done(if discarded { EntryOutcome::Discarded } else { EntryOutcome::DeadLettered })
             }
-            Some(Refusal { reason: refused, detail: letter_detail, .. }) if is_permanent(refused) => {
+            Some(Refusal { reason: refused, detail: letter_detail, .. })
+                if !RefusedBy::RemoteQueueManager(refused).is_temporary() =>
+            {
                 match entry.kind {
                     EntryKind::Put => PutResult::Refused(reason, format!("{detail}; {letter_detail}")),
                     _ => PutResult::Refused(refused, letter_detail),
@@ -200,20 +205,4 @@ pub(super) fn to_put(settings: &RemoteSettings, entry: &OutboxEntry, mut md: Mqm
         md.user_identifier = Chars::truncated(&device.to_string());
     }
     Put { od, md, options, body }
-}
-
-/// Returns whether a refusal by the dead-letter queue is permanent: the queue does not exist, the put is not
-/// authorised, or the message is too long for the queue or the channel.
-fn is_permanent(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::UNKNOWN_OBJECT_NAME
-            | Reason::UNKNOWN_REMOTE_Q_MGR
-            | Reason::NOT_AUTHORIZED
-            | Reason::MSG_TOO_BIG_FOR_Q
-            | Reason::MSG_TOO_BIG_FOR_Q_MGR
-            | Reason::MSG_TOO_BIG_FOR_CHANNEL
-            | Reason::DATA_LENGTH_ERROR
-            | Reason::BUFFER_LENGTH_ERROR
-    )
 }

@@ -10,11 +10,11 @@ use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
 use super::link::{Link, LinkError};
 use super::puts::Put;
-use super::reasons::is_temporary;
 use crate::clock;
 use crate::core::{
     Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusalSource, Stopped, dead_letter_message,
 };
+use crate::refusal::RefusedBy;
 
 /// The number of reply-to queues that refuse a context, after which no other is tried.
 const CONTEXT_REFUSALS_MAX: usize = 100;
@@ -106,7 +106,9 @@ impl DeadLetterWriter {
         let Some(Refusal { reason, detail, .. }) = self.try_put_report(link, &report).await? else {
             return Ok(());
         };
-        if is_temporary(reason) && report.md.persistence == Persistence::PERSISTENT {
+        if RefusedBy::RemoteQueueManager(reason).is_temporary()
+            && report.md.persistence == Persistence::PERSISTENT
+        {
             return Err(LinkError::Refused(reason, detail));
         }
         self.dropped.push(DroppedReport::new(&report.md, report.queue, report.q_mgr, reason));
@@ -137,7 +139,9 @@ impl DeadLetterWriter {
             self.dropped.push(DroppedReport::new(&report.md, queue, q_mgr, reason));
             return Ok(None);
         }
-        let reason = if is_temporary(dead_letter_reason) && !is_temporary(reason) {
+        let reason = if RefusedBy::RemoteQueueManager(dead_letter_reason).is_temporary()
+            && !RefusedBy::RemoteQueueManager(reason).is_temporary()
+        {
             dead_letter_reason
         } else {
             reason

@@ -35,8 +35,9 @@ use crate::core::{
     Command, CoreHandle, Delivery, Lane, MessageKey, RefusedMessage, RemoteBatch, SourceCommand, Transfer,
     TransferResult,
 };
+use crate::refusal::RefusedBy;
 use crate::remote::{
-    Backoff, DeadLetterWriter, Link, LinkError, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
+    Backoff, DeadLetterWriter, Link, LinkError, Refusal, RemoteSettings, SyncQueue, UnitLimit,
 };
 
 /// The maximum number of messages fetched before the exits run. Each chunk wakes the exit threads, which
@@ -477,7 +478,7 @@ impl RemoteQueue {
                         key: transfer.key,
                         reason,
                         detail,
-                        temporary: is_temporary(reason),
+                        temporary: RefusedBy::RemoteQueueManager(reason).is_temporary(),
                         refused_by,
                     });
                 }

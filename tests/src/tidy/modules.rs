@@ -12,7 +12,7 @@ const LAYERS: &[&[&str]] = &[
     &["core", "admin", "ha"],
     &["net", "audit", "users", "telemetry", "supervisor"],
     &["report"],
-    &["settings", "schema", "clock", "system", "command_line", "message_dump"],
+    &["settings", "schema", "clock", "system", "command_line", "message_dump", "refusal"],
     &["program"],
 ];
 

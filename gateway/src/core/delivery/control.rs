@@ -11,9 +11,9 @@ use store::{Commit, DiskSpace, UnitId};
 
 use super::transfer::{Refusal, RequestedReport, requested_report};
 use crate::audit::{Actor, Entry};
-use crate::core::devices::is_temporary;
 use crate::core::event_loop::{Core, Turn};
 use crate::message_dump::as_text;
+use crate::refusal::RefusedBy;
 use crate::schema::{CopyFilter, DeliveryReport, parse_msg_id};
 
 /// The queue at the gateway to which applications put cancellations. Devices cannot use SYSTEM queues.
@@ -118,7 +118,7 @@ impl Core {
         };
         let kind = ReportKind::Exception(if summary.is_cancellation { CANCELLED } else { FINISHED });
         let dropped = self.put_report(None, request.origin_qmgr, kind, (&md, &body), commit, turn)?;
-        dropped.filter(|reason| is_temporary(*reason)).map_or(Ok(()), Err)
+        dropped.filter(|reason| RefusedBy::Gateway(*reason).is_temporary()).map_or(Ok(()), Err)
     }
 
     /// Builds the JSON of a summary. It visits every copy, so that the counts and the list agree.

@@ -16,10 +16,10 @@ use super::dead_letter::keep_shared;
 use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
 use crate::core::command::{Command, DeadLetter};
-use crate::core::devices::is_temporary;
 use crate::core::event_loop::{Core, Turn};
 use crate::core::lanes::Lane;
 use crate::core::storage::bodies::MemoryPermit;
+use crate::refusal::RefusedBy;
 
 /// The record of a message that has a pending report.
 #[derive(Debug)]
@@ -168,7 +168,11 @@ impl Core {
         };
         match self.put_report(Some(device), message.origin_qmgr, kind, (&md, &data), commit, turn)? {
             // The report is the only trace of a displaced message, so it must not be dropped.
-            Some(reason) if is_temporary(reason) || pending == PendingReport::Displaced => Err(reason),
+            Some(reason)
+                if RefusedBy::Gateway(reason).is_temporary() || pending == PendingReport::Displaced =>
+            {
+                Err(reason)
+            }
             _ => Ok(()),
         }
     }
@@ -228,7 +232,7 @@ impl Core {
             (turn.qmgr_now(), gateway_put_identity(Rights::Admin), message.file.clone());
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch) {
             Ok(_) => Ok(()),
-            Err(reason) if is_temporary(reason) => Err(reason),
+            Err(reason) if RefusedBy::Gateway(reason).is_temporary() => Err(reason),
             Err(reason) => {
                 let letter =
                     DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None };

@@ -21,6 +21,7 @@ use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
 };
 use crate::core::event_loop::{Core, Turn};
+use crate::refusal::RefusedBy;
 
 /// The outcome for a transferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,13 +54,13 @@ pub(in crate::core) struct Refusal {
 
 impl Refusal {
     pub(in crate::core) fn from_undelivered(undelivered: &EnqueueError, refused_by: RefusalSource) -> Self {
-        let (reason, temporary) = (undelivered.reason(), undelivered.is_temporary());
-        Self { reason, detail: undelivered.to_string(), temporary, refused_by }
+        let temporary = RefusedBy::DeviceStore(undelivered).is_temporary();
+        Self { reason: undelivered.reason(), detail: undelivered.to_string(), temporary, refused_by }
     }
 
     pub(in crate::core) fn from_reason(reason: Reason, context: &str, refused_by: RefusalSource) -> Self {
         let detail = format!("{context}: {reason}: {}", reason.meaning().unwrap_or("see the reason code"));
-        Self { reason, detail, temporary: crate::core::devices::is_temporary(reason), refused_by }
+        Self { reason, detail, temporary: RefusedBy::Gateway(reason).is_temporary(), refused_by }
     }
 
     /// Returns the permanent refusal for a message that has no valid destination.

@@ -7,10 +7,10 @@ use mqe::{ConnId, DeviceName, Incarnation, RequestId, Uid};
 use store::{Commit, DiskSpace, Position};
 use tokio::sync::oneshot;
 
-use super::is_temporary;
 use crate::core::RefusedAction;
 use crate::core::command::DevicePut;
 use crate::core::event_loop::{Core, Turn, reply};
+use crate::refusal::RefusedBy;
 
 /// Changes to an MQTT connection's subscriptions, and to the messages that they match.
 #[derive(Debug, Default)]
@@ -143,7 +143,7 @@ impl Core {
             return self.commit_put(device, written, turn);
         };
         self.discard_put(&written, turn);
-        if can_wait && is_temporary(reason) {
+        if can_wait && RefusedBy::Gateway(reason).is_temporary() {
             return;
         }
         self.record_refused_put(
