@@ -5,6 +5,7 @@ mod dead_letters;
 mod endpoint;
 mod link;
 mod puts;
+mod repair;
 mod settings;
 mod sync;
 mod unit_limit;

@@ -279,7 +279,7 @@ pub(crate) enum Delivery {
 }
 
 /// The content of a dead letter, before its MQDLH is added.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct DeadLetter {
     pub(crate) reason: Reason,
     /// The original destination queue.

@@ -352,7 +352,6 @@ impl Core {
         let is_local = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_local;
         if let Some(source) = self.source_for(&q_mgr).filter(|_| !is_gateway) {
-            message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn);
         }
         let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
@@ -370,7 +369,6 @@ impl Core {
             if let Some(target) = target.filter(|_| is_device) {
                 return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
             }
-            message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, q_mgr, message.clone(), unit, turn);
         }
         let is_local = !is_named;

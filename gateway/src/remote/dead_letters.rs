@@ -3,13 +3,14 @@
 
 use mq_client::ClientError;
 use mq_wire::{
-    Feedback, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName, QName, Reason,
-    ReportOptions,
+    CloseOptions, Feedback, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName,
+    QName, Reason, ReportOptions,
 };
 use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
 use super::link::{Link, LinkError};
 use super::puts::Put;
+use super::repair::repaired;
 use crate::clock;
 use crate::core::{
     Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusalSource, Stopped, dead_letter_message,
@@ -86,8 +87,7 @@ impl DeadLetterWriter {
             let Some(report) = report else { return Ok(None) };
             return self.try_put_report(link, &report).await;
         }
-        let (md, body) = dead_letter_message(dead_letter, now.wall_ms);
-        if let Some((reason, detail)) = self.put_dead_letter(link, md, body).await? {
+        if let Some((reason, detail)) = self.put_dead_letter(link, dead_letter).await? {
             return Ok(Some(Refusal { reason, detail, refused_by: RefusalSource::DeadLetterQueue }));
         }
         if let Some(report) = report {
@@ -130,8 +130,7 @@ impl DeadLetterWriter {
         };
         let ReportMessage { queue, q_mgr, md, body } = report.clone();
         let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None, explanation: None };
-        let (md, body) = dead_letter_message(&dead_letter, clock::now().wall_ms);
-        let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, md, body).await?
+        let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, &dead_letter).await?
         else {
             return Ok(None);
         };
@@ -177,6 +176,21 @@ impl DeadLetterWriter {
     async fn put_dead_letter(
         &mut self,
         link: &mut Link,
+        letter: &DeadLetter,
+    ) -> Result<Option<(Reason, String)>, LinkError> {
+        let (md, body) = dead_letter_message(&repaired(letter), clock::now().wall_ms);
+        match self.put_with_handle(link, md.clone(), body.clone()).await? {
+            // The definition has changed since the queue was opened, and a new handle sees the new one.
+            Some((Reason::OBJECT_CHANGED | Reason::Q_DELETED, _)) => {
+                self.put_with_handle(link, md, body).await
+            }
+            outcome => Ok(outcome),
+        }
+    }
+
+    async fn put_with_handle(
+        &mut self,
+        link: &mut Link,
         md: Mqmd,
         body: bytes::Bytes,
     ) -> Result<Option<(Reason, String)>, LinkError> {
@@ -195,9 +209,13 @@ impl DeadLetterWriter {
         let context = if sets_context { PutOptions::SET_ALL_CONTEXT } else { PutOptions::empty() };
         let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | context;
         let pmo = Mqpmo { options, ..Mqpmo::default() };
-        match link.connection.put(handle, md, pmo, body).await {
-            Ok(_) => Ok(None),
-            Err(error) => refusal(error, queue),
+        let Err(error) = link.connection.put(handle, md, pmo, body).await else { return Ok(None) };
+        let refused = refusal(error, queue)?;
+        // Close the handle, because some refusals last as long as it is open.
+        self.handle = None;
+        match link.connection.close(handle, CloseOptions::empty()).await.map_err(LinkError::from) {
+            Ok(_) | Err(LinkError::Refused(..)) => Ok(refused),
+            Err(link_error) => Err(link_error),
         }
     }
 }

@@ -61,6 +61,8 @@ const ENVELOPE_BYTES_TYPICAL: usize = 448;
 
 /// MQ's expiry unit, a tenth of a second, in milliseconds.
 const EXPIRY_UNIT_MS: u64 = 100;
+/// The longest expiry that IBM MQ accepts, in those units. It is about 3.2 years.
+const EXPIRY_MAX: u64 = 999_999_999;
 
 impl DeviceMessage {
     /// Creates a datagram with default settings.
@@ -124,14 +126,14 @@ impl DeviceMessage {
         Self { file, ..self }
     }
 
-    /// Returns the MQ descriptor with the remaining expiry, rounded up. Returns `None` if the message has
-    /// expired and must not be put.
+    /// Returns the MQ descriptor with the remaining expiry, rounded up and at most MQ's maximum. Returns `None` if
+    /// the message has expired and must not be put.
     pub fn to_mq(&self, wall_ms: u64) -> Option<Mqmd> {
         let expiry = match self.expiry_ms {
             None => -1,
             Some(at) => {
                 let left = at.checked_sub(wall_ms).filter(|left| *left > 0)?;
-                i32::try_from(left.div_ceil(EXPIRY_UNIT_MS)).unwrap_or(i32::MAX)
+                left.div_ceil(EXPIRY_UNIT_MS).min(EXPIRY_MAX) as i32
             }
         };
         Some(Mqmd { expiry, ..self.descriptor.clone() })

@@ -97,6 +97,8 @@ pub use merge::{QueueOrigin, StoredQueues};
 pub use message::report::{DroppedReport, ReportKind, ReportMessage, UndeliveredAction, report_message};
 pub use monitoring::events::{Event, Qualifier};
 pub use mqi::mismatch::IdMismatch;
+#[doc(hidden)]
+pub use mqi::put::check_message;
 pub use mqi::scan::{ScannedMessage, SelectorScan};
 pub use mqi::verb::{
     CallExtras, CallId, ConnId, Connect, ConnectResponse, ConnectionKind, Context, Effect, GetRequest,

@@ -328,6 +328,9 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
+        // Check now what the queue manager will check later, while the device can still learn of a refusal.
+        message.check_properties_for_mq()?;
+        qmgr::check_message(&message.descriptor, &message.payload)?;
         let shared = self.context.outboxes.get(source);
         let put_wait = shared.is_some_and(|shared| shared.put_wait);
         if shared.is_some_and(|shared| shared.closed.load(Ordering::Acquire)) {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mq_wire::{CompCode, Mqmd, Mqod, Mqpmo, ObjectType, OpenOptions, PutOptions, Reason};
 use mqsc::ObjectKind;
 
+pub use self::check::check_message;
 use self::check::{Call, check_options};
 pub(crate) use self::store::Message;
 use crate::manager::{QueueManager, Response};

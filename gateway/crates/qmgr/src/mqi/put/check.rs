@@ -6,7 +6,7 @@
 use mq_wire::{MessageFlags, Mqmd, Mqpmo, MsgType, PutOptions, Reason, ReportOptions};
 
 use crate::error::reason;
-use crate::message::order;
+use crate::message::{headers, order};
 
 /// Options that request a report, and therefore require a reply-to queue.
 const REPORTS: ReportOptions = ReportOptions::EXCEPTION_WITH_FULL_DATA
@@ -76,6 +76,13 @@ pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
         (false, true) => Err(Reason::MD_ERROR),
         (false, false) => Ok(()),
     }
+}
+
+/// Checks a version 2 descriptor and the headers in the data, as any queue manager does for a put. An error means
+/// that no queue will accept the message.
+pub fn check_message(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
+    check_descriptor(md, PutOptions::empty(), true)?;
+    headers::check(md, data)
 }
 
 /// The result of validating a message descriptor.
