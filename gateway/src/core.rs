@@ -50,7 +50,9 @@ pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
 pub(crate) use delivery::reports::{FALLBACK_EXPIRY, entry_reporter, reporter};
 pub(crate) use delivery::tokens::reply_token;
-pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name};
+pub(crate) use delivery::transfer::{
+    APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name, needed_capacity,
+};
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::moving::PeerCommand;
 pub(crate) use devices::permissions::{DeviceRights, TopicRules};

@@ -441,6 +441,11 @@ impl Core {
             Err(EnqueueError::UnknownDevice { .. }) if self.area.may_enrol(target) => {
                 Err(Reason::Q_SPACE_NOT_AVAILABLE)
             }
+            // The unit has only this put, and the messages that exits emitted for it.
+            Err(full @ (EnqueueError::AllFull { .. } | EnqueueError::TooMany { .. })) => {
+                let needed = self.area.unit_usage(unit).with_message(message);
+                Err(self.area.total_limits().check(needed).err().unwrap_or(full).reason())
+            }
             Err(undelivered) => Err(undelivered.reason()),
         }
     }

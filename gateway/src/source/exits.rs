@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
+use mqe::area::TotalLimits;
 use mqe_exits::{Chain, ChainOutcome};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
 use crate::core::{
-    Command, CoreHandle, Delivery, Lane, MessageKey, OutboxCommand, Transfer, has_same_tail, write_body_file,
+    Command, Core, CoreHandle, Delivery, Lane, MessageKey, OutboxCommand, Transfer, has_same_tail,
+    needed_capacity, write_body_file,
 };
 use crate::settings::{Config, Segments};
 
@@ -78,9 +80,11 @@ impl Exits {
             .process(inbound.map(|(fetched, _)| fetched.message.clone()).collect())
             .await
             .into_iter();
+        let mut limits = None;
         for (fetched, outbox) in fetched.into_iter().zip(outboxes) {
             let transfers = &mut resolved.deliveries;
-            let outcome = match outbox {
+            let first = transfers.len();
+            let mut outcome = match outbox {
                 Some(source) => {
                     let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
                     message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
@@ -90,6 +94,9 @@ impl Exits {
                 }
                 None => self.add_transfers(core, &fetched, outcomes.next(), &addressing, transfers).await,
             };
+            if outcome.is_ok() && transfers.len() > first + 1 {
+                outcome = refuse_if_never_fits(core, &mut limits, transfers, first).await;
+            }
             if let Err(interruption) = outcome {
                 transfers.retain(|transfer| transfer.key.id != fetched.key.id);
                 resolved.interruption = Some(interruption);
@@ -161,6 +168,27 @@ impl Exits {
         let mark = if device.is_class() { "" } else { mqe_exits::EXACT_MARK };
         Some((QName::new(&format!("{queue}{}{mark}{device}", self.separator)).ok()?, *self.names.first()?))
     }
+}
+
+/// Replaces the parts of a split message, which begin at `first`, with a refusal of the whole if they can never be
+/// stored together. `limits` keeps the gateway's limits for the next message.
+async fn refuse_if_never_fits(
+    core: &CoreHandle,
+    limits: &mut Option<TotalLimits>,
+    transfers: &mut Vec<Transfer>,
+    first: usize,
+) -> Result<(), Interruption> {
+    let limits = match *limits {
+        Some(limits) => limits,
+        None => *limits.insert(core.query(Core::total_limits).await?),
+    };
+    if let Err(error) = limits.check(needed_capacity(&transfers[first..])) {
+        let detail = format!("with the messages that exits emitted for it, {error}");
+        transfers.truncate(first + 1);
+        transfers[first].explanation = Some(detail.clone());
+        transfers[first].delivery = Delivery::Undeliverable { reason: error.reason(), detail };
+    }
+    Ok(())
 }
 
 /// Returns the transfer for a delivery, after writing a long payload to a file unless it already has one.

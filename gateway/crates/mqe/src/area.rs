@@ -10,6 +10,7 @@
 //! batch before it calls any other method.
 
 mod access;
+mod capacity;
 mod classes;
 mod clear;
 mod counters;
@@ -68,6 +69,8 @@ use crate::{ConnId, DeviceId, DeviceName, RequestId, StoreIdentity, Uid};
 
 pub use crate::released::area::*;
 pub use access::{Access, AccessState, Credential, TOKEN_BYTES_MIN, TokenDigest};
+#[doc(hidden)]
+pub use capacity::TotalLimits;
 pub use classes::{Class, Classes, Policy, QueueFullPolicy, matches};
 pub use clear::PurgeSummary;
 pub use counters::{Counter, Counters, DeferredRefusals};

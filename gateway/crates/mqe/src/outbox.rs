@@ -291,6 +291,21 @@ impl Outbox {
         Ok(stored.id)
     }
 
+    /// Returns whether even an empty outbox would refuse an entry. With a `unit`, the entry must be stored together
+    /// with those that the unit has.
+    #[doc(hidden)]
+    pub fn can_never_hold(&self, target: &str, entry: &OutboxEntry, unit: Option<UnitId>) -> bool {
+        let Some(found) = self.targets.get(target) else { return false };
+        let mut messages = 1;
+        let mut bytes = (entry.envelope().len() + entry.message.payload.len()) as u64;
+        let earlier = unit.and_then(|unit| self.units.get(&unit)).into_iter().flatten();
+        for (.., earlier) in earlier.filter(|(number, ..)| *number == found.number) {
+            messages += 1;
+            bytes += u64::from(earlier.bytes);
+        }
+        messages > found.settings.messages_max || bytes > found.settings.bytes_max
+    }
+
     /// Makes a unit's entries available, after its commit record was added to the batch. Returns the targets
     /// that received entries.
     pub fn on_commit(&mut self, unit: UnitId) -> BTreeSet<String> {

@@ -338,8 +338,14 @@ impl Core {
             return Err(Reason::Q_MGR_QUIESCING);
         }
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
-        let id = self.add_outbox_entry(source, Some(device), &entry, unit, turn)?;
-        Ok(Some(id).filter(|_| put_wait))
+        match self.add_outbox_entry(source, Some(device), &entry, unit, turn) {
+            Ok(id) => Ok(put_wait.then_some(id)),
+            // The unit has only this put, and the messages that exits emitted for it.
+            Err(Reason::Q_FULL) if self.outbox.can_never_hold(source, &entry, Some(unit)) => {
+                Err(Reason::MSG_TOO_BIG_FOR_Q)
+            }
+            Err(reason) => Err(reason),
+        }
     }
 
     /// Adds an entry to an outbox, as part of a unit.
@@ -355,6 +361,9 @@ impl Core {
         result.map_err(|error| {
             tracing::warn!(%error, "cannot add a message to the outbox");
             match error {
+                OutboxError::Full { .. } if self.outbox.can_never_hold(source, entry, None) => {
+                    Reason::MSG_TOO_BIG_FOR_Q
+                }
                 OutboxError::Full { .. } => Reason::Q_FULL,
                 OutboxError::NoTarget { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,
             }

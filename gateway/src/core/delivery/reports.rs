@@ -222,22 +222,25 @@ impl Core {
         let (queue, q_mgr) = message.address(device);
         keep_shared(&md, &body, &mut turn.batch);
         let source = self.source_for(&message.origin_qmgr).or_else(|| self.source_for(&q_mgr));
-        if let (Some(source), Some(unit)) = (source, commit.unit) {
-            let message = DeviceMessage { queue, ..message };
+        let outcome = if let (Some(source), Some(unit)) = (source, commit.unit) {
+            let message = DeviceMessage { queue, ..message.clone() };
             let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
-            return self.add_outbox_entry(&source, None, &entry, unit, turn).map(drop);
-        }
-        let put = TransactionalPut { queue, q_mgr, md: md.clone(), body: body.clone() };
-        let (now, putter, file) =
-            (turn.qmgr_now(), gateway_put_identity(Rights::Admin), message.file.clone());
-        match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch) {
-            Ok(_) => Ok(()),
-            Err(reason) if RefusedBy::Gateway(reason).is_temporary() => Err(reason),
-            Err(reason) => {
+            self.add_outbox_entry(&source, None, &entry, unit, turn).map(drop)
+        } else {
+            let put = TransactionalPut { queue, q_mgr, md: md.clone(), body: body.clone() };
+            let putter = gateway_put_identity(Rights::Admin);
+            let file = message.file.clone();
+            self.queue_manager
+                .put_in_unit_with_file(turn.qmgr_now(), &putter, put, file, commit, &mut turn.batch)
+                .map(drop)
+        };
+        match outcome {
+            Err(reason) if !RefusedBy::Gateway(reason).is_temporary() => {
                 let letter =
                     DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None };
                 self.put_dead_letter(letter, None, commit, turn)
             }
+            outcome => outcome,
         }
     }
 

@@ -37,6 +37,10 @@ pub(crate) fn reply_token(device: &DeviceName, queue: &QName) -> QName {
     QName(Chars::truncated(&text))
 }
 
+pub(super) fn is_reply_token(queue: &QName) -> bool {
+    queue.trimmed().starts_with(TOKEN_PREFIX.as_bytes())
+}
+
 /// Maps each reply token to its device and queue.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyTokens(HashMap<QName, (DeviceName, QName)>);

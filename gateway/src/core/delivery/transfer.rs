@@ -8,7 +8,7 @@ use mq_wire::{
     Coding, DataDescription, Encoding, Feedback, FormatName, Mqdlh, Mqmd, QMgrName, Reason, ReportOptions,
     UserId, Writer,
 };
-use mqe::area::{Counter, EnqueueError, EnqueueOutcome, TraceEventKind};
+use mqe::area::{Counter, EnqueueError, EnqueueOutcome, TotalLimits, TraceEventKind, Usage};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome, TransactionalPut};
 use store::{Commit, Id, UnitId};
@@ -17,6 +17,7 @@ use super::control::is_cancel_queue;
 use super::dead_letter::keep_shared;
 use super::explanation::explanation_header;
 use super::reports::{FALLBACK_EXPIRY, reporter};
+use super::tokens::is_reply_token;
 use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
 };
@@ -85,7 +86,20 @@ impl TransferResult {
     }
 }
 
+/// Returns what these transfers need in the device store.
+pub(crate) fn needed_capacity<'a>(transfers: impl IntoIterator<Item = &'a Transfer>) -> Usage {
+    transfers.into_iter().fold(Usage::default(), |needed, transfer| match &transfer.delivery {
+        Delivery::Device { message, .. } | Delivery::Park { message, .. } => needed.with_message(message),
+        Delivery::Queue { message } if is_reply_token(&message.queue) => needed.with_message(message),
+        _ => needed,
+    })
+}
+
 impl Core {
+    pub(crate) fn total_limits(&self) -> TotalLimits {
+        self.area.total_limits()
+    }
+
     /// Transfers locked messages in order, up to the first that is refused. That message and all later ones
     /// stay locked, because nothing may overtake a message whose outcome is undecided.
     ///

@@ -136,6 +136,17 @@ pub enum EnqueueError {
         /// The user in the message's descriptor.
         user: UserId,
     },
+    /// The message, or all parts of a split message, would exceed a gateway-wide limit even in an empty store.
+    #[doc(hidden)]
+    #[error("it needs {needed} {unit} at once, but [devices] total_{unit}_max is {max}")]
+    NeverFits {
+        /// `messages` or `bytes`.
+        unit: &'static str,
+        /// The amount that the message needs.
+        needed: u64,
+        /// The limit.
+        max: u64,
+    },
     /// The message's tracking options are refused.
     #[doc(hidden)]
     #[error(transparent)]
@@ -158,7 +169,7 @@ impl EnqueueError {
             }
             Self::NoRoom { .. } => Reason::STORAGE_MEDIUM_FULL,
             Self::NotInMemory { .. } => Reason::STORAGE_NOT_AVAILABLE,
-            Self::TooBig { .. } => Reason::MSG_TOO_BIG_FOR_Q,
+            Self::TooBig { .. } | Self::NeverFits { .. } => Reason::MSG_TOO_BIG_FOR_Q,
         }
     }
 

@@ -153,6 +153,7 @@ impl Area {
         shared_bytes: u64,
         excluded: Usage,
     ) -> Result<(), EnqueueError> {
+        self.total_limits().check(Usage { messages: 1, bytes, ..Usage::default() })?;
         let in_full = self.bytes.saturating_sub(excluded.bytes) + bytes;
         let stored = self.stored_bytes().saturating_sub(excluded.bytes).saturating_add(bytes - shared_bytes);
         if in_full.min(stored) > self.settings.total_bytes_max {
