@@ -42,6 +42,10 @@ const VERSION: u8 = 1;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
+/// What a device that is not backing off may still have in a full outbox, while others are. Without this, one
+/// blocked device could fill the outbox and stop the puts of all.
+const OVERFLOW_MAX: LaneUsage = LaneUsage { messages: 8, bytes: 64 << 10 };
+
 /// Returns whether records with this owner id belong to the outbox.
 pub fn is_outbox(owner: OwnerId) -> bool {
     owner.0 & OUTBOX_BITS == OUTBOX_BITS
@@ -123,6 +127,13 @@ struct Backoff {
     tries: u32,
 }
 
+/// The number and total size of the entries with one ordering key, including uncommitted ones.
+#[derive(Debug, Clone, Copy, Default)]
+struct LaneUsage {
+    messages: usize,
+    bytes: u64,
+}
+
 #[derive(Debug)]
 struct Target {
     number: u32,
@@ -132,6 +143,7 @@ struct Target {
     /// The number and total size of the entries in uncommitted units.
     uncommitted: (usize, u64),
     state: TargetState,
+    lanes: BTreeMap<u64, LaneUsage>,
     backoffs: BTreeMap<u64, Backoff>,
     /// The id of the newest entry restored from a backup. Entries up to it may have been put since the
     /// backup, so nothing is put until an operator decides.
@@ -181,6 +193,7 @@ impl Outbox {
             if let Some(target) = outbox.target_by_number(number) {
                 target.bytes += u64::from(bytes);
                 target.entries.insert(message.id, entry);
+                target.add_to_lane(&entry);
             }
         }
         outbox.recover_restored(recovered, batch)?;
@@ -230,6 +243,7 @@ impl Outbox {
             bytes: 0,
             uncommitted: (0, 0),
             state,
+            lanes: BTreeMap::new(),
             backoffs: BTreeMap::new(),
             restored: None,
             settings,
@@ -262,15 +276,16 @@ impl Outbox {
         let bounded = matches!(entry.kind, EntryKind::Put);
         let full = messages >= found.settings.messages_max as usize
             || held + bytes as u64 > found.settings.bytes_max;
-        if bounded && full {
-            return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
-        }
         let ordering_key = match (device, entry.kind) {
             (Some(device), _) => device_ordering_key(device),
             // A full reply-to queue must not hold back the summaries of other applications.
             (None, EntryKind::Report) => digest(&[message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0)),
             (None, _) => 0,
         };
+        let may_overflow = found.may_overflow(ordering_key) && bytes as u64 <= found.settings.bytes_max;
+        if bounded && full && !may_overflow {
+            return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
+        }
         let stored = batch.message(NewMessage {
             unit: Some(unit),
             owner: OwnerId(OUTBOX_BITS | u64::from(found.number)),
@@ -287,6 +302,7 @@ impl Outbox {
         });
         let queued = Entry { location: stored.place, bytes: bytes as u32, ordering_key };
         found.uncommitted = (found.uncommitted.0 + 1, found.uncommitted.1 + bytes as u64);
+        found.add_to_lane(&queued);
         self.units.entry(unit).or_default().push((found.number, stored.id, queued));
         Ok(stored.id)
     }
@@ -327,6 +343,7 @@ impl Outbox {
         for (number, id, entry) in self.units.remove(&unit).unwrap_or_default() {
             if let Some(target) = self.target_by_number(number) {
                 target.remove_uncommitted(&entry);
+                target.remove_from_lane(&entry);
             }
             deletions.push(Deletion { id, place: entry.location });
         }
@@ -387,11 +404,7 @@ impl Outbox {
             return false;
         };
         for id in ids {
-            if let Some(entry) = found.entries.remove(id) {
-                found.bytes -= u64::from(entry.bytes);
-                found.backoffs.remove(&entry.ordering_key);
-                commit.delete(*id, entry.location);
-            }
+            found.delete(*id, commit);
         }
         found.state.committed = number;
         found.state.in_flight.clear();
@@ -402,10 +415,9 @@ impl Outbox {
     /// Deletes an entry that has not been put. Returns `false` if there is no such entry.
     pub fn remove(&mut self, target: &str, id: Id, commit: &mut Commit) -> bool {
         let Some(found) = self.targets.get_mut(target) else { return false };
-        let Some(entry) = found.entries.remove(&id) else { return false };
-        found.bytes -= u64::from(entry.bytes);
-        found.backoffs.remove(&entry.ordering_key);
-        commit.delete(id, entry.location);
+        if !found.delete(id, commit) {
+            return false;
+        }
         let in_flight = found.state.in_flight.len();
         found.state.in_flight.retain(|other| *other != id);
         if found.state.in_flight.len() < in_flight {
@@ -503,6 +515,40 @@ impl Outbox {
 }
 
 impl Target {
+    /// Deletes a committed entry. Returns `false` if there is no such entry.
+    fn delete(&mut self, id: Id, commit: &mut Commit) -> bool {
+        let Some(entry) = self.entries.remove(&id) else { return false };
+        self.bytes -= u64::from(entry.bytes);
+        self.backoffs.remove(&entry.ordering_key);
+        self.remove_from_lane(&entry);
+        commit.delete(id, entry.location);
+        true
+    }
+
+    /// Returns whether an entry with this key is accepted although the outbox is full. See [`OVERFLOW_MAX`].
+    fn may_overflow(&self, ordering_key: u64) -> bool {
+        if self.backoffs.is_empty() || self.backoffs.contains_key(&ordering_key) {
+            return false;
+        }
+        let lane = self.lanes.get(&ordering_key).copied().unwrap_or_default();
+        lane.messages < OVERFLOW_MAX.messages && lane.bytes < OVERFLOW_MAX.bytes
+    }
+
+    fn add_to_lane(&mut self, entry: &Entry) {
+        let lane = self.lanes.entry(entry.ordering_key).or_default();
+        lane.messages += 1;
+        lane.bytes += u64::from(entry.bytes);
+    }
+
+    fn remove_from_lane(&mut self, entry: &Entry) {
+        let Some(lane) = self.lanes.get_mut(&entry.ordering_key) else { return };
+        lane.messages -= 1;
+        lane.bytes -= u64::from(entry.bytes);
+        if lane.messages == 0 {
+            self.lanes.remove(&entry.ordering_key);
+        }
+    }
+
     /// Removes an entry from the uncommitted totals, because its unit has committed or was dropped.
     fn remove_uncommitted(&mut self, entry: &Entry) {
         self.uncommitted =
