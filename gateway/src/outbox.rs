@@ -11,6 +11,7 @@
 
 mod asynchronous;
 mod put;
+mod set_aside;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ use crate::remote::{
     Backoff, DeadLetterWriter, Link, LinkError, RemoteSettings, SyncDirection, SyncKey, SyncLookup,
     SyncQueue, UnitLimit,
 };
-use crate::schema::human;
+use crate::schema::blocking::destination;
+use crate::schema::{Blocked, BlockingMessage, human};
 use crate::settings::PutsWhenStopped;
 use crate::source::{
     DesiredState, Fallback, Optimisation, SourceControl, State, stop_or_pause_requested, wait_to_resume,
@@ -202,9 +204,15 @@ impl OutboxTask {
             let batch = self.next_batch(core).await?;
             if batch.retry_at.is_none() {
                 self.deferral_reason = None;
+                self.control.blocking.clear();
             }
             self.control.set(State::Running, self.deferral_reason.clone(), None);
             if batch.entries.is_empty() {
+                if batch.retry_at.is_none()
+                    && let Some(request) = self.control.blocking.take_request(|_| true)
+                {
+                    request.refuse("it has left the outbox");
+                }
                 let probe_at = clock::instant() + PROBE_EVERY;
                 tokio::select! {
                     biased;
@@ -259,6 +267,7 @@ impl OutboxTask {
         let (mut completed, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
         let mut entries = batch.entries;
         let messages = entries.len() as u64;
+        let ordering_keys = BTreeSet::from_iter(entries.iter().map(|entry| entry.ordering_key));
         let fallback = &mut self.asynchronous_puts;
         let attempt = match open.put_asynchronously(&self.settings, &self.control, fallback, &entries).await {
             Ok(attempt) => attempt,
@@ -288,14 +297,23 @@ impl OutboxTask {
                     continue;
                 }
             };
+            // Earlier batches are settled, and this one has not put the entry, so no queue manager has it.
+            if let Some(request) = self.control.blocking.take_request(|requested| requested == id.to_string())
+                && set_aside::set_aside(core, &self.control, id, &entry, request).await?
+            {
+                continue;
+            }
+            let OutboxEntry { device, q_mgr, .. } = entry;
             let queue = entry.message.queue;
-            let detail = match open.put(&self.settings, &entry, is_device_waiting).await {
+            let (reason, detail) = match open.put(&self.settings, &entry, is_device_waiting).await {
                 Ok(PutResult::Done(completion)) => {
                     counts.add(completion);
                     completed.push(id);
                     continue;
                 }
-                Ok(PutResult::Deferred(reason)) => format!("the destination cannot accept it now: {reason}"),
+                Ok(PutResult::Deferred(reason)) => {
+                    (reason, format!("the destination cannot accept it now: {reason}"))
+                }
                 Ok(PutResult::Refused(reason, detail)) => {
                     match resolve_locally(core, source, id, reason, entry).await? {
                         Ok(local_outcome) => {
@@ -303,8 +321,11 @@ impl OutboxTask {
                             self.control.edit(|report| put::count_local_outcome(local_outcome, report));
                             continue;
                         }
-                        Err(local_reason) => format!(
-                            "refused remotely with {reason} ({detail}), and locally with {local_reason}"
+                        Err(local_reason) => (
+                            reason,
+                            format!(
+                                "refused remotely with {reason} ({detail}), and locally with {local_reason}"
+                            ),
                         ),
                     }
                 }
@@ -312,9 +333,21 @@ impl OutboxTask {
             };
             tracing::info!(source, %id, %queue, why = detail, "outbox entry deferred");
             self.deferral_reason = Some(format!("puts to {queue} are blocked: {detail}"));
+            let blocking = BlockingMessage {
+                id: id.to_string(),
+                blocks: Blocked::Outbox,
+                source: Some(source.clone()),
+                device: device.map(|device| device.to_string()),
+                destination: destination(queue, q_mgr),
+                reason: reason.0,
+                why: detail,
+                last_attempt_ms: clock::now().wall_ms,
+            };
+            self.control.blocking.insert(ordering_key, blocking);
             defer_device_entries(core, source, id).await?;
             held.insert(ordering_key);
         }
+        self.control.blocking.remove(ordering_keys.difference(&held).copied());
         if completed.is_empty() {
             return Ok(open.link.connection.back().await.map_err(LinkError::from));
         }

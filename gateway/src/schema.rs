@@ -4,6 +4,7 @@
 //! Unless it is `#[non_exhaustive]`, copy it into that module and make it `pub(crate)` here before you extend
 //! it.
 
+pub(crate) mod blocking;
 pub(crate) mod connection;
 pub(crate) mod csv;
 mod dead_letters;
@@ -30,6 +31,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use blocking::{Blocked, BlockingMessage};
 pub(crate) use dead_letters::{
     DeadLetter, DeadLetterAction, DeadLetterCause, DeadLetterCauses, DeadLetterFailure, DeadLetterOutcome,
     DeadLetterQuery, DeadLetterRequest, ReDriveRequest,
@@ -120,6 +122,9 @@ pub(crate) struct StatusReport {
     /// The category of each problem, keyed by its text. Not every problem has an entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) problem_kinds: BTreeMap<String, ProblemKind>,
+    /// Up to 100 messages that hold up others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) blocking: Vec<BlockingMessage>,
     /// Every open listener.
     #[serde(default)]
     pub(crate) listening: Vec<ListenerReport>,

@@ -2,15 +2,17 @@
 //!
 //! `listener` is the shared loop, supported by `exits` and `undelivered`. `local` and `remote` implement the
 //! trait. `address` converts a transmission queue message to a device message, and `control` is the interface
-//! for administration. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
+//! for administration. `blocking` and `set_aside` handle a message that holds up the others. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
 
 mod address;
+mod blocking;
 mod control;
 mod exits;
 mod fallback;
 mod listener;
 mod local;
 mod remote;
+mod set_aside;
 mod undelivered;
 
 use std::time::Duration;
@@ -18,6 +20,7 @@ use std::time::Duration;
 use mq_wire::Reason;
 
 pub(crate) use address::{AddressSettings, resolve_delivery};
+pub(crate) use blocking::SetAsideRequest;
 pub(crate) use control::{
     DesiredState, SourceControl, SourceKind, Sources, State, stop_or_pause_requested, wait_to_resume,
 };

@@ -161,12 +161,16 @@ pub(crate) struct DevicePutOptions {
     pub(crate) correlation: Option<Bytes>,
     /// Whether a refused put becomes a dead letter, because its device cannot be notified of the refusal.
     pub(crate) dead_letter_on_refusal: bool,
-    /// The message for that dead letter, if the put was refused before it reached the core.
+    /// The message for a dead letter, if the put was refused before it reached the core.
     pub(crate) refused_body: Option<Box<DevicePutBody>>,
     /// Whether an unauthorised put is refused without a dead letter.
     pub(crate) no_dead_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
     pub(crate) close_on_refusal: bool,
+    /// A digest of the put as the device sent it, by which a repetition is recognised.
+    pub(crate) fingerprint: u32,
+    /// Whether an operator has asked for a dead letter in place of a further wait.
+    pub(crate) is_set_aside: bool,
     pub(crate) exits: ExitEffects,
 }
 

@@ -1,6 +1,7 @@
 //! Handles device commands: requests for messages, puts to the queue manager or another device, and
 //! rejections.
 
+pub(super) mod blocked;
 pub(super) mod hosted;
 pub(super) mod moving;
 pub(super) mod passwords;
@@ -15,6 +16,7 @@ use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{BodyRef, Commit, Id, Record, UnitId};
 
+use self::blocked::PutId;
 use super::command::{
     Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, DevicePutOptions, ExitEffects,
     RejectedMessage,
@@ -87,8 +89,13 @@ impl Core {
         for put in puts {
             let (request, sequence) = (put.request, put.sequence);
             let exit_delay_ms = put.options.exits.retry_after.as_millis() as u32;
-            if retry_ms.is_none() && !self.apply_device_put(conn, put, turn) {
-                retry_ms = Some(busy_retry_ms(conn) + exit_delay_ms);
+            let id = PutId { device: put.device, fingerprint: put.options.fingerprint };
+            if retry_ms.is_none() {
+                if self.apply_device_put(conn, id, put, turn) {
+                    self.blocked_puts.finish(id, &mut turn.batch);
+                } else {
+                    retry_ms = Some(busy_retry_ms(conn) + exit_delay_ms);
+                }
             }
             if let Some(retry_ms) = retry_ms {
                 self.area.put_busy(conn, request, sequence, retry_ms, &mut turn.area_effects);
@@ -97,10 +104,12 @@ impl Core {
     }
 
     /// Applies one put. Returns `false`, without responding, if it was refused temporarily and is still undecided.
-    fn apply_device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
-        let DevicePut { request, sequence, device, body, mut options } = put;
+    fn apply_device_put(&mut self, conn: ConnId, id: PutId, put: DevicePut, turn: &mut Turn) -> bool {
+        let DevicePut { request, sequence, device, mut body, mut options } = put;
+        self.blocked_puts.apply_mark(id, &mut body, &mut options);
         let to = body.as_ref().ok().map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
-        let mut written = self.write_or_dead_letter(device, body, &mut options, true, turn);
+        let can_wait = !options.is_set_aside;
+        let mut written = self.write_or_dead_letter(device, body, &mut options, can_wait, turn);
         // For a dead letter, the outcome is that of the dead-letter queue.
         if let Some(to) = to.filter(|_| written.dead_letter_reason.is_none()) {
             self.inspector.refusals.record_put(device, to, written.outcome.err());
@@ -110,6 +119,12 @@ impl Core {
             Err(reason) => {
                 self.discard_put(&written, turn);
                 if RefusedBy::Gateway(reason).is_temporary() {
+                    let refused = options
+                        .refused_body
+                        .map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
+                    if let (Some(to), None) = (to.or(refused), written.dead_letter_reason) {
+                        self.blocked_puts.record(id, to, reason, options.exits.explanation, turn.now.wall_ms);
+                    }
                     return false;
                 }
                 self.record_refused_put(device, RefusedAction::Put, &written.msg_id, reason);
@@ -302,6 +317,9 @@ impl Core {
             let md = &mut message.descriptor;
             (queue, md.reply_to_q, md.report) = (QName::BLANK, QName::BLANK, ReportOptions::default());
             (q_mgr, md.reply_to_q_mgr, md.msg_type) = (QMgrName::BLANK, QMgrName::BLANK, MsgType::DATAGRAM);
+        }
+        if options.is_set_aside {
+            message.descriptor.report.remove(ReportOptions::DISCARD_MSG);
         }
         self.add_sender_property(device, &mut message)?;
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };

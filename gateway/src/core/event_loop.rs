@@ -19,6 +19,7 @@ use super::delivery::dropped_reports::DroppedReports;
 use super::delivery::outbox::{NextBatch, OutboxTargets};
 use super::delivery::remote::RemoteStates;
 use super::delivery::tokens::ReplyTokens;
+use super::devices::blocked::BlockedPuts;
 use super::devices::moving::PeerLinks;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
@@ -82,6 +83,7 @@ pub(crate) struct Core {
     /// The position of the last submitted batch.
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
+    pub(super) blocked_puts: BlockedPuts,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<DeviceOutput>>>,
     pub(super) last_maintenance: Instant,
     last_write: LastWrite,
@@ -189,6 +191,7 @@ impl Core {
             presence,
             uptime,
             dropped_reports,
+            blocked_puts,
             ..
         } = state;
         let (sender, lanes) = lanes::lanes();
@@ -231,6 +234,7 @@ impl Core {
             replies_checked_at: Position::default(),
             submitted: Position::default(),
             dropped_reports,
+            blocked_puts,
             devices: HashMap::new(),
             last_maintenance: now,
             last_write,

@@ -115,8 +115,8 @@ pub(super) async fn prepare(
                 body
             }),
         };
-        let (request, sequence, device, options) = (*request, put.sequence, *device, options.clone());
-        puts.push(DevicePut { request, sequence, device, body, options });
+        let options = DevicePutOptions { fingerprint: fingerprint(put), ..options.clone() };
+        puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
     let mut outcomes = server.chain.process(messages).await.into_iter();
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
@@ -131,11 +131,22 @@ pub(super) async fn prepare(
             }
             outcome.unwrap_or_else(|reason| put.body = Err(reason));
         }
-        if put.body.is_err() && put.options.dead_letter_on_refusal {
+        if put.body.is_err() {
             put.options.refused_body = original_body(device, submission, names, now_ms).ok().map(Box::new);
         }
     }
     puts
+}
+
+/// Returns a digest of a put's queue and data. It covers only the ends of long data, because every put needs one.
+fn fingerprint(put: &Put) -> u32 {
+    const END_BYTES: usize = 256;
+    let length = put.payload.len();
+    let start = &put.payload[..length.min(END_BYTES)];
+    let end = &put.payload[length.saturating_sub(END_BYTES).max(start.len())..];
+    let digests = [put.queue.trimmed(), start, end].map(mqe::digest);
+    let combined = digests.into_iter().fold(length as u64, |all, digest| all.rotate_left(21) ^ digest);
+    (combined >> 32) as u32 ^ combined as u32
 }
 
 /// Applies the exits' changes to the body of `put`, or returns the reason why they refused it.

@@ -32,7 +32,7 @@ impl OpenConnection {
         batch: &[NextEntry],
     ) -> Result<Attempt, LinkError> {
         // MQSTAT costs as much as one synchronous put.
-        if batch.len() < 2 || !fallback.allows_optimisation() {
+        if batch.len() < 2 || !fallback.allows_optimisation() || control.blocking.has_request() {
             return Ok(Attempt::Skipped);
         }
         let (mut puts, mut has_report) = (Vec::with_capacity(batch.len()), false);

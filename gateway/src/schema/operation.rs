@@ -194,6 +194,11 @@ pub(crate) enum Operation {
         /// The devices and their password hashes.
         devices: Vec<super::DevicePassword>,
     },
+    /// Makes a dead letter of a message that blocks a source, an outbox or a device's puts.
+    SetAside {
+        /// The message's `id` in the `blocking` list of the status.
+        id: String,
+    },
 }
 
 impl Operation {
@@ -217,6 +222,7 @@ impl Operation {
                 let act = if *act == ParkAct::Release { "release" } else { "purge" };
                 ReplayAction::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
             }
+            Self::SetAside { id } => ReplayAction::NotRepeated(vec![id]),
             Self::CancelMessage { message_id } => ReplayAction::NotRepeated(vec![message_id]),
             Self::PurgeDevice { device } => ReplayAction::NotRepeated(vec![device]),
             Self::RemoveMessage { device, id, .. } => ReplayAction::NotRepeated(vec![device, id]),

@@ -3,6 +3,7 @@
 pub(crate) mod backend;
 pub(crate) mod backup_target;
 pub(crate) mod batch;
+mod blocking;
 mod connection;
 pub(crate) mod dead_letters;
 mod deliveries;

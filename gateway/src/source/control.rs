@@ -8,6 +8,7 @@ use mq_wire::QName;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::blocking::Blocking;
 use crate::clock;
 use crate::core::STALLED_AFTER;
 use crate::schema::SourceReport;
@@ -81,6 +82,7 @@ pub(crate) struct SourceControl {
     /// The time of the task's last step, and how long its next step is allowed to wait for work.
     last_step: Mutex<(Instant, Duration)>,
     remote_dead_letters: AtomicU64,
+    pub(crate) blocking: Blocking,
 }
 
 impl SourceControl {
@@ -99,6 +101,7 @@ impl SourceControl {
             report: Mutex::new(report),
             last_step: Mutex::new((clock::instant(), Duration::ZERO)),
             remote_dead_letters: AtomicU64::new(0),
+            blocking: Blocking::default(),
         })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
 use mqe::area::TotalLimits;
-use mqe_exits::{Chain, ChainOutcome};
+use mqe_exits::{Chain, ChainOutcome, ExitMessage};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
@@ -35,6 +35,8 @@ pub(crate) struct ResolvedChunk {
     pub(crate) deliveries: Vec<Transfer>,
     /// The reason why the remaining messages were not processed.
     pub(crate) interruption: Option<Interruption>,
+    /// The first of those messages, if the exits did not pass it.
+    pub(crate) held: Option<ExitMessage>,
 }
 
 impl Exits {
@@ -99,6 +101,7 @@ impl Exits {
             }
             if let Err(interruption) = outcome {
                 transfers.retain(|transfer| transfer.key.id != fetched.key.id);
+                resolved.held = (interruption != Interruption::Recovery).then_some(fetched.message);
                 resolved.interruption = Some(interruption);
                 break;
             }

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mq_wire::QMgrName;
-use mqe_exits::ExitMessage;
+use mqe_exits::{ExitMessage, STOPPED_BY_MSG_EXIT};
 use store::{BodyFile, DiskSpace, Position, SharedBody};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ use super::control::{DesiredState, SourceControl, State, stop_or_pause_requested
 use super::exits::{Exits, ResolvedChunk};
 use super::undelivered::UndeliveredHandler;
 use crate::clock;
-use crate::core::{BatchLimits, CoreHandle, MessageKey, Stopped, Transfer, TransferResult};
+use crate::core::{BatchLimits, CoreHandle, MessageKey, RefusedMessage, Stopped, Transfer, TransferResult};
 
 impl BatchLimits {
     /// Subtracts these messages from the limits, which leaves the allowance for the rest of the batch.
@@ -184,8 +184,10 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     None
                 }
             };
-            if !wait_to_resume(until, &mut desired, &self.stop).await {
-                break;
+            tokio::select! {
+                biased;
+                resumes = wait_to_resume(until, &mut desired, &self.stop) => if !resumes { break },
+                () = self.control.blocking.requested() => {}
             }
         }
         self.queue.close().await;
@@ -258,18 +260,27 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 return interruption;
             }
             if !self.undelivered.is_waiting() {
-                self.control.set(State::Running, None, None);
+                self.set_running();
             }
             let mut limits = self.limits;
             limits.messages_max = next_max.take().unwrap_or(limits.messages_max);
+            if self.control.blocking.has_request() {
+                limits.messages_max = 1;
+            }
             let first = match self.first_chunk(limits, core, desired, pending_counts).await {
                 Ok(first) => first,
                 Err(interruption) => return interruption,
             };
-            let (batch, interruption) = match self.fetch_and_resolve(core, first, limits).await {
-                Ok(resolved) => resolved,
+            match self.set_aside_if_requested(core, &first, pending_counts).await {
+                Ok(true) => continue,
+                Ok(false) => {}
                 Err(interruption) => return interruption,
-            };
+            }
+            let ResolvedChunk { deliveries: batch, interruption, held } =
+                match self.fetch_and_resolve(core, first, limits).await {
+                    Ok(resolved) => resolved,
+                    Err(interruption) => return interruption,
+                };
             if interruption.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
                 // Commit the messages ahead of the failed one as a smaller batch.
                 self.queue.release().await;
@@ -279,11 +290,14 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if !batch.is_empty() {
                 match self.move_batch(batch.into(), pending_counts).await {
                     Ok(BatchOutcome::Complete) => {}
-                    Ok(BatchOutcome::Blocked { movable_count: first, cause }) => {
-                        if first > 0 {
+                    Ok(BatchOutcome::Blocked { movable_count, cause, refused, parts }) => {
+                        if movable_count > 0 {
                             self.queue.release().await;
-                            next_max = Some(first);
+                            next_max = Some(movable_count);
                             continue;
+                        }
+                        if let Some(first) = parts.first().filter(|_| cause != Interruption::DiskFull) {
+                            self.report_blocking(&first.original, refused.reason, refused.detail);
                         }
                         return cause;
                     }
@@ -291,10 +305,20 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 }
             }
             if let Some(interruption) = interruption {
-                self.undelivered.waits_for_exit = matches!(interruption, Interruption::Retry { .. });
+                self.undelivered.waits_for_exit = held.is_some();
+                if let (Some(held), Interruption::Retry { detail, .. } | Interruption::Stop(detail)) =
+                    (&held, &interruption)
+                {
+                    self.report_blocking(held, STOPPED_BY_MSG_EXIT, detail.clone());
+                }
                 return interruption;
             }
         }
+    }
+
+    fn set_running(&self) {
+        self.control.set(State::Running, None, None);
+        self.control.blocking.clear();
     }
 
     /// Waits for the first chunk of a batch, and counts earlier batches as they become durable.
@@ -312,7 +336,10 @@ impl<Q: TransmissionQueue> Listener<Q> {
             }
             // The blocked message was removed from the queue, or its batch turned out to be committed.
             self.undelivered.reset();
-            self.control.set(State::Running, None, None);
+            self.set_running();
+            if let Some(request) = self.control.blocking.take_request(|_| true) {
+                request.refuse("it is no longer on the transmission queue");
+            }
         }
         let mut fetch = std::pin::pin!(self.queue.fetch(ChunkKind::First, limits));
         loop {
@@ -328,14 +355,13 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
     }
 
-    /// Fetches the rest of a batch, each chunk while the exits process the previous one. Returns the messages
-    /// to transfer, and the reason why any others were left.
+    /// Fetches the rest of a batch, each chunk while the exits process the previous one.
     async fn fetch_and_resolve(
         &mut self,
         core: &CoreHandle,
         first: Vec<SourceMessage>,
         limits: BatchLimits,
-    ) -> Result<(Vec<Transfer>, Option<Interruption>), Interruption> {
+    ) -> Result<ResolvedChunk, Interruption> {
         let (mut chunk, mut remaining, mut batch) = (first, limits, Vec::new());
         remaining.subtract(&chunk);
         while !chunk.is_empty() {
@@ -361,18 +387,18 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 }
                 Ok::<_, Interruption>(next)
             };
-            let (ResolvedChunk { deliveries, interruption }, next) = tokio::join!(run_exits, next);
-            batch.extend(deliveries);
-            if interruption.is_some() {
-                return Ok((batch, interruption));
+            let (mut resolved, next) = tokio::join!(run_exits, next);
+            batch.append(&mut resolved.deliveries);
+            if resolved.interruption.is_some() {
+                return Ok(ResolvedChunk { deliveries: batch, ..resolved });
             }
             chunk = next?;
         }
-        Ok((batch, None))
+        Ok(ResolvedChunk { deliveries: batch, ..ResolvedChunk::default() })
     }
 
     /// Transfers a batch, and applies the undelivered rule to refused messages.
-    async fn move_batch(
+    pub(super) async fn move_batch(
         &mut self,
         mut batch: VecDeque<Transfer>,
         pending_counts: &mut PendingCounts,
@@ -396,7 +422,14 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     Err(cause) => {
                         let ahead = batch.iter().take_while(|transfer| transfer.key.id != refused.key.id);
                         let movable_count = ahead.filter(|transfer| transfer.key.part == 0).count();
-                        return Ok(BatchOutcome::Blocked { movable_count, cause });
+                        let parts =
+                            batch.into_iter().filter(|transfer| transfer.key.id == refused.key.id).collect();
+                        return Ok(BatchOutcome::Blocked {
+                            movable_count,
+                            cause,
+                            refused: refused.clone(),
+                            parts,
+                        });
                     }
                 }
             }
@@ -405,19 +438,22 @@ impl<Q: TransmissionQueue> Listener<Q> {
 }
 
 /// The outcome of transferring a batch.
-enum BatchOutcome {
+pub(super) enum BatchOutcome {
     Complete,
     /// A message is blocked. The `movable_count` messages ahead of it can be moved as a smaller batch.
     Blocked {
         movable_count: usize,
         cause: Interruption,
+        refused: RefusedMessage,
+        /// The blocked message, followed by those that exits emitted for it.
+        parts: Vec<Transfer>,
     },
 }
 
 /// The counts of transferred batches that are not durable yet. `status` omits them, because a journal failure
 /// would transfer those messages again.
 #[derive(Default)]
-struct PendingCounts {
+pub(super) struct PendingCounts {
     batches: VecDeque<TransferResult>,
 }
 
@@ -450,7 +486,11 @@ impl PendingCounts {
         }
     }
 
-    fn last_position(&self) -> Option<Position> {
-        self.batches.back().map(|batch| batch.after_durable)
+    pub(super) fn last_batch(&self) -> Option<&TransferResult> {
+        self.batches.back()
+    }
+
+    pub(super) fn last_position(&self) -> Option<Position> {
+        self.last_batch().map(|batch| batch.after_durable)
     }
 }

@@ -451,6 +451,17 @@ impl Outbox {
         Some(wait)
     }
 
+    /// Ends the delay of the entries with this entry's key, so that the next batch may have them.
+    #[doc(hidden)]
+    pub fn end_delay(&mut self, now: Now, target: &str, id: Id) {
+        let Some(found) = self.targets.get_mut(target) else { return };
+        if let Some(backoff) =
+            found.entries.get(&id).and_then(|entry| found.backoffs.get_mut(&entry.ordering_key))
+        {
+            backoff.until = now.instant;
+        }
+    }
+
     /// Returns whether the entry is waiting for any target.
     pub fn has(&self, id: Id) -> bool {
         self.targets.values().any(|target| target.entries.contains_key(&id))

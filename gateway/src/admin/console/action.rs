@@ -117,6 +117,7 @@ fn plan(form: &Fields) -> Result<Plan, Problem> {
         "remove-message" => {
             operate(json!({ "do": action, "device": form.required("device")?, "id": form.required("id")? }))
         }
+        "set-aside" => operate(json!({ "do": action, "id": form.required("id")? })),
         "cancel-message" => operate(json!({ "do": action, "message_id": form.required("message_id")? })),
         "source" => {
             operate(json!({ "do": action, "name": form.required("name")?, "act": form.required("act")? }))

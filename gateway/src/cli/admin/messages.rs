@@ -1,4 +1,5 @@
-//! `messages`: lists the messages waiting for a device, or shows or removes one of them.
+//! `messages`: lists the messages waiting for a device, shows or removes one of them, or sets aside a message that
+//! blocks others.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -52,6 +53,14 @@ pub(in crate::cli) enum MessagesCommand {
         /// Remove the message even if it is in doubt; the device may already have it
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        output: DryRunArgs,
+    },
+    /// Make a dead letter of the message that blocks a source, an outbox or a device's puts
+    #[command(after_help = "Example:\n  mqe-gateway messages set-aside DEV00042:5C0FFEE1")]
+    SetAside {
+        /// The message's id, as shown by `mqe-gateway status` or `devices show`
+        id: String,
         #[command(flatten)]
         output: DryRunArgs,
     },
@@ -119,12 +128,14 @@ pub(in crate::cli) fn run(command: &MessagesCommand) -> anyhow::Result<()> {
         MessagesCommand::Show { message, raw, output } => show(message, *raw, output),
         MessagesCommand::Remove { message: MessageName { device, id }, force, output } => output
             .operate(&Operation::RemoveMessage { device: device.clone(), id: id.clone(), force: *force }),
+        MessagesCommand::SetAside { id, output } => output.operate(&Operation::SetAside { id: id.clone() }),
     }
 }
 
 fn list(device: &str, filter: &MessageFilter, output: &ListingArgs) -> anyhow::Result<()> {
     let (path, service) = (format!("/devices/{}", percent_encode(device)), &output.service);
     if MessagesCommand::has_subcommand(device) && service.get(&path)?.status == 404 {
+        anyhow::ensure!(device != "set-aside", "give the id of the message; `mqe-gateway status` shows it");
         let id = if device == "list" { "" } else { " ID" };
         anyhow::bail!(
             "name a device: `mqe-gateway messages {device} DEVICE{id}`; `devices list --state waiting` lists those with messages"

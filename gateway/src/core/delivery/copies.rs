@@ -98,7 +98,10 @@ impl Core {
                 }
                 Some(ChainOutcome::Held { retry_after, why, .. }) => {
                     let id = copy.descriptor.msg_id;
-                    problem = Some(format!("message {id} to {address} is waiting at member {member}: {why}"));
+                    problem = Some(format!(
+                        "message {id} to {address} is waiting at member {member}: {why}; if the cause cannot be fixed, \
+                         `mqe-gateway deliveries cancel {id}` withdraws it"
+                    ));
                     CopyDecision::Wait(retry_after.unwrap_or(STOPPED_RETRY))
                 }
                 _ => {

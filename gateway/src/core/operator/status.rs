@@ -93,6 +93,7 @@ impl Core {
             area,
             apply_us: (&self.process.apply_us).into(),
             store: self.store_report(),
+            blocking: self.blocked_puts.recent(crate::clock::now().wall_ms),
             ..StatusReport::default()
         };
         if self.queue_manager.dead_letter_queue().is_none() {

@@ -31,6 +31,7 @@ use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::delivery::outbox::OutboxTargets;
 use crate::core::delivery::remote::RemoteStates;
 use crate::core::delivery::tokens::ReplyTokens;
+use crate::core::devices::blocked::BlockedPuts;
 use crate::core::event_loop::Core;
 use crate::core::handle::Generation;
 use crate::core::presence::Presence;
@@ -77,6 +78,7 @@ pub(in crate::core) struct RecoveredState {
     pub(in crate::core) presence: Presence,
     pub(in crate::core) uptime: Uptime,
     pub(in crate::core) dropped_reports: DroppedReports,
+    pub(in crate::core) blocked_puts: BlockedPuts,
     first_position: Position,
 }
 
@@ -122,6 +124,7 @@ impl RecoveredState {
         let tokens = ReplyTokens::recover(&recovered);
         let targets = OutboxTargets::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
+        let blocked_puts = BlockedPuts::recover(&recovered);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let presence = Presence::recover(&recovered);
         let mut enrolment_times = EnrolmentTimes::recover(&recovered);
@@ -139,6 +142,7 @@ impl RecoveredState {
             presence,
             uptime,
             dropped_reports,
+            blocked_puts,
             first_position,
         })
     }

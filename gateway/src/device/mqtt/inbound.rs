@@ -168,6 +168,8 @@ impl InboundPublishes {
                     correlation,
                     dead_letter_on_refusal: !self.refusal_mode.has_reason_code(qos),
                     refused_body: None,
+                    fingerprint: 0,
+                    is_set_aside: false,
                     no_dead_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
                     close_on_refusal: self.refusal_mode.disconnects(qos),
                 };

@@ -11,10 +11,10 @@ use mqe_exits::Chain;
 use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
-use super::backup_target;
 use super::dry_run::RouteContext;
 use super::health::HealthMonitor;
 use super::messages;
+use super::{backup_target, blocking};
 use crate::admin::{AdminService, BackupError, Operators, last_backup};
 use crate::audit::{Actor, Audit};
 use crate::clock;
@@ -116,6 +116,7 @@ impl AdminService for Backend {
             Some(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state))
         }));
         report.add_problems(ProblemKind::Source, blocked_sources);
+        blocking::add_to_status(self, &mut report);
         let core = self.core.query(Core::health).await?;
         let incoming = self.mq_server.incoming.report();
         let (listening, last_backup) = (self.open_listeners.report(), last_backup::read(&self.directory));
@@ -211,6 +212,7 @@ impl Backend {
                 );
             }
         }
+        blocking::add_to_diagnosis(self, &mut diagnosis).await?;
         Ok(diagnosis)
     }
 

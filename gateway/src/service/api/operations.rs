@@ -6,7 +6,7 @@ use mq_wire::ChannelName;
 use store::Position;
 
 use super::backend::Backend;
-use super::{deliveries, messages};
+use super::{blocking, deliveries, messages};
 use crate::channels::{self, ResolveRequest};
 use crate::core::{
     Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand, StateMutation,
@@ -79,6 +79,7 @@ pub(in crate::service) async fn apply_to(
         Operation::CancelMessage { message_id } => {
             return finished(deliveries::cancel(core, &message_id).await);
         }
+        Operation::SetAside { id } => return finished(blocking::set_aside(backend()?, &id).await),
         Operation::DropEntry { source, entry } => {
             StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
         }
@@ -193,6 +194,7 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         Operation::CancelMessage { message_id } => {
             return deliveries::predict_cancel(&backend.core, &message_id).await;
         }
+        Operation::SetAside { id } => return blocking::predict_set_aside(backend, &id).await,
         Operation::DropEntry { source, entry } => Arc::new(move |core| core.predict_drop(&source, &entry)),
         Operation::Park { act, device } => Arc::new(move |core| core.predict_park(act, device.as_deref())),
         Operation::PurgeDevice { device } => Arc::new(move |core| core.predict_purge(&device)),

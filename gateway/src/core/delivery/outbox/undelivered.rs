@@ -56,11 +56,54 @@ impl Core {
             self.refuse_entry(source, id, reason, turn);
             return Ok(LocalOutcome::Refused);
         }
+        self.complete_locally(source, id, reason, entry, None, turn)
+    }
+
+    /// Makes a dead letter of an entry that has not been put, even if its sender allows it to be discarded. A device
+    /// that waits for the entry learns that its put was accepted.
+    pub(crate) fn set_aside_entry(
+        &mut self,
+        source: &str,
+        id: Id,
+        reason: Reason,
+        mut entry: OutboxEntry,
+        explanation: String,
+        turn: &mut Turn,
+    ) -> Result<LocalOutcome, Reason> {
+        if !self.outbox.has(id) {
+            return Ok(LocalOutcome::Gone);
+        }
+        entry.message.descriptor.report.remove(ReportOptions::DISCARD_MSG);
+        self.complete_locally(source, id, reason, entry, Some(explanation), turn)
+    }
+
+    /// Lets the outbox task try an entry now, instead of after its delay.
+    pub(crate) fn retry_outbox_entry(&mut self, source: String, id: Id, turn: &Turn) {
+        self.outbox.end_delay(turn.mqe_now(), &source, id);
+        self.wake_outboxes([source].into());
+    }
+
+    fn complete_locally(
+        &mut self,
+        source: &str,
+        id: Id,
+        reason: Reason,
+        entry: OutboxEntry,
+        explanation: Option<String>,
+        turn: &mut Turn,
+    ) -> Result<LocalOutcome, Reason> {
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        match self.dispose_locally(source, reason, entry, &mut commit, turn) {
+        match self.dispose_locally(source, reason, entry, explanation, &mut commit, turn) {
             Ok(outcome) => {
                 self.outbox.remove(source, id, &mut commit);
+                self.area.on_outbox_entries_completed(
+                    &[id],
+                    None,
+                    &mut commit,
+                    &turn.batch,
+                    &mut turn.area_effects,
+                );
                 self.commit_unit(commit, turn);
                 Ok(outcome)
             }
@@ -90,6 +133,7 @@ impl Core {
         source: &str,
         reason: Reason,
         entry: OutboxEntry,
+        explanation: Option<String>,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
@@ -103,15 +147,8 @@ impl Core {
             LocalOutcome::Discarded
         } else {
             let file = message.file.clone();
-            let letter = DeadLetter {
-                reason,
-                queue,
-                q_mgr,
-                md: md.clone(),
-                body: body.clone(),
-                file,
-                explanation: None,
-            };
+            let letter =
+                DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file, explanation };
             match self.put_dead_letter_only(letter, commit, turn) {
                 Ok(()) => LocalOutcome::DeadLettered,
                 Err(refused) => {
