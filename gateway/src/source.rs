@@ -2,7 +2,7 @@
 //!
 //! `listener` is the shared loop, supported by `exits` and `undelivered`. `local` and `remote` implement the
 //! trait. `address` converts a transmission queue message to a device message, and `control` is the interface
-//! for administration. `blocking` and `set_aside` handle a message that holds up the others. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
+//! for administration. `blocking`, `set_aside` and `waiting` handle a message that holds up the others. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
 
 mod address;
 mod blocking;
@@ -14,6 +14,7 @@ mod local;
 mod remote;
 mod set_aside;
 mod undelivered;
+mod waiting;
 
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ pub(crate) use listener::{Interruption, Listener, SourceMessage};
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
 pub(crate) use undelivered::UndeliveredHandler;
+pub(crate) use waiting::Waiting;
 
 /// The name of the source that drains the re-drive queue.
 pub(crate) const REDRIVE_SOURCE: &str = "(re-drive)";

@@ -15,7 +15,7 @@ use crate::remote::RemoteSettings;
 use crate::settings::{Config, LOCAL_SOURCE};
 use crate::source::{
     DesiredState, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
-    Sources, UndeliveredHandler,
+    Sources, UndeliveredHandler, Waiting,
 };
 use crate::supervisor::Supervisor;
 
@@ -64,6 +64,7 @@ impl SourceTasks {
                 ),
                 control,
                 exits: exits(name == REDRIVE_SOURCE),
+                waiting: Waiting::default(),
                 undelivered: UndeliveredHandler::new(Arc::clone(rule), gateway),
                 limits: limits(config.gateway.batch_messages_max, config.gateway.batch_bytes_max),
                 stop: stop.clone(),
@@ -104,6 +105,7 @@ impl SourceTasks {
                 queue: RemoteQueue::new(settings, store, Arc::clone(&control)),
                 control,
                 exits: exits(false),
+                waiting: Waiting::default(),
                 undelivered: UndeliveredHandler::new(Arc::clone(rule), gateway),
                 limits: limits(section.batch_messages_max, section.batch_bytes_max),
                 stop: stop.clone(),

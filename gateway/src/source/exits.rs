@@ -50,6 +50,10 @@ impl Exits {
         }
     }
 
+    pub(super) fn addressing(&self, q_mgr: QMgrName) -> AddressSettings {
+        AddressSettings { q_mgr, names: Arc::clone(&self.names), refuses_segments: self.refuses_segments }
+    }
+
     /// Runs the exits on the messages, and resolves the destination of each.
     pub(crate) async fn run(
         &self,
@@ -57,11 +61,7 @@ impl Exits {
         q_mgr: QMgrName,
         fetched: Vec<SourceMessage>,
     ) -> ResolvedChunk {
-        let addressing = AddressSettings {
-            q_mgr,
-            names: Arc::clone(&self.names),
-            refuses_segments: self.refuses_segments,
-        };
+        let addressing = self.addressing(q_mgr);
         let mut resolved = ResolvedChunk::default();
         let mut outboxes = Vec::new();
         for fetched in fetched.iter().filter(|_| self.redrives) {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mq_wire::QMgrName;
+use mq_wire::{QMgrName, Reason};
 use mqe_exits::{ExitMessage, STOPPED_BY_MSG_EXIT};
 use store::{BodyFile, DiskSpace, Position, SharedBody};
 use tokio::sync::watch;
@@ -27,8 +27,12 @@ use tokio_util::sync::CancellationToken;
 use super::control::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
 use super::exits::{Exits, ResolvedChunk};
 use super::undelivered::UndeliveredHandler;
+use super::waiting::{BrowseStep, Waiting};
 use crate::clock;
-use crate::core::{BatchLimits, CoreHandle, MessageKey, RefusedMessage, Stopped, Transfer, TransferResult};
+use crate::core::{
+    BatchLimits, CoreHandle, MessageKey, RefusalSource, RefusedMessage, Stopped, Transfer, TransferResult,
+    needed_capacity,
+};
 
 impl BatchLimits {
     /// Subtracts these messages from the limits, which leaves the allowance for the rest of the batch.
@@ -94,6 +98,9 @@ pub(crate) enum ChunkKind {
 
 /// A transmission queue that the listener drains.
 pub(crate) trait TransmissionQueue: Send {
+    /// Identifies a browsed message.
+    type Bookmark: Send;
+
     /// Connects and resolves the last batch, unless the queue is already open. Called before any message is
     /// fetched, and again after each [`Interruption`].
     fn open(&mut self, core: &Arc<CoreHandle>) -> impl Future<Output = Result<(), Interruption>> + Send;
@@ -112,6 +119,15 @@ pub(crate) trait TransmissionQueue: Send {
         &mut self,
         deliveries: VecDeque<Transfer>,
     ) -> impl Future<Output = Result<TransferResult, Interruption>> + Send;
+
+    /// Browses the next messages, without fetching them. No batch may be open.
+    fn browse(&mut self) -> impl Future<Output = Result<BrowseStep<Self::Bookmark>, Interruption>> + Send;
+
+    /// Fetches a browsed message as a batch of its own, unless it has left the queue.
+    fn fetch_browsed(
+        &mut self,
+        bookmark: Self::Bookmark,
+    ) -> impl Future<Output = Result<Option<SourceMessage>, Interruption>> + Send;
 
     /// Returns the name of the queue manager.
     fn q_mgr(&self) -> QMgrName;
@@ -134,6 +150,7 @@ pub(crate) struct Listener<Q> {
     pub(crate) control: Arc<SourceControl>,
     pub(crate) exits: Exits,
     pub(crate) undelivered: UndeliveredHandler,
+    pub(crate) waiting: Waiting,
     pub(crate) limits: BatchLimits,
     pub(crate) stop: CancellationToken,
 }
@@ -184,10 +201,22 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     None
                 }
             };
-            tokio::select! {
-                biased;
-                resumes = wait_to_resume(until, &mut desired, &self.stop) => if !resumes { break },
-                () = self.control.blocking.requested() => {}
+            let stop = self.stop.clone();
+            let control = Arc::clone(&self.control);
+            let resume = async {
+                tokio::select! {
+                    biased;
+                    _ = wait_to_resume(until, &mut desired, &stop) => {}
+                    () = control.blocking.requested() => {}
+                }
+            };
+            if until.is_some() && control.blocking.is_blocked() {
+                self.wait_while_blocked(resume, &mut pending_counts).await;
+            } else {
+                resume.await;
+            }
+            if stop.is_cancelled() {
+                break;
             }
         }
         self.queue.close().await;
@@ -219,12 +248,17 @@ impl<Q: TransmissionQueue> Listener<Q> {
             Interruption::DiskFull => {
                 self.queue.release().await;
                 self.control.set(State::Retrying, Some(DISK_FULL.to_owned()), None);
-                tokio::select! {
-                    () = self.stop.cancelled() => return Interruption::Shutdown,
-                    _ = desired.changed() => {}
-                    // The next batch checks why the wait ended.
-                    _ = core.wait_for_disk_space() => {}
-                }
+                let resume = async {
+                    tokio::select! {
+                        biased;
+                        () = stop.cancelled() => {}
+                        _ = desired.changed() => {}
+                        // The next batch checks why the wait ended.
+                        _ = core.wait_for_disk_space() => {}
+                    }
+                };
+                self.waiting.needed = None;
+                self.wait_while_blocked(resume, pending_counts).await;
             }
             Interruption::Recovery => {}
             _ => self.queue.release().await,
@@ -243,9 +277,6 @@ impl<Q: TransmissionQueue> Listener<Q> {
         let mut next_max = self.undelivered.waits_for_exit.then_some(1);
         loop {
             pending_counts.count_durable(core, &self.control);
-            if core.disk_space() == DiskSpace::Short {
-                return Interruption::DiskFull;
-            }
             if *desired.borrow() != DesiredState::Run {
                 return Interruption::Operator;
             }
@@ -256,6 +287,10 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 () = stop_or_pause_requested(desired) => return Interruption::Operator,
                 opened = self.queue.open(core) => opened,
             };
+            // The queue is open even then, for the cancellations on it.
+            if core.disk_space() == DiskSpace::Short {
+                return Interruption::DiskFull;
+            }
             if let Err(interruption) = opened {
                 return interruption;
             }
@@ -297,6 +332,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
                             continue;
                         }
                         if let Some(first) = parts.first().filter(|_| cause != Interruption::DiskFull) {
+                            let is_at_limit = refused.reason == Reason::Q_SPACE_NOT_AVAILABLE
+                                && refused.refused_by == RefusalSource::Destination;
+                            self.waiting.needed = is_at_limit.then(|| needed_capacity(&parts));
                             self.report_blocking(&first.original, refused.reason, refused.detail);
                         }
                         return cause;
@@ -309,6 +347,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 if let (Some(held), Interruption::Retry { detail, .. } | Interruption::Stop(detail)) =
                     (&held, &interruption)
                 {
+                    self.waiting.needed = None;
                     self.report_blocking(held, STOPPED_BY_MSG_EXIT, detail.clone());
                 }
                 return interruption;
@@ -316,7 +355,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
     }
 
-    fn set_running(&self) {
+    fn set_running(&mut self) {
+        self.waiting = Waiting::default();
         self.control.set(State::Running, None, None);
         self.control.blocking.clear();
     }
@@ -459,7 +499,7 @@ pub(super) struct PendingCounts {
 
 impl PendingCounts {
     /// Stores the counts of a result, and returns the result.
-    fn add(&mut self, mut result: TransferResult) -> TransferResult {
+    pub(super) fn add(&mut self, mut result: TransferResult) -> TransferResult {
         let remaining = std::mem::take(&mut result.remaining);
         let refused = std::mem::take(&mut result.refused);
         let TransferResult { moved, parked, dead_lettered, discarded, after_durable, .. } = result;
@@ -480,7 +520,7 @@ impl PendingCounts {
     }
 
     /// Adds the counts of the durable batches to the source's report.
-    fn count_durable(&mut self, core: &CoreHandle, control: &SourceControl) {
+    pub(super) fn count_durable(&mut self, core: &CoreHandle, control: &SourceControl) {
         while let Some(result) = self.batches.pop_front_if(|batch| core.is_durable(batch.after_durable)) {
             control.count(&result);
         }

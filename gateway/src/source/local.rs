@@ -8,15 +8,16 @@ use std::time::Duration;
 use mq_wire::{Coding, DecodeError, Mqmd, QMgrName, QName, Reader, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::Pattern;
-use qmgr::LockOwner;
+use qmgr::{LockOwner, QueuePosition, QueueView};
 use store::StoreError;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
+use super::waiting::{BrowseStep, CANCELLATION_BYTES_MAX, STEP_MESSAGES_MAX};
 use super::{RETRY_AFTER, SourceControl};
 use crate::core::{
-    BatchLimits, BodyBudget, Command, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey, SourceCommand,
-    Transfer, TransferResult,
+    BatchLimits, BodyBudget, Command, Core, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey,
+    QueueEntry, SourceCommand, Transfer, TransferResult,
 };
 
 /// The interval at which an idle source polls its queue, which shows that it is alive.
@@ -37,6 +38,8 @@ pub(crate) struct LocalQueue {
     core: Option<Arc<CoreHandle>>,
     /// The memory permit for the current batch.
     permit: Option<MemoryPermit>,
+    /// The queues that remain to be browsed, with the position reached in each.
+    to_browse: Vec<(QName, Option<QueuePosition>)>,
 }
 
 impl LocalQueue {
@@ -61,6 +64,7 @@ impl LocalQueue {
             control,
             core: None,
             permit: None,
+            to_browse: Vec::new(),
         }
     }
 
@@ -85,6 +89,26 @@ impl LocalQueue {
         })
     }
 
+    async fn queues_with_messages(&self) -> Result<Vec<QName>, Interruption> {
+        let main_queue = self.queue;
+        let patterns = Arc::clone(&self.extra_queues);
+        if patterns.is_empty() {
+            return Ok(vec![main_queue]);
+        }
+        let is_drained = move |view: &QueueView| {
+            view.name == main_queue
+                || view.transmission && patterns.iter().any(|pattern| pattern.matches(view.name.into()))
+        };
+        let list = move |core: &Core| {
+            core.queue_manager
+                .queues()
+                .filter(|view| view.depth > 0 && is_drained(view))
+                .map(|view| view.name)
+                .collect()
+        };
+        Ok(self.core()?.query(list).await?)
+    }
+
     async fn read(&mut self, locked: Vec<LockedBody>) -> Result<Vec<SourceMessage>, Interruption> {
         let core = Arc::clone(self.core()?);
         // One permit covers the whole batch, until it is transferred.
@@ -106,6 +130,8 @@ impl LocalQueue {
 }
 
 impl TransmissionQueue for LocalQueue {
+    type Bookmark = QueueEntry;
+
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
         if !self.core.as_ref().is_some_and(|current| Arc::ptr_eq(current, core)) {
             // The core has restarted, so the old locks are gone.
@@ -150,6 +176,45 @@ impl TransmissionQueue for LocalQueue {
             self.permit = None;
         }
         Ok(result)
+    }
+
+    async fn browse(&mut self) -> Result<BrowseStep<QueueEntry>, Interruption> {
+        let core = Arc::clone(self.core()?);
+        if self.to_browse.is_empty() {
+            self.to_browse =
+                self.queues_with_messages().await?.into_iter().map(|queue| (queue, None)).collect();
+        }
+        let mut messages = Vec::new();
+        if let Some((queue, after)) = self.to_browse.pop() {
+            let (responder, bodies) = oneshot::channel();
+            let browse = core.update(move |core, turn| {
+                core.browse_queue(queue, after, STEP_MESSAGES_MAX, responder, turn)
+            });
+            // A queue that was deleted meanwhile has no messages.
+            let positions = browse.await?.0.unwrap_or_default();
+            if positions.len() == STEP_MESSAGES_MAX {
+                self.to_browse.push((queue, positions.last().copied()));
+            }
+            let bodies = bodies.await.ok().and_then(Result::ok).unwrap_or_default();
+            for (position, body) in positions.into_iter().zip(bodies) {
+                let entry = QueueEntry { queue, position, id: body.body.id() };
+                // An unreadable message is reported in its turn.
+                if body.length <= CANCELLATION_BYTES_MAX
+                    && let Ok(read) = read_message(self.origin.clone(), body).await
+                {
+                    messages.push((entry, read.message));
+                }
+            }
+        }
+        Ok(BrowseStep { messages, is_last: self.to_browse.is_empty() })
+    }
+
+    async fn fetch_browsed(&mut self, entry: QueueEntry) -> Result<Option<SourceMessage>, Interruption> {
+        let lock_owner = self.lock_owner;
+        let (responder, locked) = oneshot::channel();
+        self.core()?.update(move |core, turn| core.lock_entry(entry, lock_owner, responder, turn)).await?;
+        let locked = locked.await.map_err(|_| Interruption::Recovery)?.unwrap_or_default();
+        Ok(self.read(locked).await?.pop())
     }
 
     fn q_mgr(&self) -> QMgrName {

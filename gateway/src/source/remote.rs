@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mq_client::{ClientError, GetResult};
-use mq_wire::{MsgId, OpenOptions, QMgrName, Reason};
+use mq_wire::{GetOptions, MatchOptions, MsgId, OpenOptions, QMgrName, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use qmgr::ReportMessage;
 
@@ -29,6 +29,7 @@ use self::gets::GetSizer;
 use super::control::{SourceControl, State};
 use super::fallback::{Fallback, Optimisation};
 use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
+use super::waiting::{BrowseStep, CANCELLATION_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
@@ -76,6 +77,8 @@ struct OpenConnection {
     fetched: Vec<(MessageKey, MsgId)>,
     /// The messages whose dead letters or reports were already put in the unit of work.
     handled: HashSet<MessageKey>,
+    /// Whether the handle's browse cursor is in use.
+    is_browsing: bool,
 }
 
 impl RemoteQueue {
@@ -218,6 +221,8 @@ fn is_too_long(error: &ClientError) -> bool {
 const CONNECTION_LOST: &str = "connection lost";
 
 impl TransmissionQueue for RemoteQueue {
+    type Bookmark = MsgId;
+
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
         let same = self.core.as_ref().is_some_and(|current| Arc::ptr_eq(current, core));
         if same && self.open.as_ref().is_some_and(|open| open.link.connection.is_usable()) {
@@ -258,7 +263,8 @@ impl TransmissionQueue for RemoteQueue {
         let sync = self.recover(core, &mut link, queue).await?;
         let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
         let (fetched, handled) = <(Vec<_>, HashSet<_>)>::default();
-        self.open = Some(OpenConnection { link, queue, sync, dead_letters, fetched, handled });
+        self.open =
+            Some(OpenConnection { link, queue, sync, dead_letters, fetched, handled, is_browsing: false });
         Ok(())
     }
 
@@ -371,6 +377,39 @@ impl TransmissionQueue for RemoteQueue {
                 self.in_doubt = Some((number, prepared.result));
                 Err(self.disconnect_and_retry(failure))
             }
+        }
+    }
+
+    async fn browse(&mut self) -> Result<BrowseStep<MsgId>, Interruption> {
+        let mut step = BrowseStep { messages: Vec::new(), is_last: true };
+        let Some(open) = &mut self.open else { return Ok(step) };
+        for _ in 0..STEP_MESSAGES_MAX {
+            let (md, mut gmo) = open.link.next_message_options(None);
+            gmo.options.remove(GetOptions::SYNCPOINT);
+            gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
+            gmo.options |= if open.is_browsing { GetOptions::BROWSE_NEXT } else { GetOptions::BROWSE_FIRST };
+            let got = match open.link.connection.get(open.queue, md, gmo, CANCELLATION_BYTES_MAX as u32).await
+            {
+                Ok(got) => got,
+                Err(error) => return Err(self.disconnect_and_retry(error.into())),
+            };
+            open.is_browsing = got.is_some();
+            let Some(got) = got else { return Ok(step) };
+            if got.total_length as usize <= CANCELLATION_BYTES_MAX {
+                step.messages.push((got.md.msg_id, ExitMessage::new(self.origin.clone(), got.md, got.data)));
+            }
+        }
+        Ok(BrowseStep { is_last: false, ..step })
+    }
+
+    async fn fetch_browsed(&mut self, msg_id: MsgId) -> Result<Option<SourceMessage>, Interruption> {
+        let Some(open) = &mut self.open else { return Ok(None) };
+        let (mut md, mut gmo) = open.link.next_message_options(None);
+        md.msg_id = msg_id;
+        gmo.match_options = MatchOptions::MSG_ID;
+        match open.link.connection.get(open.queue, md, gmo, CANCELLATION_BYTES_MAX as u32).await {
+            Ok(got) => Ok(got.map(|got| self.accept(got))),
+            Err(error) => Err(self.disconnect_and_retry(error.into())),
         }
     }
 

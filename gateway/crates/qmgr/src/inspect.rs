@@ -59,23 +59,31 @@ impl QueueManager {
 
     /// Deletes a message that [`Self::may_take`] has just accepted, in a unit that is about to commit.
     #[doc(hidden)]
-    pub fn take_at(
+    pub fn take_at(&mut self, now: Now, queue: QName, position: QueuePosition, commit: &mut Commit) {
+        // The lock lasts only for this call, so its owner is irrelevant.
+        const OWNER: LockOwner = LockOwner(0);
+        if let Some(locked) = self.lock_at(now, queue, position, OWNER) {
+            self.take_locked(OWNER, &[locked.id], commit);
+        }
+    }
+
+    /// Locks a message that [`Self::may_take`] has just accepted.
+    #[doc(hidden)]
+    pub fn lock_at(
         &mut self,
         now: Now,
         queue: QName,
         QueuePosition(key): QueuePosition,
-        commit: &mut Commit,
-    ) {
-        // The lock lasts only for this call, so its owner is irrelevant.
-        const OWNER: LockOwner = LockOwner(0);
-        let Some(number) = self.directory.number(queue) else { return };
-        let Some(local) = self.directory.local_mut(number) else { return };
-        let Some(entry) = local.remove(key) else { return };
+        lock_owner: LockOwner,
+    ) -> Option<LockedMessage> {
+        let number = self.directory.number(queue)?;
+        let local = self.directory.local_mut(number)?;
+        let entry = local.remove(key)?;
         local.uncommitted_gets += 1;
         let id = self.held.add(HeldMessage { queue: number, key, entry });
-        self.locks.insert((OWNER, id));
+        self.locks.insert((lock_owner, id));
         self.monitor_gets(now, number, [id].into_iter());
-        self.take_locked(OWNER, &[id], commit);
+        Some(LockedMessage::new(key, &entry))
     }
 
     /// Checks that a local queue would accept a message of this length now.

@@ -32,7 +32,20 @@ pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
     queue.trimmed() == CANCEL_QUEUE.as_bytes()
 }
 
+/// Returns the text of a cancellation, which should be a MsgId.
+fn cancellation_text(request: &DeviceMessage) -> String {
+    let description =
+        DataDescription { format: FormatName::STRING, ..DataDescription::from_md(&request.descriptor) };
+    as_text(&request.payload[..request.payload.len().min(CANCEL_BYTES_MAX)], description).unwrap_or_default()
+}
+
 impl Core {
+    /// Returns whether a message to the cancel queue would be accepted now.
+    pub(crate) fn would_cancel(&self, request: &DeviceMessage) -> bool {
+        let msg_id = parse_msg_id(&cancellation_text(request));
+        msg_id.is_ok_and(|msg_id| self.area.check_cancellation(msg_id, request, None).is_ok())
+    }
+
     /// Accepts a message to the cancel queue as part of a unit. Returns the reports that it requests.
     pub(super) fn accept_cancellation(
         &mut self,
@@ -40,10 +53,7 @@ impl Core {
         unit: UnitId,
         turn: &Turn,
     ) -> Result<Vec<RequestedReport>, Refusal> {
-        let description =
-            DataDescription { format: FormatName::STRING, ..DataDescription::from_md(&request.descriptor) };
-        let text = as_text(&request.payload[..request.payload.len().min(CANCEL_BYTES_MAX)], description);
-        let parsed = parse_msg_id(&text.unwrap_or_default());
+        let parsed = parse_msg_id(&cancellation_text(request));
         let message_id = parsed.as_ref().ok().map(ToString::to_string);
         let accepted = match parsed {
             Ok(msg_id) => self

@@ -100,6 +100,10 @@ impl Core {
         self.area.total_limits()
     }
 
+    pub(crate) fn has_room(&self, needed: Usage) -> bool {
+        self.area.has_room(needed)
+    }
+
     /// Transfers locked messages in order, up to the first that is refused. That message and all later ones
     /// stay locked, because nothing may overtake a message whose outcome is undecided.
     ///

@@ -4,7 +4,7 @@
 use mq_wire::{QMgrName, QName, Reason};
 use mqe::DeviceName;
 use mqe::area::Role;
-use qmgr::{QueuePosition, Rights, RouteOutcome, TransactionalPut};
+use qmgr::{LockOwner, QueuePosition, Rights, RouteOutcome, TransactionalPut};
 use store::{BodyFile, Commit, Id, UnitId};
 use tokio::sync::oneshot;
 
@@ -72,6 +72,21 @@ impl Core {
         let (positions, messages) = messages.take(messages_max).unzip();
         self.reply_with_locked_messages(Ok(messages), bodies, turn);
         Ok(positions)
+    }
+
+    /// Locks a message if it is still on its queue, and sends its body to `bodies`.
+    pub(crate) fn lock_entry(
+        &mut self,
+        QueueEntry { queue, position, id }: QueueEntry,
+        lock_owner: LockOwner,
+        bodies: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
+        turn: &mut Turn,
+    ) {
+        let now = turn.qmgr_now();
+        let locked = self.queue_manager.may_take(now, queue, position, id);
+        let locked =
+            locked.map(|()| Vec::from_iter(self.queue_manager.lock_at(now, queue, position, lock_owner)));
+        self.reply_with_locked_messages(locked, bodies, turn);
     }
 
     /// Resolves the id of a device that exists, or that its first message would create.

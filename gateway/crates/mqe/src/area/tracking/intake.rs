@@ -96,22 +96,34 @@ impl Area {
         request: &DeviceMessage,
         unit: UnitId,
     ) -> Result<(), TrackingError> {
-        let user = request.descriptor.user_identifier;
-        let stored = self.tracking.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
-        let staged =
-            self.staged_messages(unit).map(|(.., record)| record).filter(|record| record.msg_id == msg_id);
-        let is_sender = stored.chain(staged).map(|record| record.user == user && !user.is_blank()).min();
-        let is_sender = is_sender.ok_or_else(|| self.missing_record(msg_id))?;
-        let mut allowed = self.tracking.rules.iter().flat_map(|rules| &rules.cancel_users);
-        if !is_sender && !allowed.any(|pattern| matches(pattern.trimmed(), user.trimmed())) {
-            return Err(TrackingError::NotSender(user));
-        }
+        self.check_cancellation(msg_id, request, Some(unit))?;
         let change = Staged::Cancellation {
             msg_id,
             request_id: request.descriptor.msg_id,
             reply: reply_envelope(request),
         };
         self.tracking.staged.entry(unit).or_default().changes.push(change);
+        Ok(())
+    }
+
+    /// Checks that the message has a record, which may be one in `unit`, and that the request's user may cancel it.
+    #[doc(hidden)]
+    pub fn check_cancellation(
+        &self,
+        msg_id: MsgId,
+        request: &DeviceMessage,
+        unit: Option<UnitId>,
+    ) -> Result<(), TrackingError> {
+        let user = request.descriptor.user_identifier;
+        let stored = self.tracking.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
+        let staged = unit.into_iter().flat_map(|unit| self.staged_messages(unit)).map(|(.., record)| record);
+        let staged = staged.filter(|record| record.msg_id == msg_id);
+        let is_sender = stored.chain(staged).map(|record| record.user == user && !user.is_blank()).min();
+        let is_sender = is_sender.ok_or_else(|| self.missing_record(msg_id))?;
+        let mut allowed = self.tracking.rules.iter().flat_map(|rules| &rules.cancel_users);
+        if !is_sender && !allowed.any(|pattern| matches(pattern.trimmed(), user.trimmed())) {
+            return Err(TrackingError::NotSender(user));
+        }
         Ok(())
     }
 

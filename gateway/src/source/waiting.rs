@@ -1,0 +1,125 @@
+//! What a source does while its next message cannot be stored: it applies the cancellations behind that message,
+//! which may free the space that it needs, and notices when there is room.
+//!
+//! A cancellation overtakes other messages only if its own message is stored already. Any other keeps its place,
+//! because its message may be among those ahead of it.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use mq_wire::MsgId;
+use mqe::area::Usage;
+use mqe_exits::ExitMessage;
+
+use super::address::{original_destination, resolve_delivery};
+use super::listener::{Interruption, Listener, PendingCounts, TransmissionQueue};
+use crate::clock;
+use crate::core::{CoreHandle, Delivery, is_cancel_queue};
+
+/// The number of messages that one step browses.
+pub(super) const STEP_MESSAGES_MAX: usize = 200;
+/// The length above which a message is not read to see whether it is a cancellation.
+pub(super) const CANCELLATION_BYTES_MAX: usize = 4_096;
+/// The pause after the end of the queue.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a step, as a multiple of its duration. It limits the cost of searching a long queue.
+const PAUSE_FACTOR: u32 = 4;
+const REFUSED_MAX: usize = 10_000;
+
+/// The result of one step of browsing a transmission queue.
+pub(crate) struct BrowseStep<B> {
+    /// The messages of up to [`CANCELLATION_BYTES_MAX`], each with the means to fetch it.
+    pub(super) messages: Vec<(B, ExitMessage)>,
+    /// Whether the next step starts at the front again.
+    pub(super) is_last: bool,
+}
+
+/// The state of a source's wait.
+#[derive(Debug, Default)]
+pub(crate) struct Waiting {
+    /// What the blocked message needs, if it waits for a gateway-wide limit.
+    pub(super) needed: Option<Usage>,
+    next_step: Option<Instant>,
+    /// The cancellations that the exits did not pass. They are not offered to them again before their turn.
+    refused: HashSet<MsgId>,
+}
+
+impl<Q: TransmissionQueue> Listener<Q> {
+    /// Applies cancellations until `resume` completes, or the blocked message has room.
+    pub(super) async fn wait_while_blocked(
+        &mut self,
+        resume: impl Future<Output = ()>,
+        pending_counts: &mut PendingCounts,
+    ) {
+        let mut resume = std::pin::pin!(resume);
+        let stop = self.stop.clone();
+        loop {
+            let next_step = self.waiting.next_step.unwrap_or_else(clock::instant);
+            tokio::select! {
+                biased;
+                () = &mut resume => return,
+                () = clock::sleep_until(Some(next_step)) => {}
+            }
+            let started = clock::instant();
+            // Only a shutdown interrupts a step, because it may have a unit of work open.
+            let outcome = stop.run_until_cancelled(self.search_step(pending_counts)).await;
+            self.queue.release().await;
+            let now = clock::instant();
+            let pause = if outcome == Some(Ok(false)) { Duration::ZERO } else { SEARCH_INTERVAL };
+            self.waiting.next_step = Some(now + pause + (now - started) * PAUSE_FACTOR);
+            if let Some(needed) = self.waiting.needed
+                && self.core.query(move |core| core.has_room(needed)).await.is_ok_and(|has_room| has_room)
+            {
+                self.waiting.needed = None;
+                return;
+            }
+        }
+    }
+
+    /// Applies the cancellations among the next messages. Returns whether the search has reached the end.
+    async fn search_step(&mut self, pending_counts: &mut PendingCounts) -> Result<bool, Interruption> {
+        let core = self.core.live_connection().await?;
+        pending_counts.count_durable(&core, &self.control);
+        let BrowseStep { messages, is_last } = self.queue.browse().await?;
+        for (bookmark, message) in messages {
+            let id = message.descriptor().msg_id;
+            let is_new = !self.waiting.refused.contains(&id) && self.waiting.refused.len() < REFUSED_MAX;
+            if is_new
+                && self.may_overtake(&core, message).await?
+                && !self.cancel(&core, bookmark, pending_counts).await?
+            {
+                self.queue.release().await;
+                self.waiting.refused.insert(id);
+            }
+        }
+        Ok(is_last)
+    }
+
+    async fn may_overtake(&self, core: &CoreHandle, message: ExitMessage) -> Result<bool, Interruption> {
+        if !is_cancel_queue(&original_destination(&message).0) {
+            return Ok(false);
+        }
+        let addressing = self.exits.addressing(self.queue.q_mgr());
+        match resolve_delivery(message.clone(), &addressing, &message, 0) {
+            Delivery::Queue { message } => Ok(core.query(move |core| core.would_cancel(&message)).await?),
+            _ => Ok(false),
+        }
+    }
+
+    /// Fetches a cancellation, runs the exits and applies it. Returns `false` if it stays on the queue.
+    async fn cancel(
+        &mut self,
+        core: &CoreHandle,
+        bookmark: Q::Bookmark,
+        pending_counts: &mut PendingCounts,
+    ) -> Result<bool, Interruption> {
+        let Some(fetched) = self.queue.fetch_browsed(bookmark).await? else { return Ok(true) };
+        let transfers = self.exits.run(core, self.queue.q_mgr(), vec![fetched]).await.deliveries;
+        let is_cancellation = |delivery: &Delivery| matches!(delivery, Delivery::Queue { message } if is_cancel_queue(&message.queue));
+        if !transfers.first().is_some_and(|first| is_cancellation(&first.delivery)) {
+            return Ok(false);
+        }
+        let result = pending_counts.add(self.queue.transfer(transfers.into()).await?);
+        Ok(result.remaining.is_empty())
+    }
+}
