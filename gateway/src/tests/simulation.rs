@@ -119,6 +119,8 @@ fn outcomes(run: &Run) -> Vec<String> {
         Event::Stored { .. } => Some("Stored".to_owned()),
         Event::Presence { event, .. } => Some(format!("Presence({event})")),
         Event::Recorded { state, .. } => Some(format!("Recorded({state})")),
+        Event::Stall { blocks, .. } => Some(format!("Stall({blocks:?})")),
+        Event::Remedy(command) => Some(format!("Remedy({command})")),
         Event::Restart { .. } => Some("Restart".to_owned()),
         event @ (Event::Accepted
         | Event::Refused

@@ -143,6 +143,8 @@ impl Device {
 
         let reaction = match message.reaction {
             Reaction::Crash => return Err(io::Error::other("the firmware crashed")),
+            Reaction::Ignore if self.config().mqtt().is_some_and(|client| client.qos > 0) => Reaction::Ignore,
+            Reaction::Ignore => Reaction::Store,
             Reaction::Release(times) if earlier >= times as usize => Reaction::Store,
             reaction if self.config().can_refuse() => reaction,
             _ => Reaction::Store,
@@ -163,6 +165,8 @@ impl Device {
 fn destination_queue(message: &Message) -> &'static str {
     if matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. }) {
         "UNKNOWN"
+    } else if message.is_for_closed_queue {
+        "CLOSED"
     } else {
         "SALES"
     }

@@ -115,7 +115,13 @@ impl Disk {
     }
 
     fn sync(&self, state: &mut State) {
-        for (position, ops) in self.journal.process_jobs() {
+        for (position, mut ops) in self.journal.process_jobs() {
+            for op in &mut ops {
+                // A handle would keep the file on the disk.
+                if let Op::Message(_, message) = op {
+                    message.file = None;
+                }
+            }
             state.synced.extend_from_slice(&ops);
             state.content.replay(position, ops);
         }

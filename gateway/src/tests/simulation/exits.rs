@@ -13,13 +13,13 @@ use super::application::{PROPERTY, to_mq};
 use super::feature::Feature;
 use super::history::Event;
 use super::run::Run;
-use super::scenario::{EXIT_TIME_LIMIT_MS, device_name};
+use super::scenario::{EXIT_TIME_LIMIT_MS, RETRIES_MAX, device_name};
 use super::workload::{EXIT_EXPIRY, ExitAction, Message, Route, SUFFIX, find_tag};
 use super::world::FAULT_PERIOD;
 
 /// The time at which the cause of the permanent refusals and failures is repaired, after the other faults
 /// have stopped.
-const REPAIRED_AT: Duration = FAULT_PERIOD.saturating_add(Duration::from_secs(5));
+pub(super) const REPAIRED_AT: Duration = FAULT_PERIOD.saturating_add(Duration::from_secs(5));
 
 pub(super) fn registry(run: &Arc<Run>) -> Registry {
     let (exit, mut registry) = (Arc::new(ScriptedExit(Arc::clone(run))), Registry::with_shipped());
@@ -78,7 +78,8 @@ impl ReceiveExit for ScriptedExit {
             if planned.has_property {
                 message.set_property(PROPERTY, planned.number as i32)?;
             }
-            let retries = !self.0.faults_have_stopped() && super::context::chance(20);
+            let retries =
+                !self.0.faults_have_stopped() && cx.attempt() <= RETRIES_MAX && super::context::chance(20);
             return Ok(if retries { ExitResponse::retry("scripted retry") } else { ExitResponse::Ok });
         } else if self.receives_copies() && message.is_for_group() && planned.recipients().len() > 1 {
             message.remove_property(PROPERTY)?;
@@ -86,6 +87,10 @@ impl ReceiveExit for ScriptedExit {
         match planned.exit {
             ExitAction::Retry(attempts) if self.should_stop(planned, attempts) => {
                 return Ok(ExitResponse::retry("scripted retry"));
+            }
+            ExitAction::RetryForever => {
+                self.0.record(planned.number, Event::RetriedByExit);
+                return Ok(ExitResponse::retry("scripted endless retry"));
             }
             ExitAction::Split(count) => {
                 for part in &self.0.scenario.messages[planned.number + 1..][..count] {

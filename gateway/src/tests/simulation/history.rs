@@ -9,6 +9,7 @@ use store::{Id, Op, UnitId};
 
 use super::disk::Disk;
 use super::workload::find_tag;
+use crate::schema::Blocked;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReportKind {
@@ -61,6 +62,8 @@ pub(super) enum Event {
         device: Option<usize>,
         state: String,
     },
+    /// The operator tried to set the message aside at its source while faults were injected.
+    SetAsideEarly,
     /// A record with the message's data became durable.
     Written {
         host: &'static str,
@@ -86,6 +89,17 @@ pub(super) enum Event {
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
     ParkedReleased,
+    /// The operator tried to set aside a put or report of a device while faults were injected.
+    PutSetAsideEarly {
+        device: String,
+    },
+    /// `status` named a message that blocks others.
+    Stall {
+        id: String,
+        blocks: Blocked,
+    },
+    /// The operator successfully ran a command that `status` gave.
+    Remedy(String),
     /// The operator asked to move the roaming device to the other gateway.
     MoveRequested,
     /// The totals of a service matched a recount of its disk.
@@ -116,6 +130,8 @@ pub(super) struct History {
     pub(super) has_violation: bool,
     /// The time of the last event other than a recount.
     pub(super) last_activity: Duration,
+    /// The time at which a message last left a disk.
+    pub(super) last_deletion: Duration,
     disks: Vec<WatchedDisk>,
 }
 
@@ -138,6 +154,9 @@ impl History {
         self.has_violation |= matches!(event, Event::Violation(_));
         if event != Event::Recounted {
             self.last_activity = self.now;
+        }
+        if matches!(event, Event::Deleted { .. }) {
+            self.last_deletion = self.now;
         }
         self.entries.push(Entry { at: self.now, message, event });
     }

@@ -8,9 +8,12 @@
 //! 5. Each device's presence events form an unbroken chain.
 //! 6. Delivery records agree with the devices, and a copy is withdrawn only for a cause.
 //!
+//! 7. A message is refused for good, or set aside, only if it could never succeed or the operator chose to.
+//!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
 
+mod blocked;
 mod order;
 mod outcome;
 mod presence;
@@ -83,6 +86,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
     // A run that has stopped early has messages without an outcome.
     if observed.is_empty() {
         model.check_device_puts();
+        model.check_refused_splits();
         model.check_outcomes(counters);
         model.check_records(counters);
         model.check_backlog(counters);
@@ -149,8 +153,10 @@ impl Model<'_> {
         {
             let has_arrived = self.events[message.number].iter().any(|event| match event {
                 // `check_device_puts` checks the dead letters of puts that never reached the exit.
-                Event::DeadLetter { .. } => !matches!(message.route, Route::FromDevice { .. }),
-                _ => matches!(event, Event::Read { .. } | Event::Retrieved | Event::Report(_)),
+                Event::DeadLetter { .. } | Event::Report(_) => {
+                    message.sender().is_none() && !self.is_refused_whole(message)
+                }
+                _ => matches!(event, Event::Read { .. } | Event::Retrieved),
             });
             self.require(message, !has_arrived, "an exit discarded it, but it has another outcome");
         }
@@ -163,6 +169,7 @@ impl Model<'_> {
             let may_be_gone = message.expiry.is_some_and(|expiry| expiry.as_secs() < 3_600)
                 || self.scenario.has(Feature::AgeLimit)
                 || self.scenario.has(Feature::GatewayLimit) && !self.scenario.has(Feature::FleetRule)
+                || self.count(message, &Event::SetAsideEarly) > 0
                 || self.count(message, &Event::CancelRequested) > 0;
             copies = copies.start() + if may_be_gone { 0 } else { CROWD }..=copies.end() + CROWD;
         }
@@ -196,6 +203,8 @@ impl Model<'_> {
             let has_cause = to_unknown_queue
                 || message.defect.is_some()
                 || exceeds_outbox
+                || self.may_exceed_retry_limit(message)
+                || self.may_be_set_aside(message)
                 || self.count(message, &Event::StoppedByExit) > 0
                 || guarantee == Guarantee::AtMostOnce
                     && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)));

@@ -2,6 +2,8 @@
 //! unblocks the queues that it blocked, and fixes the problems that `status`, `devices list` and `park list`
 //! show. Everything else must recover automatically.
 
+mod remedies;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +62,9 @@ impl Operator<'_> {
             if let Some(peer) = self.host.peer_name().filter(|_| chance(20)) {
                 self.move_roaming_device(peer).await;
             }
+            if run.scenario.has(SetAside) {
+                self.set_aside_at_random().await;
+            }
             if self.host.is_gateway() {
                 self.act_at_random().await;
             }
@@ -72,10 +77,7 @@ impl Operator<'_> {
         }
         loop {
             if let Some(status) = self.read_status().await {
-                if self.host.is_gateway() {
-                    self.fix_reported_problems(&status).await;
-                }
-                self.restore_devices().await;
+                self.fix_reported_problems(&status).await;
                 if run.is_settled() && crowd_copies(&status.report) > 0 {
                     for device in crowd() {
                         self.operate(Operation::PurgeDevice { device }).await;
@@ -312,47 +314,6 @@ impl Operator<'_> {
         Some(Status { at, report, health, diagnoses, records, recount: self.recount().await })
     }
 
-    async fn fix_reported_problems(&self, status: &Status) {
-        let is_named =
-            |reason: &String| status.report.problems.iter().any(|problem| problem.contains(reason));
-        let halted =
-            status.report.sources.iter().filter(|source| ["STOPPED", "PAUSED"].contains(&&*source.state));
-        if let Some(reason) =
-            halted.filter_map(|source| source.reason.as_ref()).find(|reason| is_named(reason))
-        {
-            if reason.starts_with("by rule") {
-                self.reload(None).await;
-                self.operate(Operation::AddDevice { device: device_name(REMOVED_DEVICE) }).await;
-            }
-            self.control_sources(SourceAct::Start).await;
-        }
-        for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
-            if parked.device == status.report.gateway {
-                self.reload(None).await;
-                self.host.run.record_global(Event::ParkedReleased);
-            }
-            self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await;
-        }
-    }
-
-    /// Undoes what keeps devices from receiving their messages.
-    async fn restore_devices(&self) {
-        let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
-        let unknown = device_name(UNKNOWN_DEVICE);
-        if self.host.is_gateway() && !devices.items.iter().any(|device| device.name == unknown) {
-            self.operate(Operation::AddDevice { device: unknown }).await;
-        }
-        for device in devices.items.into_iter().filter(|device| device.moving.is_none()) {
-            if device.name == device_name(REMOVED_DEVICE) && device.waiting > 0 {
-                self.remove_device(RemoveMode::Return).await;
-            } else if device.paused {
-                self.operate(Operation::ResumeDevice { device: device.name }).await;
-            } else if device.state.starts_with("disabled") {
-                self.operate(Operation::EnableDevice { device: device.name }).await;
-            }
-        }
-    }
-
     async fn remove_device(&self, mode: RemoveMode) {
         self.operate(Operation::RemoveDevice { device: device_name(REMOVED_DEVICE), mode, force: false })
             .await;
@@ -368,11 +329,14 @@ impl Operator<'_> {
         self.operate(Operation::Reload { remove: None, dry_run: false }).await;
     }
 
-    async fn operate(&self, operation: Operation) {
-        self.host.run.record_global(Event::Note(format!("{operation:?}")));
-        if let Err(error) = self.admin.operate(operation).await {
+    /// Returns whether the operation succeeded.
+    async fn operate(&self, operation: Operation) -> bool {
+        self.host.run.record_global(Event::Note(format!("{}: {operation:?}", self.host.name)));
+        let outcome = self.admin.operate(operation).await;
+        if let Err(error) = &outcome {
             self.host.run.record_global(Event::Note(format!("the operation failed: {error}")));
         }
+        outcome.is_ok()
     }
 
     /// Returns whether the queue was altered.

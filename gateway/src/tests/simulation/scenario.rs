@@ -27,6 +27,7 @@ pub(super) const CROWD: u64 = 40;
 /// The password that MQTT devices send. It is ignored until the operator imports it.
 pub(super) const PASSWORD: &str = "short";
 pub(super) const RELEASES_MAX: u32 = 3;
+pub(super) const RETRIES_MAX: u32 = 3;
 pub(super) const EXIT_TIME_LIMIT_MS: u64 = 400;
 /// The size of the outbox in a run with invalid messages. It is below that of a large message.
 pub(super) const OUTBOX_BYTES_MAX: usize = 16_000;
@@ -129,9 +130,11 @@ impl Scenario {
         scenario.choose_devices();
         scenario.segment_bytes = pick(&[64 << 10, 64 << 10, 256 << 10]);
         scenario.settings = scenario.choose_settings();
+        let retry_limit =
+            if scenario.has(RetryLimit) { format!("retries_max = {RETRIES_MAX}\n") } else { String::new() };
         scenario.exit_settings = format!(
             "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'scripted'\n\
-             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n{}\n[mqtt]\nack_seconds_max = 8\n",
+             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n{}\n{retry_limit}[mqtt]\nack_seconds_max = 8\n",
             pick(&["dead-letter", "dead-letter", "pass", "stop", "retry"]),
             pick(&["", "", "concurrency = 4"]),
         );
@@ -248,6 +251,9 @@ impl Scenario {
             OperatorSends,
             LetterRetries,
             InvalidMessages,
+            Blockers,
+            SetAside,
+            Ignoring,
         ];
         let rare = [
             ExitStopsSource,
@@ -269,6 +275,7 @@ impl Scenario {
         let dependent = [
             (PutWait, self.has(RemoteSource)),
             (Backlog, is_fast),
+            (RetryLimit, self.has(ExitRetries)),
             (BodyFiles, self.has(LargeMessages) && is_fast),
             // Only these two rules apply, because the others would retry a refused group forever.
             (GroupsRefused, self.has(Groups) && (self.has(FleetRule) || self.has(DlqRule))),

@@ -51,6 +51,8 @@ pub(super) enum ExitAction {
     SetPriority(i32),
     Redirect(usize),
     Retry(u32),
+    /// Asks for a retry every time. Nobody repairs the cause.
+    RetryForever,
     /// Makes the descriptor one that MQ refuses, which matters once the message becomes a dead letter.
     Invalidate,
     /// Discards the message, and emits this many of the following ones.
@@ -67,6 +69,8 @@ pub(super) enum Reaction {
     Reject,
     /// The firmware crashes whenever it has read the message.
     Crash,
+    /// An MQTT client never acknowledges the message, and soon leaves with DISCONNECT.
+    Ignore,
 }
 
 /// A reason why MQ refuses a device's put.
@@ -104,6 +108,8 @@ pub(super) struct Message {
     pub(super) is_from_operator: bool,
     pub(super) reaction: Reaction,
     pub(super) defect: Option<Defect>,
+    /// Whether a device puts the message to a queue that never allows puts.
+    pub(super) is_for_closed_queue: bool,
 }
 
 impl Message {
@@ -111,6 +117,19 @@ impl Message {
     /// subscribes to that queue's topics late.
     pub(super) fn is_setting(&self) -> bool {
         self.has_property && self.key.is_none()
+    }
+
+    /// Returns whether the message is refused for a temporary reason that never ends.
+    pub(super) fn is_blocker(&self) -> bool {
+        self.exit == ExitAction::RetryForever || self.is_for_closed_queue
+    }
+
+    /// Returns the device that puts the message, if any.
+    pub(super) fn sender(&self) -> Option<usize> {
+        match self.route {
+            Route::FromDevice { device, .. } => Some(device),
+            _ => None,
+        }
     }
 
     /// Returns the data as its sender puts it.
@@ -179,6 +198,7 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
                     due,
                     defect: is_invalid.then(|| pick(&defects)),
                     exit: exit_action(scenario, false),
+                    is_for_closed_queue: scenario.has(Blockers) && chance(5),
                     ..Message::default()
                 });
             }
@@ -228,6 +248,9 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     }
     if scenario.has(PoisonMessages) {
         others[random_below(count) as usize].reaction = Reaction::Crash;
+    }
+    for _ in 0..if scenario.has(Ignoring) { 2 } else { 0 } {
+        others[random_below(count) as usize].reaction = Reaction::Ignore;
     }
     messages
 }
@@ -336,6 +359,7 @@ fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
         24..=27 if scenario.has(ExitRetries) => ExitAction::Retry(attempts),
         28..=31 if scenario.has(ExitSplits) && !is_to_device => ExitAction::Split(0),
         32..=35 if scenario.has(InvalidMessages) && is_to_device => ExitAction::Invalidate,
+        36 if scenario.has(Blockers) => ExitAction::RetryForever,
         _ => ExitAction::Pass,
     }
 }

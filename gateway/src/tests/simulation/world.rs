@@ -21,14 +21,16 @@ use super::resources::{find_excess, find_remainder};
 use super::run::{Run, Status, crowd_copies};
 use super::scenario::ROAMING_DEVICE;
 
+/// The start of a run, as a time since the Unix epoch.
+pub(super) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 /// How long faults are injected and messages are put.
 pub(super) const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long everything may take to drain afterwards.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 /// How long everything must stay drained, so that a late duplicate would be detected.
 const QUIET_TIME: Duration = Duration::from_secs(3);
-/// How long upkeep may take to release what is no longer needed.
-const UPKEEP_TIME_MAX: Duration = Duration::from_secs(120);
+/// How long upkeep may take to release what is no longer needed. It collects withdrawn copies after ten minutes.
+const UPKEEP_TIME_MAX: Duration = Duration::from_secs(600 + 120);
 
 const TICK: Duration = Duration::from_millis(10);
 const LATENCY_MAX: Duration = Duration::from_millis(20);
@@ -63,7 +65,7 @@ impl World<'_> {
     pub(super) fn new(seed: u64, run: &Arc<Run>, folder: &Path) -> Self {
         let sim = turmoil::Builder::new()
             .rng_seed(seed)
-            .epoch(SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000))
+            .epoch(SystemTime::UNIX_EPOCH + EPOCH)
             .tick_duration(TICK)
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(LATENCY_MAX)

@@ -19,6 +19,8 @@ use crate::tests::simulation::workload::{Message, Reaction, find_tag};
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// With templates, a device subscribes to its settings up to this long after CONNACK.
 const LATE_FILTER_MS_MAX: u64 = 12_000;
+/// How long a client stays connected after it has ignored a message.
+const LEAVE_AFTER: Duration = Duration::from_millis(500);
 const PUTS_IN_FLIGHT_MAX: usize = 4;
 
 // The first byte of each packet, without the flags of PUBLISH.
@@ -33,6 +35,7 @@ const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
 const PINGREQ: u8 = 0xC0;
 const PINGRESP: u8 = 0xD0;
+const DISCONNECT: u8 = 0xE0;
 
 const QUOTA_EXCEEDED: u8 = 0x97;
 const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
@@ -56,12 +59,20 @@ struct Connection<'a> {
     output: Vec<u8>,
     is_accepted: bool,
     late_filter_at: Option<Instant>,
+    leave_at: Option<Instant>,
 }
 
 pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<()> {
     let link = Link::connect(device, MQTT_PORT).await?;
-    let mut connection =
-        Connection { device, client, link, output: Vec::new(), is_accepted: false, late_filter_at: None };
+    let mut connection = Connection {
+        device,
+        client,
+        link,
+        output: Vec::new(),
+        is_accepted: false,
+        late_filter_at: None,
+        leave_at: None,
+    };
     connection.send_connect();
     let (mut last_read, mut last_write): (Instant, Instant) = (now(), now());
     loop {
@@ -79,6 +90,7 @@ pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<(
                     connection.handle(first, body)?;
                 }
             }
+            () = clock::sleep_until(connection.leave_at) => return connection.link.write(&[DISCONNECT, 0]).await,
             () = clock::sleep_until(Some(last_read + 2 * KEEP_ALIVE)) => return Err(io::Error::other("no PINGRESP")),
             () = clock::sleep_until(Some(last_write + KEEP_ALIVE)) => connection.send(PINGREQ, &[]),
             () = clock::sleep_until(connection.late_filter_at) => {
@@ -252,6 +264,10 @@ impl<'a> Connection<'a> {
         let mut code = 0;
         if !self.device.mqtt.borrow().received.contains(&id) {
             match self.device.handle_arrival(&IncomingMessage { data: &body, ..arrival })? {
+                (_, Reaction::Ignore) => {
+                    self.leave_at = Some(now() + LEAVE_AFTER);
+                    return Ok(());
+                }
                 (_, Reaction::Reject) => code = PAYLOAD_FORMAT_INVALID,
                 (_, Reaction::Release(_)) => code = QUOTA_EXCEEDED,
                 (number, _) => {

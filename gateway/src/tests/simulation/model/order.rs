@@ -38,7 +38,11 @@ impl Model<'_> {
                 (Event::Retrieved, Route::FromDevice { device, over_http, .. }) => {
                     // In MQTT, resending a put whose refusal was lost creates a new put.
                     let is_mqtt = !over_http && self.scenario.devices[device].mqtt().is_some();
-                    if is_mqtt && self.count(message, &Event::StoppedByExit) > 0 {
+                    let is_letter = |event: &&Event| matches!(event, Event::DeadLetter { .. });
+                    let was_refused = self.count(message, &Event::StoppedByExit) > 0
+                        || self.may_exceed_retry_limit(message)
+                        || self.events[message.number].iter().any(is_letter);
+                    if is_mqtt && was_refused {
                         continue;
                     }
                     let is_from_east = self.events[message.number]
@@ -50,7 +54,9 @@ impl Model<'_> {
             };
             let earlier = arrived.entry(stream).or_default();
             // A message that an operator puts again is a new message.
-            if !earlier.insert(message.number) || was_put_again && self.may_be_refused_at_source(message) {
+            if !earlier.insert(message.number)
+                || was_put_again && (self.may_be_refused_at_source(message) || self.may_be_set_aside(message))
+            {
                 continue;
             }
             let mut later =

@@ -41,6 +41,9 @@ impl Model<'_> {
         let mut unobserved: Vec<(usize, CounterSet)> = Vec::new();
         let (mut delivered_min, mut delivered_max) = (0, 0);
         for message in self.scenario.messages.iter().filter(|message| !message.recipients().is_empty()) {
+            if self.is_never_emitted(message) {
+                continue;
+            }
             let copies = self.check_copies(message);
             let has_effect = copies.confirmed + copies.unconfirmed + copies.dead_letters > 0;
             let is_refused = self.count(message, &Event::Refused) > 0;
@@ -225,6 +228,8 @@ impl Model<'_> {
         let has = |feature| self.scenario.has(feature);
         let is_stopped = self.count(message, &Event::StoppedByExit) > 0;
         match reason {
+            _ if self.may_be_set_aside(message) => true,
+            Reason::MSG_TOO_BIG_FOR_Q => self.may_never_fit(message),
             Reason::Q_FULL => {
                 has(DeviceLimit) || has(ClassLimit) && device.is_some_and(|device| device < MEMBERS)
             }
@@ -237,15 +242,17 @@ impl Model<'_> {
             Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || device == Some(REMOVED_DEVICE),
             Reason::Q_DELETED => device == Some(REMOVED_DEVICE),
             Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
-            Reason::OUTCOME_PENDING => has(InDoubtLimit) || message.reaction == Reaction::Crash,
+            Reason::OUTCOME_PENDING => {
+                has(InDoubtLimit) || matches!(message.reaction, Reaction::Crash | Reaction::Ignore)
+            }
             REJECTED => message.reaction == Reaction::Reject,
             // A bad link alone never causes the delivery limit to be reached, and neither does being in
             // flight with a poison message.
             Reason::BACKOUT_THRESHOLD_REACHED => match message.reaction {
                 Reaction::Release(times) => times >= RELEASES_MAX,
-                reaction => reaction == Reaction::Crash,
+                reaction => matches!(reaction, Reaction::Crash | Reaction::Ignore),
             },
-            STOPPED_BY_MSG_EXIT => is_stopped,
+            STOPPED_BY_MSG_EXIT => is_stopped || self.may_exceed_retry_limit(message),
             _ => is_stopped && matches!(message.exit, ExitAction::Fail(_) | ExitAction::Stall(_)),
         }
     }
@@ -257,6 +264,7 @@ impl Model<'_> {
             Reason::PUT_INHIBITED,
             Reason::UNKNOWN_REMOTE_Q_MGR,
             Reason::SEGMENTS_NOT_SUPPORTED,
+            Reason::MSG_TOO_BIG_FOR_Q,
             STOPPED_BY_MSG_EXIT,
         ];
         self.has_any_cause(message, &reasons)
@@ -277,6 +285,16 @@ impl Model<'_> {
         let by_rule = self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Discard;
         by_rule && self.may_be_refused_at_source(message)
             || message.report.contains(ReportOptions::DISCARD_MSG) && self.may_be_refused(message)
+    }
+
+    pub(super) fn may_be_discarded_when_refused(&self, message: &Message) -> bool {
+        self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Discard
+            || message.report.contains(ReportOptions::DISCARD_MSG)
+    }
+
+    /// Returns whether a message may be deleted without leaving a trace in the history.
+    pub(super) fn may_vanish(&self, message: &Message) -> bool {
+        self.may_be_discarded(message) || self.may_expire(message)
     }
 
     fn may_expire(&self, message: &Message) -> bool {

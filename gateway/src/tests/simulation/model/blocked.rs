@@ -1,0 +1,89 @@
+//! The causes for which a message may be refused for good or set aside, instead of waiting.
+
+use super::Model;
+use crate::tests::simulation::feature::Feature::*;
+use crate::tests::simulation::history::Event;
+use crate::tests::simulation::scenario::{RETRIES_MAX, device_name};
+use crate::tests::simulation::workload::{ExitAction, Message, Route};
+
+/// The bytes that a copy needs besides the message's data, at most.
+const COPY_OVERHEAD_BYTES: u64 = 700;
+/// The bytes that the crowd's backlog needs, at most.
+const BACKLOG_BYTES_MAX: u64 = 250_000;
+
+impl Model<'_> {
+    /// Checks that a message that was refused instead of being split has an outcome of its own.
+    pub(super) fn check_refused_splits(&mut self) {
+        for message in &self.scenario.messages {
+            if self.is_refused_whole(message) && !self.parts(message).is_empty() {
+                let has_letter =
+                    self.events[message.number].iter().any(|event| matches!(event, Event::DeadLetter { .. }));
+                let is_accounted = has_letter
+                    || self.may_be_discarded_when_refused(message)
+                    || self.count(message, &Event::CancelRequested) > 0
+                    || self.occurred(|event| *event == Event::Purge { device: None })
+                    || self.parts(message).iter().all(|part| self.may_vanish(part));
+                self.require(
+                    message,
+                    is_accounted,
+                    "it is lost, with the messages that an exit emitted for it",
+                );
+            }
+        }
+    }
+
+    /// Returns whether an exit emits the message for one that was refused as a whole.
+    pub(super) fn is_never_emitted(&self, message: &Message) -> bool {
+        message.is_emitted && self.is_refused_whole(self.original(message))
+    }
+
+    /// Returns whether a message that an exit splits had a cause to be refused, and none of its parts has appeared.
+    pub(super) fn is_refused_whole(&self, message: &Message) -> bool {
+        let has_appeared = |event: &&Event| !matches!(event, Event::CancelRequested | Event::LetterRetried);
+        matches!(message.exit, ExitAction::Split(_))
+            && (self.may_never_fit(message) || self.may_be_set_aside(message))
+            && !self.parts(message).iter().any(|part| self.events[part.number].iter().any(has_appeared))
+    }
+
+    /// Returns whether the message, with its copies or parts, may exceed a limit of the whole gateway.
+    pub(super) fn may_never_fit(&self, message: &Message) -> bool {
+        let (messages_max, bytes_max) = self.scenario.lowest_total_limits();
+        let (messages, bytes) = self.needed_capacity(message);
+        messages > messages_max || bytes > bytes_max
+    }
+
+    pub(super) fn may_be_set_aside(&self, message: &Message) -> bool {
+        let bytes_max = self.scenario.lowest_total_limits().1;
+        let is_held_up_by_crowd =
+            self.scenario.has(Backlog) && self.needed_capacity(message).1 + BACKLOG_BYTES_MAX > bytes_max;
+        let of_sender =
+            message.sender().map(|device| Event::PutSetAsideEarly { device: device_name(device) });
+        self.occurred(|event| Some(event) == of_sender.as_ref())
+            || message.is_blocker()
+            || is_held_up_by_crowd
+            || self.count(message, &Event::SetAsideEarly) > 0
+    }
+
+    pub(super) fn may_exceed_retry_limit(&self, message: &Message) -> bool {
+        self.scenario.has(RetryLimit) && self.count(message, &Event::RetriedByExit) > RETRIES_MAX as usize
+    }
+
+    fn needed_capacity(&self, message: &Message) -> (u64, u64) {
+        let parts = self.parts(message);
+        let stored = if parts.is_empty() { std::slice::from_ref(message) } else { parts };
+        stored.iter().fold((0, 0), |(messages, bytes), message| {
+            let copies = if message.route == Route::ToCrowd { 1 } else { message.recipients().len() as u64 };
+            (messages + copies, bytes + message.data_bytes() as u64 + copies * COPY_OVERHEAD_BYTES)
+        })
+    }
+
+    /// Returns the messages that an exit emits for a message.
+    fn parts(&self, message: &Message) -> &[Message] {
+        let count = if let ExitAction::Split(count) = message.exit { count } else { 0 };
+        &self.scenario.messages[message.number + 1..][..count]
+    }
+
+    fn original(&self, part: &Message) -> &Message {
+        self.scenario.messages[..part.number].iter().rfind(|message| !message.is_emitted).unwrap()
+    }
+}

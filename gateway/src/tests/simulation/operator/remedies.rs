@@ -1,0 +1,166 @@
+//! The remedies that the operator runs for the problems that a service reports.
+//!
+//! A message that is refused after every transient cause has ended is set aside, whichever it is. The model accepts
+//! that dead letter only if the message could never have succeeded.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mq_wire::{MsgId, Reason};
+
+use super::Operator;
+use crate::admin::AdminService;
+use crate::core::Core;
+use crate::schema::{Blocked, BlockingMessage, DeviceQuery, Operation, ParkAct, RemoveMode, SourceAct};
+use crate::service::api::messages;
+use crate::tests::simulation::application::id;
+use crate::tests::simulation::context::{chance, random_below};
+use crate::tests::simulation::exits::REPAIRED_AT;
+use crate::tests::simulation::history::Event;
+use crate::tests::simulation::run::{Status, crowd_copies};
+use crate::tests::simulation::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
+use crate::tests::simulation::workload::{ExitAction, Message};
+use crate::tests::simulation::world::EPOCH;
+
+/// The time from which no attempt can fail for a transient cause. An attempt may last a while.
+const CAUSES_END: Duration = REPAIRED_AT.saturating_add(Duration::from_secs(3));
+
+impl Operator<'_> {
+    pub(super) async fn fix_reported_problems(&self, status: &Status) {
+        self.record_stalls(&status.report.blocking);
+        for message in &status.report.blocking {
+            if self.is_hopeless(message, status) && self.others_have_finished(message).await {
+                self.set_aside(message, status).await;
+            }
+        }
+        self.start_halted_source(status).await;
+        for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
+            if parked.device == status.report.gateway {
+                self.reload(None).await;
+                self.host.run.record_global(Event::ParkedReleased);
+            }
+            if self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await {
+                self.record_remedy("park release");
+            }
+        }
+        self.restore_devices().await;
+    }
+
+    /// Sets aside a message whose cause may be transient, so that the command meets every kind of fault.
+    pub(super) async fn set_aside_at_random(&self) {
+        let run = &self.host.run;
+        let Ok((report, _)) = self.admin.status_and_health().await else { return };
+        self.record_stalls(&report.blocking);
+        if report.blocking.is_empty() || chance(50) {
+            return;
+        }
+        let blocking = &report.blocking[random_below(report.blocking.len() as u64) as usize];
+        let has_id = |message: &&Message| MsgId(id(b'M', message.number)).to_string() == blocking.id;
+        match (run.scenario.messages.iter().find(has_id), &blocking.device) {
+            (Some(message), _) => run.record(message.number, Event::SetAsideEarly),
+            (None, Some(device)) if !blocking.destination.starts_with("EVENTS") => {
+                run.record_global(Event::PutSetAsideEarly { device: device.clone() });
+            }
+            _ => return,
+        }
+        if self.operate(Operation::SetAside { id: blocking.id.clone() }).await {
+            self.record_remedy(&format!("messages set-aside during faults, {:?}", blocking.blocks));
+        }
+    }
+
+    fn record_stalls(&self, blocking: &[BlockingMessage]) {
+        for BlockingMessage { id, blocks, .. } in blocking {
+            let stall = Event::Stall { id: id.clone(), blocks: *blocks };
+            if !self.host.run.history().entries.iter().any(|entry| entry.event == stall) {
+                self.host.run.record_global(stall);
+            }
+        }
+    }
+
+    fn record_remedy(&self, command: &str) {
+        self.host.run.record_global(Event::Remedy(command.to_owned()));
+    }
+
+    async fn start_halted_source(&self, Status { report, .. }: &Status) {
+        let is_named = |reason: &&String| report.problems.iter().any(|problem| problem.contains(*reason));
+        let halted = report.sources.iter().filter(|source| ["STOPPED", "PAUSED"].contains(&&*source.state));
+        let Some(reason) = halted.filter_map(|source| source.reason.as_ref()).find(is_named) else { return };
+        if reason.starts_with("by rule") {
+            self.reload(None).await;
+            self.operate(Operation::AddDevice { device: device_name(REMOVED_DEVICE) }).await;
+        }
+        self.control_sources(SourceAct::Start).await;
+        self.record_remedy("sources start");
+    }
+
+    /// Returns whether waiting longer cannot help a message.
+    fn is_hopeless(&self, message: &BlockingMessage, Status { report, .. }: &Status) -> bool {
+        if Duration::from_millis(message.last_attempt_ms) < EPOCH + CAUSES_END {
+            return false;
+        }
+        // A limit makes a message wait for those that devices have yet to fetch, which the crowd never does.
+        let is_waiting_for_room =
+            [Reason::Q_FULL, Reason::Q_SPACE_NOT_AVAILABLE, Reason::UNKNOWN_REMOTE_Q_MGR]
+                .contains(&Reason(message.reason));
+        let is_held_by_crowd = message.blocks == Blocked::Source
+            && report.area.messages > 0
+            && report.area.messages + report.area.parked == crowd_copies(report)
+            && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15);
+        !is_waiting_for_room || is_held_by_crowd
+    }
+
+    /// Returns whether everything that a blocked message does not concern has finished without a remedy.
+    async fn others_have_finished(&self, blocking: &BlockingMessage) -> bool {
+        let run = &self.host.run;
+        let blockers = run.scenario.messages.iter().filter(|message| message.is_blocker());
+        let concerned = BTreeSet::from_iter(blockers.filter_map(Message::sender).map(device_name));
+        let is_other = |message: &&Message| {
+            message.sender().is_some_and(|device| !concerned.contains(&device_name(device)))
+        };
+        let has_finished = |message: &Message| {
+            let has =
+                |matches: fn(&Event) -> bool| run.history().events_for_message(message.number).any(matches);
+            has(|event| {
+                matches!(
+                    event,
+                    Event::Retrieved | Event::DeadLetter { .. } | Event::Refused | Event::SentAtQos0
+                )
+            }) || message.exit == ExitAction::Split(0) && has(|event| *event == Event::Accepted)
+        };
+        if !run.scenario.messages.iter().filter(is_other).all(has_finished) {
+            return false;
+        }
+        let query = DeviceQuery { waiting: true, ..DeviceQuery::default() };
+        let Ok(waiting) = messages::devices(&self.admin.core, query).await else { return false };
+        blocking.blocks == Blocked::Source
+            || (waiting.items.iter())
+                .all(|device| device.class.as_deref() == Some("crowd") || concerned.contains(&device.name))
+    }
+
+    async fn set_aside(&self, message: &BlockingMessage, status: &Status) {
+        let command = format!("`mqe-gateway messages set-aside {}`", message.id);
+        if status.report.problems.iter().any(|problem| problem.contains(&command))
+            && self.operate(Operation::SetAside { id: message.id.clone() }).await
+        {
+            self.record_remedy(&format!("messages set-aside, {:?}", message.blocks));
+        }
+    }
+
+    /// Undoes what keeps devices from receiving their messages.
+    async fn restore_devices(&self) {
+        let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
+        let unknown = device_name(UNKNOWN_DEVICE);
+        if self.host.is_gateway() && !devices.items.iter().any(|device| device.name == unknown) {
+            self.operate(Operation::AddDevice { device: unknown }).await;
+        }
+        for device in devices.items.into_iter().filter(|device| device.moving.is_none()) {
+            if device.name == device_name(REMOVED_DEVICE) && device.waiting > 0 {
+                self.remove_device(RemoveMode::Return).await;
+            } else if device.paused {
+                self.operate(Operation::ResumeDevice { device: device.name }).await;
+            } else if device.state.starts_with("disabled") {
+                self.operate(Operation::EnableDevice { device: device.name }).await;
+            }
+        }
+    }
+}
