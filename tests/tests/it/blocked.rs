@@ -10,7 +10,10 @@ use integration_tests::{remote, wait};
 use mq_wire::{Feedback, Mqmd, Reason, ReportOptions};
 use pretty_assertions::assert_eq;
 
+use crate::delivery::wait_for_state;
+use crate::mqtt::dead_letters;
 use crate::undelivered::{DEAD, next_message};
+use crate::written_bytes::pull;
 use crate::{DEVICE_SIM, GATEWAY};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -148,4 +151,55 @@ fn status_lists_blocked_multicast_message() {
     let gateway = start_with_device_class("total_messages_max = 12");
     app(&gateway).put_one("PRICES%/shops", "GATE1", "data").unwrap();
     gateway.wait_until_problem("a message to /shops has reached 12 members and waits for space");
+}
+
+#[test]
+fn message_that_can_never_fit_does_not_wait() {
+    with_each_source("[devices]\ntotal_bytes_max = 20000\n", |source, gateway| {
+        app(source).put_one("FIRMWARE%DEV1", "GATE1", vec![7; 20_001]).unwrap();
+        app(source).put_one("ORDERS%DEV2", "GATE1", "next").unwrap();
+        assert_eq!(pull(gateway, "DEV2", 1), ["next"]);
+        assert_eq!(dead_letters(source, 1), [(Reason::MSG_TOO_BIG_FOR_Q, vec![7; 20_001].into())]);
+    });
+}
+
+#[test]
+fn cancellation_passes_the_message_that_waits_for_its_space() {
+    with_each_source(
+        "[devices]\ntotal_messages_max = 3\nlisted = ['DEV1', 'DEV2', 'DEV3']\n",
+        |source, gateway| {
+            let mistake = app(source)
+                .put_md("OFFERS%/all", "GATE1", persistent(), "mistake")
+                .unwrap()
+                .msg_id
+                .to_string();
+            wait::until("the copies", TIMEOUT, || (gateway.device("DEV3")?["waiting"] == 1).then_some(()));
+            for text in ["first", "second"] {
+                app(source).put_one("ORDERS%DEV1", "GATE1", text.to_owned()).unwrap();
+            }
+            gateway.wait_until_problem("total_messages_max");
+            app(source).put_one("SYSTEM.MQE.CANCEL", "GATE1", mistake.clone()).unwrap();
+            wait_for_state(gateway, &mistake, "finished");
+            assert_eq!(pull(gateway, "DEV1", 2), ["first", "second"]);
+        },
+    );
+}
+
+#[test]
+fn cancellation_does_not_pass_its_own_message() {
+    let config = "[devices]\ntotal_messages_max = 2\nlisted = ['SHOP1']\n[[class]]\nname = 'shops'\npattern = 'SHOP*'\n";
+    with_each_source(config, |source, gateway| {
+        let send = |queue: &str, text: String| {
+            app(source).put_md(queue, "GATE1", persistent(), text).unwrap().msg_id.to_string()
+        };
+        send("ORDERS%DEV1", "first".to_owned());
+        send("ORDERS%DEV1", "second".to_owned());
+        let waiting = send("OFFERS%/shops", "mistake".to_owned());
+        send("SYSTEM.MQE.CANCEL", waiting);
+        gateway.wait_until_problem("total_messages_max");
+        assert_eq!(pull(gateway, "DEV1", 2), ["first", "second"]);
+        wait::until("the cancellation", TIMEOUT, || (source.depth("GATE1") == 0).then_some(()));
+        wait::until("an empty store", TIMEOUT, || (gateway.status()["area"]["messages"] == 0).then_some(()));
+        assert_eq!(source.depth(DEAD), 0);
+    });
 }

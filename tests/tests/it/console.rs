@@ -364,3 +364,18 @@ fn demo_serves_fleet_and_cleans_up() {
     demo.wait(TIMEOUT).assert_success();
     assert!(!Path::new(between(&output, "--data ", '\n')).exists());
 }
+
+#[test]
+fn overview_sets_aside_a_blocking_message() {
+    let service = crate::groups::start(&[]);
+    service.mqsc("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
+    let post = || crate::http::call(&service, "POST queues/CLOSED", &[], "stuck").status;
+    assert_eq!(post(), 503);
+    let id = crate::exits::set_aside::wait_for_blocking(&service, "device");
+    let operator = Operator::new(&service, "admin");
+    let page = operator.open("");
+    assert!(page.contains("Set aside") && page.contains(&id), "{page}");
+    let page = operator.submit(&format!("do=set-aside&id={id}&confirmed=yes"));
+    assert!(!page.contains("role=\"alert\""), "{page}");
+    assert_eq!((post(), service.depth("DEV.DEAD.LETTER.QUEUE")), (201, 1));
+}

@@ -2,6 +2,7 @@
 
 mod cookbook;
 mod retries;
+pub(crate) mod set_aside;
 
 use std::fs;
 use std::time::Duration;

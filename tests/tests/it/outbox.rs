@@ -7,6 +7,7 @@ use std::time::Duration;
 use device_sim::device::{DeviceOptions, FlushResult, NewPut, text_message};
 use integration_tests::device::Device;
 use integration_tests::mq::{Mq, dead_letter, persistent};
+use integration_tests::mqtt::{self, Client, QoS};
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use mq_client::GetResult;
@@ -15,7 +16,8 @@ use mqe::frame::PutOutcome;
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{DEVICE_SIM, GATEWAY, run_tool};
+use crate::mqtt::dead_letters;
+use crate::{DEVICE_SIM, GATEWAY, http, run_tool};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
@@ -315,4 +317,54 @@ fn corrupt_entry_blocks_its_device_until_dropped() {
     let again = again.unwrap();
     assert!(!again.status.success());
     assert!(String::from_utf8_lossy(&again.stderr).contains("has no entry"), "{again:?}");
+}
+
+fn start_with_protocols(hq: &Service, source: &str) -> Service {
+    let mut gateway = remote::gateway(GATEWAY, hq, source, "").with_protocols();
+    gateway.restart();
+    gateway
+}
+
+#[test]
+fn put_that_can_never_succeed_is_refused_before_its_acknowledgement() {
+    let hq = queue_manager("");
+    let gateway = start_with_protocols(&hq, "outbox_bytes_max = 10000");
+    let too_long = text_of_length(12_000);
+    let puts = [
+        ("Mq-Type: 1", "request", "2027"),
+        ("Mq-Type: 0", "untyped", "2029"),
+        ("Mq-Format: MQHRF2", "plain text", "2334"),
+        ("Mq-Priority: 1", &too_long, "2030"),
+    ];
+    for (header, body, reason) in puts {
+        let response = http::call(&gateway, "POST queues/DEV.QUEUE.1", &[header], body);
+        assert!((400..500).contains(&response.status) && response.body.contains(reason), "{response:?}");
+    }
+    assert_eq!(http::call(&gateway, "POST queues/DEV.QUEUE.1", &[], "valid").status, 201);
+    assert_eq!(wait_for_messages(&mut app(&hq), "DEV.QUEUE.1")[0].data, "valid");
+}
+
+#[test]
+fn expiry_stays_within_the_maximum_of_mq() {
+    let hq = queue_manager("");
+    let gateway = start_with_protocols(&hq, "");
+    let mut client = Client::connect(&gateway, mqtt::connect("DEV1", true), false);
+    let mut publish = mqtt::publish("devices/DEV1/out/DEV.QUEUE.1", QoS::AtLeastOnce, 1, "for five years");
+    publish.properties.get_or_insert_default().message_expiry_interval = Some(5 * 365 * 86_400);
+    client.put(publish);
+    let expiry = wait_for_messages(&mut app(&hq), "DEV.QUEUE.1")[0].md.expiry;
+    assert!((999_990_000..=999_999_999).contains(&expiry), "{expiry}");
+}
+
+#[test]
+fn changed_dead_letter_queue_is_opened_again() {
+    let hq = queue_manager(&format!("DEFINE QALIAS(LETTERS) TARGET({DEAD})"));
+    let gateway = start_with_protocols(&hq, "dead_letter_queue = 'LETTERS'");
+    for text in ["first", "second"] {
+        assert_eq!(http::call(&gateway, "POST queues/NO.SUCH.QUEUE", &[], text).status, 201);
+        wait_for_outbox_depth(&gateway, 0);
+        assert_eq!(dead_letters(&hq, 1), [(Reason::UNKNOWN_OBJECT_NAME, text.into())]);
+        hq.mqsc("ALTER QALIAS(LETTERS) TARGET(DEV.QUEUE.3) FORCE");
+        hq.mqsc(&format!("ALTER QALIAS(LETTERS) TARGET({DEAD}) FORCE"));
+    }
 }
