@@ -556,7 +556,7 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
             "check that these messages should be allowed; the handler puts them with its own authority"
         }
         Reason::MSG_TOO_BIG_FOR_Q | Reason::MSG_TOO_BIG_FOR_Q_MGR => {
-            "raise MAXMSGL of the queue and the queue manager"
+            "raise MAXMSGL of the queue and the queue manager, or for a device the gateway-wide limits in [devices]"
         }
         Reason::MSG_TOO_BIG_FOR_CHANNEL => "raise MAXMSGL at both ends of the channel, and restart it",
         Reason::UNKNOWN_OBJECT_Q_MGR => "create the group, or redirect the messages",
