@@ -3,7 +3,7 @@
 use store::UnitId;
 
 use super::{Area, EnqueueError, Usage};
-use crate::DeviceMessage;
+use crate::{DeviceMessage, DeviceName};
 
 /// The limits on the messages of all devices together.
 #[derive(Debug, Clone, Copy)]
@@ -53,6 +53,13 @@ impl Area {
     #[doc(hidden)]
     pub fn has_room(&self, needed: Usage) -> bool {
         self.total_limits().check(self.total_usage().combine(needed, u64::saturating_add)).is_ok()
+    }
+
+    /// Returns the lowest of the byte limits of a device, its class and the gateway.
+    pub(super) fn lowest_byte_limit(&self, device: &DeviceName) -> u64 {
+        let classes = self.classes();
+        let of_class = classes.index_of(device).map_or(u64::MAX, |at| classes.named[at].total_bytes_max);
+        classes.policy(device).bytes_max.min(of_class).min(self.settings.total_bytes_max)
     }
 
     /// Returns the number and size of the messages in an open unit.

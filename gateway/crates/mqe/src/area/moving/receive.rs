@@ -172,7 +172,10 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<(), RequestError> {
         let (_, first) = messages.first().ok_or(RequestError::EmptyBatch)?;
-        let bytes = first.payload.len() as u64;
+        // The peer has accepted the message. If it exceeds a limit on its own, waiting would not help.
+        let bytes =
+            Some(first.payload.len() as u64).filter(|bytes| *bytes <= self.lowest_byte_limit(&device));
+        let bytes = bytes.unwrap_or(0);
         self.check_message(&device, first)
             // Skip the total limit when a device's messages come back after an abandoned move. Its own
             // remaining messages may fill this gateway, and cannot drain until the transferred ones are back.
