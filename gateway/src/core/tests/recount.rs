@@ -48,6 +48,7 @@ impl Core {
         }
         let disk = read_disk();
         let mut recount = Recount { limited_bytes: self.area.total_usage().bytes, ..Recount::default() };
+        recount.differences.extend(self.area.recount().err().map(|error| error.to_string()));
         let mut counted = Totals::default();
         for record in disk.messages.iter().chain(disk.prepared.iter().flat_map(|unit| &unit.messages)) {
             let bytes = u64::from(record.envelope_length + record.body_length);

@@ -8,11 +8,10 @@ use super::host::Host;
 use super::run::Status;
 
 /// The bytes that a record needs for its head and its entry in the footer, at most.
-const RECORD_OVERHEAD_BYTES: u64 = 160;
-/// The manual's bound on disk use (store.md#checkpoints-and-compaction): a percentage of the live bytes, and a
-/// number of segments.
-const DISK_PERCENT_MAX: u64 = 155;
-const SPARE_SEGMENTS_MAX: u64 = 4;
+const RECORD_OVERHEAD_BYTES: u64 = 88 + 84;
+/// The manual's bound on disk use (store.md#live-bytes), as percentages of the live bytes and of a segment.
+const DISK_PERCENT_MAX: u64 = 150;
+const SEGMENT_PERCENT_MAX: u64 = 250;
 
 /// Describes a resource that a service uses beyond its bound, if any. Upkeep may still release it.
 pub(super) fn find_excess(host: &Host, status: &Status) -> Option<String> {
@@ -31,7 +30,7 @@ pub(super) fn find_excess(host: &Host, status: &Status) -> Option<String> {
     let mut files = host.disk.journal.files();
     files.retain(|(path, _)| path != "journal/reserve");
     let used: u64 = files.iter().map(|(_, bytes)| bytes).sum();
-    let bound = live * DISK_PERCENT_MAX / 100 + SPARE_SEGMENTS_MAX * host.disk.segment_bytes;
+    let bound = (live * DISK_PERCENT_MAX + host.disk.segment_bytes * SEGMENT_PERCENT_MAX) / 100;
     (used > bound)
         .then(|| format!("the store uses {used} bytes for {live} live ones, not at most {bound}\n{files:?}"))
 }
