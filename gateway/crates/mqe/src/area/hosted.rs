@@ -253,7 +253,7 @@ impl Area {
         // After an abandoned move, the returned messages have new ids.
         let local = self.local_uids(number);
         session.slots.retain_mut(|slot| {
-            slot.id = local.get(&self.uid(slot.id)).map_or(slot.id, |uid| uid.id);
+            slot.id = local.get(&self.device_visible_uid(number, slot.id)).map_or(slot.id, |uid| uid.id);
             if slot.qos == 0 {
                 // A QoS 0 message may already have been sent, and must never be sent twice.
                 self.delete_unconfirmed(number, slot.id, commit);
@@ -305,6 +305,12 @@ impl Area {
 
     fn device_visible_uid(&self, number: u32, id: Id) -> Uid {
         self.moves.device_uid(number, self.uid(id))
+    }
+
+    /// Returns the ids of the messages that are in flight in a device's hosted session.
+    pub(super) fn ids_in_session(&self, number: u32) -> Vec<Id> {
+        let session = self.hosted_sessions.sessions.get(&number);
+        session.into_iter().flat_map(|session| &session.slots).map(|slot| slot.id).collect()
     }
 
     /// Discards a device's hosted session, if it has one.

@@ -311,7 +311,10 @@ impl Area {
             uids.iter().filter(|uid| **uid == self.uid(uid.id)).map(|uid| uid.id).collect();
         ids.sort_unstable();
         ids.iter().for_each(|id| self.remove_attempts(number, *id, &mut commit));
-        self.moves.retain_aliases(number, |id| ids.binary_search(id).is_err(), &mut commit);
+        // END names a session's messages by their aliases, so those outlive the messages.
+        let in_session = self.ids_in_session(number);
+        let is_needed = |id: &Id| ids.binary_search(id).is_err() || in_session.contains(id);
+        self.moves.retain_aliases(number, is_needed, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
         for id in ids {
             let in_doubt = device.active.as_mut().and_then(|active| active.in_doubt.remove(&id));
