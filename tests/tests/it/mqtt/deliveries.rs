@@ -207,3 +207,18 @@ fn message_that_crashes_native_device_is_isolated() {
     assert_eq!((0..20).take_while(|_| first_message() == "poison").count(), 13);
     assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
 }
+
+#[test]
+fn packet_id_survives_two_moves_in_a_row() {
+    let mut gateways = crate::moving::prepare_three_gateways("").map(Service::with_protocols);
+    gateways.iter_mut().for_each(Service::restart);
+    let mut client = Client::connect(&gateways[0], connect("DEV1", false), false);
+    client.subscribe("devices/DEV1/in/#", QoS::ExactlyOnce);
+    send(&gateways[0], "DEV1", &["once"]);
+    let first = client.expect_message("once");
+    drop(client);
+    run_tool(&gateways[0], &["devices", "move", "DEV1", "--to", "GATE2"]);
+    run_tool(&gateways[1], &["devices", "move", "DEV1", "--to", "GATE3"]);
+    let repeated = Client::connect(&gateways[2], connect("DEV1", false), true).expect_message("once");
+    assert_eq!((repeated.pkid, repeated.dup), (first.pkid, true));
+}

@@ -184,3 +184,29 @@ fn record_must_agree_with_device() {
         assert_violation(&message, &[], &events, Counters::default(), expected);
     }
 }
+
+#[test]
+fn only_a_hopeless_or_chosen_message_may_be_set_aside() {
+    let letter = dead_letter(mqe_exits::STOPPED_BY_MSG_EXIT);
+    let check = |exit, events: &[Event], expected| {
+        let message = Message { exit, ..device_message() };
+        assert_violation(&message, &[Feature::Blockers], events, Counters::default(), expected);
+    };
+    check(ExitAction::RetryForever, &[Event::RetriedByExit, letter.clone()], "");
+    check(ExitAction::Retry(2), &[Event::RetriedByExit, Event::SetAsideEarly, letter.clone()], "");
+    check(ExitAction::Retry(2), &[Event::RetriedByExit, letter], "without a cause");
+    check(ExitAction::Pass, &[dead_letter(Reason::MSG_TOO_BIG_FOR_Q)], "without a cause");
+    check(ExitAction::RetryForever, &[Event::RetriedByExit], "lost");
+}
+
+#[test]
+fn split_message_has_either_a_letter_or_parts() {
+    let original = Message { exit: ExitAction::Split(1), ..device_message() };
+    let messages = [original, Message { is_emitted: true, ..device_message() }];
+    let check = |events: &[(usize, Event)]| violations(&messages, &[], events, Counters::default());
+    let set_aside = (0, Event::SetAsideEarly);
+    let letter = (0, dead_letter(mqe_exits::STOPPED_BY_MSG_EXIT));
+    assert_eq!(check(&[set_aside.clone(), letter.clone()]), "");
+    assert!(check(&[set_aside.clone(), letter, (1, STORED)]).contains("another outcome"));
+    assert!(check(&[set_aside]).contains("lost"));
+}
