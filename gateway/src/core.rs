@@ -48,7 +48,7 @@ pub(crate) use delivery::explanation::{EXPLANATION_PROPERTY, without_explanation
 pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
-pub(crate) use delivery::reports::{FALLBACK_EXPIRY, entry_reporter, reporter};
+pub(crate) use delivery::reports::{FALLBACK_EXPIRY, entry_reporter, reporter, to_mq_even_if_expired};
 pub(crate) use delivery::tokens::reply_token;
 pub(crate) use delivery::transfer::{
     APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name, needed_capacity,

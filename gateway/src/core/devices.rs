@@ -23,7 +23,7 @@ use super::command::{
 };
 use super::event_loop::{Core, Turn};
 use super::lanes::Lane;
-use crate::core::{DeviceCommand, RefusedAction};
+use crate::core::{DeviceCommand, RefusedAction, to_mq_even_if_expired};
 use crate::refusal::RefusedBy;
 use crate::settings::QueueAddress;
 
@@ -323,8 +323,7 @@ impl Core {
         }
         self.add_sender_property(device, &mut message)?;
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
-        let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
-        let (md, body) = message.to_mq_with_descriptor(remaining_md);
+        let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         Ok(DeadLetter {
             reason,
             queue,
@@ -441,9 +440,7 @@ impl Core {
                 | EnqueueError::Disabled { .. }),
             ) => {
                 let (queue, q_mgr) = message.address(target);
-                let remaining_md =
-                    message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
-                let (md, body) = message.to_mq_with_descriptor(remaining_md);
+                let (md, body) = to_mq_even_if_expired(message, turn.now.wall_ms);
                 let dead_letter = DeadLetter {
                     reason: undelivered.reason(),
                     queue,
@@ -511,8 +508,7 @@ impl Core {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (queue, q_mgr) = message.address(&device);
         // A rejected message is dead-lettered even if it has expired.
-        let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
-        let (md, body) = message.to_mq_with_descriptor(remaining_md);
+        let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None };
         if let Err(reason) =
             self.dead_letter_to_origin(&device, message.origin_qmgr, dead_letter, &mut commit, turn)

@@ -49,6 +49,12 @@ impl PendingReportRecord {
 /// that the report does not expire immediately.
 pub(crate) const FALLBACK_EXPIRY: i32 = 600;
 
+/// Returns a message's descriptor and data for its dead letter or report.
+pub(crate) fn to_mq_even_if_expired(message: &DeviceMessage, wall_ms: u64) -> (Mqmd, Bytes) {
+    let expired = || Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() };
+    message.to_mq_with_descriptor(message.to_mq(wall_ms).unwrap_or_else(expired))
+}
+
 /// Returns the queue manager that a report names: the device, unless the message is for a whole group.
 pub(crate) fn reporter(device: &DeviceName) -> Option<QMgrName> {
     (!device.is_class()).then(|| device.queue_manager())
@@ -150,9 +156,7 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let unexpired = message.to_mq(turn.now.wall_ms);
-        let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
-        let (md, data) = message.to_mq_with_descriptor(md);
+        let (md, data) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         let kind = match pending {
             PendingReport::Delivered => ReportKind::Delivery,
             PendingReport::Expired => ReportKind::Expiration,

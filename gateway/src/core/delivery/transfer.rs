@@ -16,7 +16,7 @@ use store::{Commit, Id, UnitId};
 use super::control::is_cancel_queue;
 use super::dead_letter::keep_shared;
 use super::explanation::explanation_header;
-use super::reports::{FALLBACK_EXPIRY, reporter};
+use super::reports::{reporter, to_mq_even_if_expired};
 use super::tokens::is_reply_token;
 use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
@@ -481,8 +481,7 @@ pub(super) fn requested_report(
     turn: &Turn,
 ) -> Option<RequestedReport> {
     kind.is_wanted(&message.descriptor).then(|| {
-        let expiry = message.to_mq(turn.now.wall_ms).map_or(FALLBACK_EXPIRY, |md| md.expiry);
-        let (md, data) = message.to_mq_with_descriptor(Mqmd { expiry, ..message.descriptor.clone() });
+        let (md, data) = to_mq_even_if_expired(message, turn.now.wall_ms);
         (kind, md, data)
     })
 }

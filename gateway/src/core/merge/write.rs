@@ -13,7 +13,7 @@ use super::MergeUnit;
 use super::copy::{LostMessage, Owner};
 use super::report::Outcome;
 use crate::core::event_loop::{Core, Turn};
-use crate::core::{DeadLetter, FALLBACK_EXPIRY, dead_letter_message};
+use crate::core::{DeadLetter, dead_letter_message, to_mq_even_if_expired};
 
 impl Core {
     /// Commits messages together with their fingerprints under `key`. Returns the outcome for each message,
@@ -97,9 +97,7 @@ impl Core {
                 ));
             }
         };
-        let unexpired = message.to_mq(turn.now.wall_ms);
-        let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
-        let (md, body) = message.to_mq_with_descriptor(md);
+        let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         Ok(self.merge_dead_letter(
             DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None },
             commit,

@@ -14,7 +14,7 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, report_message};
 use store::{Commit, Id};
 
-use super::super::reports::FALLBACK_EXPIRY;
+use super::super::reports::to_mq_even_if_expired;
 use crate::core::command::DeadLetter;
 use crate::core::event_loop::{Core, Turn};
 
@@ -140,9 +140,7 @@ impl Core {
         let (reason, (queue, q_mgr)) = self.targets.dead_letter_header(source, &entry, reason);
         let reporter = crate::core::entry_reporter(&entry);
         let OutboxEntry { message, device, .. } = entry;
-        let unexpired = message.to_mq(turn.now.wall_ms);
-        let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
-        let (md, body) = message.to_mq_with_descriptor(md);
+        let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         let outcome = if md.report.contains(ReportOptions::DISCARD_MSG) {
             LocalOutcome::Discarded
         } else {
