@@ -274,15 +274,17 @@ impl Outbox {
         // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
         // messages that caused them.
         let bounded = matches!(entry.kind, EntryKind::Put);
-        let full = messages >= found.settings.messages_max as usize
-            || held + bytes as u64 > found.settings.bytes_max;
+        // A message that the gateway puts again was accepted earlier, so it needs only some room.
+        let needed = if device.is_some() { bytes as u64 } else { 1 };
+        let full =
+            messages >= found.settings.messages_max as usize || held + needed > found.settings.bytes_max;
         let ordering_key = match (device, entry.kind) {
             (Some(device), _) => device_ordering_key(device),
             // A full reply-to queue must not hold back the summaries of other applications.
             (None, EntryKind::Report) => digest(&[message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0)),
             (None, _) => 0,
         };
-        let may_overflow = found.may_overflow(ordering_key) && bytes as u64 <= found.settings.bytes_max;
+        let may_overflow = found.may_overflow(ordering_key) && needed <= found.settings.bytes_max;
         if bounded && full && !may_overflow {
             return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
         }

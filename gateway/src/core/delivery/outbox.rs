@@ -361,7 +361,9 @@ impl Core {
         result.map_err(|error| {
             tracing::warn!(%error, "cannot add a message to the outbox");
             match error {
-                OutboxError::Full { .. } if self.outbox.can_never_hold(source, entry, None) => {
+                OutboxError::Full { .. }
+                    if device.is_some() && self.outbox.can_never_hold(source, entry, None) =>
+                {
                     Reason::MSG_TOO_BIG_FOR_Q
                 }
                 OutboxError::Full { .. } => Reason::Q_FULL,
