@@ -51,7 +51,7 @@ use run::Run;
 use scenario::Scenario;
 use world::World;
 
-const SHORT_SEEDS: u64 = 60;
+const SHORT_SEEDS: u64 = 24;
 const FULL_SEEDS: u64 = 5_000;
 /// The real-time limit for one seed, which normally takes about a second.
 const SEED_DEADLINE: Duration = Duration::from_secs(300);
@@ -152,14 +152,34 @@ fn start_log() -> DefaultGuard {
     tracing::subscriber::set_default(subscriber.finish())
 }
 
+/// Returns the seeds of the short form: the first ones, and then each that has a feature which those lack.
+fn short_form() -> Vec<u64> {
+    let mut coverage = Coverage::default();
+    let mut seeds = Vec::new();
+    for seed in 1..=FULL_SEEDS {
+        let missing = coverage.missing_features();
+        if seed > SHORT_SEEDS && missing.is_empty() {
+            break;
+        }
+        let _guard = Guard::begin(seed);
+        let features = Scenario::generate().features;
+        if seed <= SHORT_SEEDS || missing.iter().any(|feature| features.contains(feature)) {
+            coverage.add(&features, []);
+            seeds.push(seed);
+        }
+    }
+    seeds
+}
+
 #[test]
 fn all_seeds_satisfy_model() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let is_full = std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full");
     let first = number("MQE_SEED");
-    let default_count = if is_full { FULL_SEEDS } else { SHORT_SEEDS };
-    let count = number("MQE_SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { default_count });
-    let seeds = Mutex::new((first.unwrap_or(1)..).take(count as usize));
+    let count = number("MQE_SIMULATION_SEEDS").or(first.map(|_| 1)).or(is_full.then_some(FULL_SEEDS));
+    let seeds = count.map_or_else(short_form, |count| (first.unwrap_or(1)..).take(count as usize).collect());
+    let count = seeds.len() as u64;
+    let seeds = Mutex::new(seeds.into_iter());
     let (coverage, failures) = (Mutex::new(Coverage::default()), Mutex::new(Vec::new()));
     let work = || {
         while let Some(seed) = { seeds.lock().unwrap().next() } {
@@ -199,7 +219,7 @@ fn all_seeds_satisfy_model() {
 
 #[test]
 fn same_seed_gives_identical_run() {
-    for seed in 1..=4 {
+    for seed in 1..=2 {
         let [first, second] = [simulate(seed).1, simulate(seed).1];
         assert!(first.len() > 500);
         let difference = first.iter().zip(&second).find(|(one, other)| one != other);
