@@ -213,7 +213,10 @@ impl Model<'_> {
                 has_cause || refused + dead_letters == 0,
                 "the put was refused without a cause",
             );
-            let is_discarded = message.exit == ExitAction::Split(0);
+            // A put that is set aside is parked if the dead-letter queue refuses it.
+            let may_be_purged = self.may_be_set_aside(message)
+                && self.occurred(|event| *event == Event::Purge { device: None });
+            let is_discarded = message.exit == ExitAction::Split(0) || may_be_purged;
             self.require(
                 message,
                 accepted == 0 || copies > 0 || is_discarded,

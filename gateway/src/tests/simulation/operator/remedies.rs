@@ -98,15 +98,17 @@ impl Operator<'_> {
         if Duration::from_millis(message.last_attempt_ms) < EPOCH + CAUSES_END {
             return false;
         }
-        // A limit makes a message wait for those that devices have yet to fetch, which the crowd never does.
-        let is_waiting_for_room =
-            [Reason::Q_FULL, Reason::Q_SPACE_NOT_AVAILABLE, Reason::UNKNOWN_REMOTE_Q_MGR]
-                .contains(&Reason(message.reason));
+        // A limit makes a message wait for those that devices have yet to fetch, which the crowd never does. The
+        // operator also restores the devices that refuse messages.
+        let has_other_remedy = match Reason(message.reason) {
+            Reason::Q_FULL | Reason::Q_SPACE_NOT_AVAILABLE | Reason::UNKNOWN_REMOTE_Q_MGR => true,
+            reason => reason == Reason::PUT_INHIBITED && message.blocks == Blocked::Source,
+        };
         let is_held_by_crowd = message.blocks == Blocked::Source
             && report.area.messages > 0
             && report.area.messages + report.area.parked == crowd_copies(report)
             && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15);
-        !is_waiting_for_room || is_held_by_crowd
+        !has_other_remedy || is_held_by_crowd
     }
 
     /// Returns whether everything that a blocked message does not concern has finished without a remedy.
