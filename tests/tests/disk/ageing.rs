@@ -168,9 +168,10 @@ fn disk_use_and_memory_stay_level() {
     let log = service.log();
     assert!(!log.contains("disk is full") && !log.contains("total_bytes_max"), "{log}");
     eprintln!("{} MiB have passed through", sender.bytes / MIB);
-    assert_level("disk use", &disk_mib, tools::count(16, 4));
+    let is_disk_level = is_level("disk use", &disk_mib, tools::count(16, 4));
     // A short run ends before the bounded caches are full.
-    assert_level("memory", &memory_mib, tools::count(4, 32));
+    let is_memory_level = is_level("memory", &memory_mib, tools::count(4, 32));
+    assert!(is_disk_level && is_memory_level, "a curve keeps growing");
     service.stop().assert_success();
     assert_clean(&service.data(), service.folder());
 }
@@ -202,15 +203,11 @@ fn handle_dead_letters(service: &Service) {
     }
 }
 
-/// Prints a curve by eighths of the run, and checks that its last quarter is at most 5 % and `slack_mib` above the third.
-#[track_caller]
-fn assert_level(name: &str, mib: &[u64], slack_mib: u64) {
+/// Prints a curve by eighths of the run, and returns whether its last quarter is at most 5 % and `slack_mib` above the third.
+fn is_level(name: &str, mib: &[u64], slack_mib: u64) -> bool {
     let mean = |samples: &[u64]| samples.iter().sum::<u64>() / samples.len() as u64;
     let means = Vec::from_iter(mib.chunks(mib.len() / 8).map(mean));
     let peaks = Vec::from_iter(mib.chunks(mib.len() / 8).filter_map(|samples| samples.iter().max()));
     eprintln!("{name} in MiB, by eighths: mean {means:?}, peak {peaks:?}");
-    assert!(
-        mean(&means[6..]) <= mean(&means[4..6]) * 105 / 100 + slack_mib,
-        "{name} keeps growing: {means:?}"
-    );
+    mean(&means[6..]) <= mean(&means[4..6]) * 105 / 100 + slack_mib
 }
