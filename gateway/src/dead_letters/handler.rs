@@ -567,6 +567,9 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
         }
         mqe_exits::STOPPED_BY_MSG_EXIT => "correct the exit or its configuration, or discard the messages",
         Reason::STORAGE_MEDIUM_FULL => "free disk space",
+        Reason::Q_SPACE_NOT_AVAILABLE => {
+            "free disk space, or for a device raise the gateway-wide limits in [devices]"
+        }
         _ => "check the log for that time; a letter's descriptor shows which application put it",
     }
 }
