@@ -89,6 +89,8 @@ pub(super) enum Event {
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
     ParkedReleased,
+    /// The operator purged the parked messages that kept returning.
+    HopelessPurged,
     /// The operator tried to set aside a put or report of a device while faults were injected.
     PutSetAsideEarly {
         device: String,

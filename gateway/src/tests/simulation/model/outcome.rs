@@ -307,6 +307,7 @@ impl Model<'_> {
             || self.occurred(|event| match event {
                 Event::Purge { device: Some(device) } => message.recipients().contains(device),
                 Event::Purge { device: None } => self.may_be_refused_at_source(message),
+                Event::HopelessPurged => message.is_blocker(),
                 _ => false,
             })
     }

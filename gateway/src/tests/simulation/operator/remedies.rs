@@ -24,6 +24,8 @@ use crate::tests::simulation::world::EPOCH;
 
 /// The time from which no attempt can fail for a transient cause. An attempt may last a while.
 const CAUSES_END: Duration = REPAIRED_AT.saturating_add(Duration::from_secs(3));
+/// How often the operator releases messages that the undelivered rule parks again.
+const RELEASES_MAX: usize = 10;
 
 impl Operator<'_> {
     pub(super) async fn fix_reported_problems(&self, status: &Status) {
@@ -35,7 +37,12 @@ impl Operator<'_> {
         }
         self.start_halted_source(status).await;
         for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
-            if parked.device == status.report.gateway {
+            if parked.device == status.report.gateway && self.only_blockers_return() {
+                self.host.run.record_global(Event::HopelessPurged);
+                self.operate(Operation::Park { act: ParkAct::Purge, device: Some(parked.device) }).await;
+                self.record_remedy("park purge");
+                continue;
+            } else if parked.device == status.report.gateway {
                 self.reload(None).await;
                 self.host.run.record_global(Event::ParkedReleased);
             }
@@ -91,6 +98,15 @@ impl Operator<'_> {
         }
         self.control_sources(SourceAct::Start).await;
         self.record_remedy("sources start");
+    }
+
+    /// Returns whether the operator has kept releasing parked messages, and only hopeless ones have moved meanwhile.
+    fn only_blockers_return(&self) -> bool {
+        let run = &self.host.run;
+        let history = run.history();
+        let is_blocker = |number: usize| run.scenario.messages[number].is_blocker();
+        let recent = history.entries.iter().rev().take_while(|entry| entry.message.is_none_or(is_blocker));
+        recent.filter(|entry| entry.event == Event::ParkedReleased).count() >= RELEASES_MAX
     }
 
     /// Returns whether waiting longer cannot help a message.
