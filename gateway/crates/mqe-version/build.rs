@@ -1,5 +1,4 @@
-//! Finds the commit that is being built. Setting `MQE_COMMIT` overrides it, and avoids a rebuild after each
-//! commit.
+//! Finds the commit that is being built. Setting `MQE_COMMIT` overrides it.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,6 +18,10 @@ fn commit_from_package() -> Option<String> {
 }
 
 fn commit_from_checkout() -> Option<String> {
+    // Naming the commit would rebuild the gateway and its tests after each one.
+    if env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        return Some("debug build".to_owned());
+    }
     // A source archive may have been unpacked inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
     // Watch the reflog, because it changes with every commit, even on a branch whose ref is packed.

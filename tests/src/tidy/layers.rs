@@ -19,6 +19,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("pg-mirror", &["mqe-tls", "store"]),
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
+    ("test-features", &["mqe"]),
     ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
     ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls", "mqe-version", "user-input"]),
     ("mqe-fuzz", &["mq-channel", "mq-wire", "mqe", "mqsc", "store"]),
