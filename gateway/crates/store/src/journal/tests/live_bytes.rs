@@ -247,11 +247,11 @@ fn body_file_counts_once_and_is_freed_promptly() {
 #[test]
 fn compaction_keeps_interleaved_copies_shared() {
     let mut fleet = Fleet::new();
-    let bodies = [fleet.new_body(45_000), fleet.new_body(45_000), fleet.new_body(45_000)];
-    let copies = bodies.iter().cycle().take(30).map(|body| NewMessage { body: body.clone(), ..message(0) });
+    let bodies = [fleet.new_body(25_000), fleet.new_body(25_000), fleet.new_body(25_000)];
+    let copies = bodies.iter().cycle().take(54).map(|body| NewMessage { body: body.clone(), ..message(0) });
     fleet.add(copies.collect(), |batch, _| batch.deduplicate_next());
     for _ in 0..4 {
-        let delivered = fleet.put(DEVICE, 100_000);
+        let delivered = fleet.put(DEVICE, 150_000);
         fleet.put(DEVICE, 1);
         fleet.delete([delivered]);
     }
