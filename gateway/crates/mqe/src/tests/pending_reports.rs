@@ -358,3 +358,19 @@ fn late_commit_is_not_in_doubt() {
     let view = pair.view();
     assert_eq!((view.in_doubt, view.counters.get(Counter::Expired)), (1, 1));
 }
+
+#[test]
+fn age_limit_spares_what_is_parked_under_the_gateway_name() {
+    for is_gateway_name in [false, true] {
+        let mut pair = Pair::with(|settings| {
+            settings.classes.default.age_max = Some(Duration::from_secs(8));
+            if is_gateway_name {
+                settings.gateway = unknown_device().queue_manager();
+            }
+        });
+        park(&mut pair, 1).unwrap();
+        pair.advance(Duration::from_secs(600));
+        (0..3).for_each(|_| pair.gateway_timeout());
+        assert_eq!(pair.area.parked_totals().0, u64::from(is_gateway_name));
+    }
+}
