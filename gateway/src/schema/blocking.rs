@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct BlockingMessage {
     /// The id for the operation `set-aside`. For a source, it is the message's MsgId.
     pub(crate) id: String,
-    /// What waits behind the message.
+    /// The kind of sequence that the message blocks.
     pub(crate) blocks: Blocked,
     /// The source whose transmission queue or outbox has the message.
     pub(crate) source: Option<String>,
@@ -24,7 +24,7 @@ pub(crate) struct BlockingMessage {
     pub(crate) last_attempt_ms: u64,
 }
 
-/// What waits behind a message.
+/// The kind of sequence that a message blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Blocked {

@@ -1,4 +1,4 @@
-//! What a source does while its next message cannot be stored: it applies the cancellations behind that message,
+//! Handles the wait of a source whose next message cannot be stored. It applies the cancellations behind that message,
 //! which may free the space that it needs, and notices when there is room.
 //!
 //! A cancellation overtakes other messages only if its own message is stored already. Any other keeps its place,
@@ -37,7 +37,7 @@ pub(crate) struct BrowseStep<B> {
 /// The state of a source's wait.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    /// What the blocked message needs, if it waits for a gateway-wide limit.
+    /// The capacity that the blocked message needs, if it waits for a gateway-wide limit.
     pub(super) needed: Option<Usage>,
     next_step: Option<Instant>,
     /// The cancellations that the exits did not pass. They are not offered to them again before their turn.

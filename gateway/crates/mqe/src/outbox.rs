@@ -42,7 +42,7 @@ const VERSION: u8 = 1;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// What a device that is not backing off may still have in a full outbox, while others are. Without this, one
+/// The allowance in a full outbox for each unblocked device, while another is blocked. Without this, one
 /// blocked device could fill the outbox and stop the puts of all.
 const OVERFLOW_MAX: LaneUsage = LaneUsage { messages: 8, bytes: 64 << 10 };
 

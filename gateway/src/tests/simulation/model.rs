@@ -8,7 +8,7 @@
 //! 5. Each device's presence events form an unbroken chain.
 //! 6. Delivery records agree with the devices, and a copy is withdrawn only for a cause.
 //!
-//! 7. A message is refused for good, or set aside, only if it could never succeed or the operator chose to.
+//! 7. A message is refused permanently, or set aside, only if it could never succeed or the operator chose to.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.

@@ -355,7 +355,7 @@ impl Area {
     ) -> Entry {
         let policy = self.classes().policy(device);
         let (bytes, reports) = (envelope.len() + message.payload.len(), requests_reports(message));
-        // The age limit caps the expiry, like MQ's CAPEXPRY, so it needs no separate sweep. What is parked under the
+        // The age limit caps the expiry, like MQ's CAPEXPRY, so it needs no separate sweep. A message parked under the
         // gateway's name waits for an operator instead of a device, and may be a device's own put.
         let age_max = policy.age_max.filter(|_| device.queue_manager() != self.settings.gateway);
         let age_limit_ms = age_max.map(|age| now.wall_ms.saturating_add(age.as_millis() as u64));

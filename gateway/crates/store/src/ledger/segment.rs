@@ -16,7 +16,7 @@ pub(crate) struct Segment {
     measurement: Measurement,
 }
 
-/// What is known about the size of a segment's live records.
+/// The known size of a segment's live records.
 #[derive(Debug, Default)]
 enum Measurement {
     #[default]

@@ -43,7 +43,7 @@ impl Add for LiveBytes {
     }
 }
 
-/// What one record adds to [`LiveBytes`]. The default adds nothing.
+/// One record's contribution to [`LiveBytes`]. The default is zero.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RecordSize {
     /// The length of the record without its tail.

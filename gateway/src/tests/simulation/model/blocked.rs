@@ -1,4 +1,4 @@
-//! The causes for which a message may be refused for good or set aside, instead of waiting.
+//! The causes for which a message may be refused permanently or set aside, instead of waiting.
 
 use super::Model;
 use crate::tests::simulation::feature::Feature::*;
