@@ -70,7 +70,6 @@ class Tasks(ConsoleTest):
         self.browser.back()
         self.until(lambda: "MANY078" in self.text("h1"))
 
-    @full_run_only
     def test_only_obstacles_are_warnings(self) -> None:
         self.open("device?name=MARKUP")
         self.press("Pause")

@@ -156,8 +156,9 @@ fn operator_fixes_faults_in_chromium() {
     let token = service.folder().join("token");
     std::fs::write(&token, between(&output, "token ", '\n')).unwrap();
     let enrolled = Device::new(DEVICE_SIM, service.devices(), "SHOP-0001", service.folder());
+    app(&service).put_one("ORDERS%SHOP_0001", "GATE1", "welcome").unwrap();
     enrolled
-        .start_pull(&["--token-file", token.to_str().unwrap(), "--wait", "1"])
+        .start_pull(&["--token-file", token.to_str().unwrap(), "--max", "1", "--wait", "300"])
         .wait(TIMEOUT)
         .assert_success();
     let actions = audited_actions(&service, "audit.jsonl");
