@@ -45,6 +45,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The allowance in a full outbox for each unblocked device, while another is blocked. Without this, one
 /// blocked device could fill the outbox and stop the puts of all.
 const OVERFLOW_MAX: LaneUsage = LaneUsage { messages: 8, bytes: 64 << 10 };
+/// The total of these allowances, so that the outbox stays bounded in a fleet of any size.
+const OVERFLOW_TOTAL_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns whether records with this owner id belong to the outbox.
 pub fn is_outbox(owner: OwnerId) -> bool {
@@ -284,7 +286,9 @@ impl Outbox {
             (None, EntryKind::Report) => digest(&[message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0)),
             (None, _) => 0,
         };
-        let may_overflow = found.may_overflow(ordering_key) && needed <= found.settings.bytes_max;
+        let may_overflow = found.may_overflow(ordering_key)
+            && needed <= found.settings.bytes_max
+            && (held + needed).saturating_sub(found.settings.bytes_max) <= OVERFLOW_TOTAL_BYTES_MAX;
         if bounded && full && !may_overflow {
             return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
         }

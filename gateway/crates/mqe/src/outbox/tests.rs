@@ -275,6 +275,32 @@ fn full_or_unknown_target_refuses_puts() {
 }
 
 #[test]
+fn overflow_beside_a_blocked_device_is_bounded() {
+    let mut world = World::new();
+    let blocked = [(); 10].map(|()| world.add_entry(0, "stuck").unwrap());
+    assert!(world.add_entry(1, "early").is_err());
+    world.outbox.hold(world.now, HQ, blocked[0]).unwrap();
+    assert!(world.add_entry(0, "more").is_err());
+    assert_eq!((0..20).filter(|_| world.add_entry(1, "small").is_ok()).count(), OVERFLOW_MAX.messages);
+
+    let large = "x".repeat(90_000);
+    let accepted = (2..1_000).filter(|device| world.add_entry(*device, &large).is_ok()).count() as u64;
+    let expected = (100_000 + OVERFLOW_TOTAL_BYTES_MAX) / 90_000;
+    assert!((expected - 5..=expected).contains(&accepted), "{accepted} of about {expected}");
+}
+
+#[test]
+fn message_that_is_put_again_may_exceed_the_byte_limit() {
+    let mut world = World::new();
+    let large = entry(1, &"x".repeat(200_000));
+    let mut batch = world.store.begin();
+    let unit = batch.new_unit();
+    assert!(world.outbox.put(HQ, Some(&device(1)), &large, unit, &mut batch).is_err());
+    assert!(world.outbox.put(HQ, None, &large, unit, &mut batch).is_ok());
+    assert!(world.outbox.put(HQ, None, &large, unit, &mut batch).is_err());
+}
+
+#[test]
 fn entries_and_state_round_trip() {
     let mut sent = entry(1, "data");
     sent.kind = EntryKind::DeadLetter(Reason::Q_FULL);
