@@ -420,6 +420,7 @@ impl Core {
         self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
         self.last_write.save(now.wall_ms, &mut batch);
         self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
+        self.handle_notices(&mut batch);
         let position = batch.position();
         self.space.needs_measuring |= !batch.is_empty();
         let latest = self.store.submit(batch);
@@ -427,7 +428,6 @@ impl Core {
         self.reply_to_links(now.instant, latest);
         self.load_and_offload(now);
         self.record_history(CHUNK_EVENTS);
-        self.log_notices();
         for effect in mq_effects {
             self.dispatch_mq_effect(effect, &async_puts);
         }

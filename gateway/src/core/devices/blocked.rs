@@ -1,7 +1,8 @@
 //! Tracks the puts that devices have to repeat, and those that an operator has set aside.
 //!
 //! The gateway does not have such a put, because it has not accepted it. So setting it aside leaves a mark, and the
-//! put becomes a dead letter if it is refused again when the device repeats it.
+//! put becomes a dead letter if it is refused again when the device repeats it. The mark lasts until then, or until the
+//! device is removed or moved.
 //!
 //! | key | value |
 //! |---|---|
@@ -9,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use mq_wire::Reason;
 use mqe::DeviceName;
@@ -42,6 +44,10 @@ impl PutId {
             device: DeviceName::new(device).ok()?,
             fingerprint: u32::from_str_radix(fingerprint, 16).ok()?,
         })
+    }
+
+    fn all_of(device: DeviceName) -> RangeInclusive<Self> {
+        Self { device, fingerprint: 0 }..=Self { device, fingerprint: u32::MAX }
     }
 
     fn key(self) -> Vec<u8> {
@@ -138,13 +144,26 @@ impl BlockedPuts {
             batch.commit(commit);
         }
     }
+
+    /// Forgets the puts of a device that no longer sends to this gateway.
+    pub(super) fn forget_device(&mut self, device: DeviceName, batch: &mut Batch) {
+        let waiting = self.waiting.range(PutId::all_of(device)).map(|(id, _)| *id);
+        let set_aside = self.set_aside.range(PutId::all_of(device)).map(|(id, _)| *id);
+        for id in Vec::from_iter(waiting.chain(set_aside)) {
+            self.finish(id, batch);
+        }
+    }
 }
 
 impl Core {
     /// Returns the puts that a device had to repeat and has not got past, however long ago.
     pub(crate) fn blocking_puts_of(&self, device: DeviceName) -> Vec<BlockingMessage> {
-        let ids = PutId { device, fingerprint: 0 }..=PutId { device, fingerprint: u32::MAX };
-        self.blocked_puts.waiting.range(ids).map(|(_, put)| put.clone()).collect()
+        self.blocked_puts.waiting.range(PutId::all_of(device)).map(|(_, put)| put.clone()).collect()
+    }
+
+    /// Returns the ids of a device's puts that were set aside, and that it has yet to repeat.
+    pub(crate) fn set_aside_puts_of(&self, device: DeviceName) -> Vec<String> {
+        self.blocked_puts.set_aside.range(PutId::all_of(device)).map(|(id, _)| id.to_string()).collect()
     }
 
     /// Finds a put that can be set aside.

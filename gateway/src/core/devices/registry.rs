@@ -192,11 +192,15 @@ impl Core {
     }
 
     /// Logs and audits the notices that the device store has generated.
-    pub(in crate::core) fn log_notices(&mut self) {
+    pub(in crate::core) fn handle_notices(&mut self, batch: &mut store::Batch) {
         for notice in self.area.take_notices() {
-            if notice.kind == NoticeKind::LoginRefused {
+            match notice.kind {
                 // The notice has more detail than the response to the device.
-                self.inspector.refusals.record_login(notice.device, &notice.text);
+                NoticeKind::LoginRefused => self.inspector.refusals.record_login(notice.device, &notice.text),
+                NoticeKind::Removed | NoticeKind::Moved => {
+                    self.blocked_puts.forget_device(notice.device, batch)
+                }
+                _ => {}
             }
             self.log_notice(&notice);
         }

@@ -48,6 +48,11 @@ pub(super) async fn add_to_diagnosis(
     for message in all {
         diagnosis.note("blocked-put", &message.description(), &message.remedy());
     }
+    for id in backend.core.query(move |core| core.set_aside_puts_of(device)).await? {
+        let text =
+            format!("message {id} is set aside, and becomes a dead letter when the device sends it again");
+        diagnosis.note("set-aside-put", &text, "");
+    }
     Ok(())
 }
 

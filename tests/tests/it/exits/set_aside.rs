@@ -116,3 +116,22 @@ fn waiting_publication_is_acknowledged_as_a_letter() {
     assert_eq!(dead_letters(&gateway, 1), [(Reason::PUT_INHIBITED, "stuck".into())]);
     assert_eq!(gateway.depth("DEV.QUEUE.1"), 1);
 }
+
+#[test]
+fn decision_about_a_put_ends_with_its_device() {
+    let mut gateway = start(&[BY_FILE]);
+    instruct(&gateway, "DEV1", "retry");
+    let post = |gateway: &Service| http::call(gateway, &format!("{POST}/DEV.QUEUE.1"), &[], "poison").status;
+    assert_eq!(post(&gateway), 503);
+    let id = wait_for_blocking(&gateway, "device");
+    succeeds(&gateway, &format!("messages set-aside {id}"), "");
+    succeeds(&gateway, "devices show DEV1", &format!("message {id} is set aside"));
+    succeeds(&gateway, "devices remove DEV1 --yes", "is removed");
+    gateway.kill();
+    gateway.restart();
+    assert_eq!((post(&gateway), gateway.depth("DEV.DEAD.LETTER.QUEUE")), (503, 0));
+
+    assert_eq!(wait_for_blocking(&gateway, "device"), id);
+    succeeds(&gateway, "devices remove DEV1 --yes", "is removed");
+    fails(&gateway, &format!("messages set-aside {id}"), "blocks anything now");
+}
