@@ -34,6 +34,8 @@ pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use parts::MultipartPuts;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
+#[cfg(test)]
+pub(crate) use puts::put_fingerprint;
 pub(crate) use puts::{AddressingRules, wrap_message};
 pub(crate) use traffic::TrafficLimiter;
 

@@ -115,7 +115,8 @@ pub(super) async fn prepare(
                 body
             }),
         };
-        let options = DevicePutOptions { fingerprint: fingerprint(put), ..options.clone() };
+        let options =
+            DevicePutOptions { fingerprint: put_fingerprint(put.queue, &put.payload), ..options.clone() };
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
     let mut outcomes = server.chain.process(messages).await.into_iter();
@@ -139,12 +140,12 @@ pub(super) async fn prepare(
 }
 
 /// Returns a digest of a put's queue and data. It covers only the ends of long data, because every put needs one.
-fn fingerprint(put: &Put) -> u32 {
+pub(crate) fn put_fingerprint(queue: QName, data: &[u8]) -> u32 {
     const END_BYTES: usize = 256;
-    let length = put.payload.len();
-    let start = &put.payload[..length.min(END_BYTES)];
-    let end = &put.payload[length.saturating_sub(END_BYTES).max(start.len())..];
-    let digests = [put.queue.trimmed(), start, end].map(mqe::digest);
+    let length = data.len();
+    let start = &data[..length.min(END_BYTES)];
+    let end = &data[length.saturating_sub(END_BYTES).max(start.len())..];
+    let digests = [queue.trimmed(), start, end].map(mqe::digest);
     let combined = digests.into_iter().fold(length as u64, |all, digest| all.rotate_left(21) ^ digest);
     (combined >> 32) as u32 ^ combined as u32
 }

@@ -171,12 +171,15 @@ fn short_form() -> Vec<u64> {
     seeds
 }
 
+fn is_full_run() -> bool {
+    std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full")
+}
+
 #[test]
 fn all_seeds_satisfy_model() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
-    let is_full = std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full");
     let first = number("MQE_SEED");
-    let count = number("MQE_SIMULATION_SEEDS").or(first.map(|_| 1)).or(is_full.then_some(FULL_SEEDS));
+    let count = number("MQE_SIMULATION_SEEDS").or(first.map(|_| 1)).or(is_full_run().then_some(FULL_SEEDS));
     let seeds = count.map_or_else(short_form, |count| (first.unwrap_or(1)..).take(count as usize).collect());
     let count = seeds.len() as u64;
     let seeds = Mutex::new(seeds.into_iter());
@@ -219,7 +222,7 @@ fn all_seeds_satisfy_model() {
 
 #[test]
 fn same_seed_gives_identical_run() {
-    for seed in 1..=2 {
+    for seed in 1..=if is_full_run() { 50 } else { 2 } {
         let [first, second] = [simulate(seed).1, simulate(seed).1];
         assert!(first.len() > 500);
         let difference = first.iter().zip(&second).find(|(one, other)| one != other);

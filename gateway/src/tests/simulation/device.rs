@@ -162,7 +162,7 @@ impl Device {
 }
 
 /// Returns the queue to which a device puts a message.
-fn destination_queue(message: &Message) -> &'static str {
+pub(super) fn destination_queue(message: &Message) -> &'static str {
     if matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. }) {
         "UNKNOWN"
     } else if message.is_for_closed_queue {

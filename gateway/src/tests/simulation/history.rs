@@ -62,7 +62,7 @@ pub(super) enum Event {
         device: Option<usize>,
         state: String,
     },
-    /// The operator tried to set the message aside at its source while faults were injected.
+    /// The operator tried to set the message aside while faults were injected.
     SetAsideEarly,
     /// A record with the message's data became durable.
     Written {
@@ -91,10 +91,6 @@ pub(super) enum Event {
     ParkedReleased,
     /// The operator purged the parked messages that kept returning.
     HopelessPurged,
-    /// The operator tried to set aside a put or report of a device while faults were injected.
-    PutSetAsideEarly {
-        device: String,
-    },
     /// `status` named a message that blocks others.
     Stall {
         id: String,

@@ -169,7 +169,7 @@ impl Model<'_> {
             let may_be_gone = message.expiry.is_some_and(|expiry| expiry.as_secs() < 3_600)
                 || self.scenario.has(Feature::AgeLimit)
                 || self.scenario.has(Feature::GatewayLimit) && !self.scenario.has(Feature::FleetRule)
-                || self.count(message, &Event::SetAsideEarly) > 0
+                || self.was_set_aside_early(message)
                 || self.count(message, &Event::CancelRequested) > 0;
             copies = copies.start() + if may_be_gone { 0 } else { CROWD }..=copies.end() + CROWD;
         }

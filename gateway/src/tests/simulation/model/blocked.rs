@@ -1,9 +1,12 @@
 //! The causes for which a message may be refused permanently or set aside, instead of waiting.
 
+use mq_wire::Reason;
+use mqe_exits::STOPPED_BY_MSG_EXIT;
+
 use super::Model;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::Event;
-use crate::tests::simulation::scenario::{RETRIES_MAX, device_name};
+use crate::tests::simulation::scenario::RETRIES_MAX;
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
 /// The bytes that a copy needs besides the message's data, at most.
@@ -53,15 +56,28 @@ impl Model<'_> {
     }
 
     pub(super) fn may_be_set_aside(&self, message: &Message) -> bool {
+        message.is_blocker() || self.may_be_held_up_by_crowd(message) || self.was_set_aside_early(message)
+    }
+
+    /// Returns whether the operator may set aside a message at its source, while it is refused for this reason.
+    pub(super) fn may_be_set_aside_for(&self, message: &Message, reason: Reason) -> bool {
+        let is_early = self.was_set_aside_early(message);
+        match reason {
+            STOPPED_BY_MSG_EXIT => is_early || message.is_blocker(),
+            Reason::Q_SPACE_NOT_AVAILABLE => {
+                is_early && self.scenario.has(GatewayLimit) || self.may_be_held_up_by_crowd(message)
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn was_set_aside_early(&self, message: &Message) -> bool {
+        self.count(message, &Event::SetAsideEarly) > 0
+    }
+
+    fn may_be_held_up_by_crowd(&self, message: &Message) -> bool {
         let bytes_max = self.scenario.lowest_total_limits().1;
-        let is_held_up_by_crowd =
-            self.scenario.has(Backlog) && self.needed_capacity(message).1 + BACKLOG_BYTES_MAX > bytes_max;
-        let of_sender =
-            message.sender().map(|device| Event::PutSetAsideEarly { device: device_name(device) });
-        self.occurred(|event| Some(event) == of_sender.as_ref())
-            || message.is_blocker()
-            || is_held_up_by_crowd
-            || self.count(message, &Event::SetAsideEarly) > 0
+        self.scenario.has(Backlog) && self.needed_capacity(message).1 + BACKLOG_BYTES_MAX > bytes_max
     }
 
     pub(super) fn may_exceed_retry_limit(&self, message: &Message) -> bool {
@@ -83,7 +99,8 @@ impl Model<'_> {
         &self.scenario.messages[message.number + 1..][..count]
     }
 
-    fn original(&self, part: &Message) -> &Message {
-        self.scenario.messages[..part.number].iter().rfind(|message| !message.is_emitted).unwrap()
+    /// Returns the message for which an exit emits this one, or else the message itself.
+    pub(super) fn original(&self, part: &Message) -> &Message {
+        self.scenario.messages[..=part.number].iter().rfind(|message| !message.is_emitted).unwrap()
     }
 }

@@ -41,6 +41,7 @@ impl Model<'_> {
                     let is_letter = |event: &&Event| matches!(event, Event::DeadLetter { .. });
                     let was_refused = self.count(message, &Event::StoppedByExit) > 0
                         || self.may_exceed_retry_limit(message)
+                        || self.was_set_aside_early(message)
                         || self.events[message.number].iter().any(is_letter);
                     if is_mqtt && was_refused {
                         continue;
@@ -54,9 +55,9 @@ impl Model<'_> {
             };
             let earlier = arrived.entry(stream).or_default();
             // A message that an operator puts again is a new message.
-            if !earlier.insert(message.number)
-                || was_put_again && (self.may_be_refused_at_source(message) || self.may_be_set_aside(message))
-            {
+            let may_be_parked =
+                self.may_be_refused_at_source(message) || self.may_be_set_aside(self.original(message));
+            if !earlier.insert(message.number) || was_put_again && may_be_parked {
                 continue;
             }
             let mut later =

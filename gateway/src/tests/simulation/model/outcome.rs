@@ -228,7 +228,7 @@ impl Model<'_> {
         let has = |feature| self.scenario.has(feature);
         let is_stopped = self.count(message, &Event::StoppedByExit) > 0;
         match reason {
-            _ if self.may_be_set_aside(message) => true,
+            _ if self.may_be_set_aside_for(message, reason) => true,
             Reason::MSG_TOO_BIG_FOR_Q => self.may_never_fit(message),
             Reason::Q_FULL => {
                 has(DeviceLimit) || has(ClassLimit) && device.is_some_and(|device| device < MEMBERS)
@@ -242,8 +242,10 @@ impl Model<'_> {
             Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || device == Some(REMOVED_DEVICE),
             Reason::Q_DELETED => device == Some(REMOVED_DEVICE),
             Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
+            // Resets do not count as deliveries, so a run whose devices crash has the limit as a last resort.
             Reason::OUTCOME_PENDING => {
-                has(InDoubtLimit) || matches!(message.reaction, Reaction::Crash | Reaction::Ignore)
+                has(InDoubtLimit)
+                    || has(PoisonMessages) && matches!(message.reaction, Reaction::Crash | Reaction::Ignore)
             }
             REJECTED => message.reaction == Reaction::Reject,
             // A bad link alone never causes the delivery limit to be reached, and neither does being in

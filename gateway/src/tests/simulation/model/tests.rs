@@ -197,6 +197,7 @@ fn only_a_hopeless_or_chosen_message_may_be_set_aside() {
     check(ExitAction::Retry(2), &[Event::RetriedByExit, letter], "without a cause");
     check(ExitAction::Pass, &[dead_letter(Reason::MSG_TOO_BIG_FOR_Q)], "without a cause");
     check(ExitAction::RetryForever, &[Event::RetriedByExit], "lost");
+    check(ExitAction::RetryForever, &[dead_letter(Reason::BACKOUT_THRESHOLD_REACHED)], "without a cause");
 }
 
 #[test]

@@ -11,10 +11,12 @@ use mq_wire::{MsgId, Reason};
 use super::Operator;
 use crate::admin::AdminService;
 use crate::core::Core;
+use crate::device::put_fingerprint;
 use crate::schema::{Blocked, BlockingMessage, DeviceQuery, Operation, ParkAct, RemoveMode, SourceAct};
 use crate::service::api::messages;
 use crate::tests::simulation::application::id;
 use crate::tests::simulation::context::{chance, random_below};
+use crate::tests::simulation::device::destination_queue;
 use crate::tests::simulation::exits::REPAIRED_AT;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::run::{Status, crowd_copies};
@@ -62,17 +64,35 @@ impl Operator<'_> {
             return;
         }
         let blocking = &report.blocking[random_below(report.blocking.len() as u64) as usize];
-        let has_id = |message: &&Message| MsgId(id(b'M', message.number)).to_string() == blocking.id;
-        match (run.scenario.messages.iter().find(has_id), &blocking.device) {
-            (Some(message), _) => run.record(message.number, Event::SetAsideEarly),
-            (None, Some(device)) if !blocking.destination.starts_with("EVENTS") => {
-                run.record_global(Event::PutSetAsideEarly { device: device.clone() });
-            }
-            _ => return,
+        match self.identify(blocking) {
+            Some(number) => run.record(number, Event::SetAsideEarly),
+            // A report in an outbox has no number of its own.
+            None if blocking.blocks == Blocked::Outbox
+                && blocking.device.is_some()
+                && !blocking.destination.starts_with("EVENTS") => {}
+            None => return,
         }
         if self.operate(Operation::SetAside { id: blocking.id.clone() }).await {
             self.record_remedy(&format!("messages set-aside during faults, {:?}", blocking.blocks));
         }
+    }
+
+    /// Returns the number of the planned message that `status` names.
+    fn identify(&self, blocking: &BlockingMessage) -> Option<usize> {
+        let run = &self.host.run;
+        let is_named = |message: &&Message| match (blocking.blocks, message.sender()) {
+            (Blocked::Source, _) => MsgId(id(b'M', message.number)).to_string() == blocking.id,
+            (Blocked::Outbox, Some(_)) => {
+                run.history().message_in(self.host.name, blocking.id.parse().unwrap()) == Some(message.number)
+            }
+            (Blocked::Device, Some(device)) => {
+                let fingerprint =
+                    put_fingerprint(destination_queue(message).parse().unwrap(), &message.data());
+                format!("{}:{fingerprint:08X}", device_name(device)) == blocking.id
+            }
+            (_, None) => false,
+        };
+        run.scenario.messages.iter().find(is_named).map(|message| message.number)
     }
 
     fn record_stalls(&self, blocking: &[BlockingMessage]) {
