@@ -71,12 +71,16 @@ impl Disk {
         stat.f_bavail * stat.f_frsize
     }
 
-    /// Returns `true` if the file system was remounted read-only, as ext4 does when its own journal fails.
+    /// Returns `true` if ext4 has made the file system read-only, as it does when it cannot write its metadata.
     pub fn is_read_only(&self) -> bool {
-        let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
-        let path = self.path();
-        let line = mounts.lines().find(|line| line.split(' ').nth(1) == path.to_str());
-        line.is_some_and(|line| line.split(' ').nth(3).is_some_and(|options| options.starts_with("ro")))
+        // The mount options do not show this on every kernel.
+        tempfile::tempfile_in(self.path()).is_err_and(|error| error.kind() == ErrorKind::ReadOnlyFilesystem)
+    }
+
+    /// Mounts the file system again, which replays its journal and makes it writable.
+    pub fn remount(&self) {
+        output(Command::new("umount").arg(self.path()));
+        output(Command::new("mount").args(["-o", "loop"]).arg(&self.image).arg(self.path()));
     }
 
     /// Fills the disk with a file unrelated to the store, leaving `leave` bytes free. Returns the file's

@@ -86,7 +86,7 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
     wait::until("a write that fails", TIMEOUT, || {
         (putter.put(&[200_000; 5]) == Outcome::ConnectionLost).then_some(())
     });
-    assert!(!disk.is_read_only(), "ext4 hit the error before the store did");
+    service.wait_until_logged("cannot write the journal");
     // Recovery also writes, and may or may not be given blocks that already have backing storage. Both a
     // recovery and an exit are therefore valid.
     let recovered = wait::until("a recovery or an exit", TIMEOUT, || {
@@ -103,6 +103,16 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
         assert_eq!(finished.status.code(), Some(1), "{}", finished.stderr);
         let line = finished.stderr.lines().last().unwrap();
         assert!(line.starts_with("mqe-gateway: ") && line.contains("cannot write the journal"), "{line}");
+    }
+    // A directory that recovery creates may also lack backing storage.
+    let is_read_only = disk.is_read_only();
+    if is_read_only {
+        if recovered {
+            service.stop();
+        }
+        disk.remount();
+    }
+    if is_read_only || !recovered {
         service.restart();
     }
     eprintln!("thin disk: {}", if recovered { "recovered" } else { "exited and restarted" });
