@@ -378,7 +378,9 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
             })
         }
         Reply::Put(PutOutcome::Busy(ms)) => {
-            Err(Refusal::new(ErrorCode::LATER, ms, "the queue is full or not accepting messages").into())
+            // With `put_wait`, the gateway may already have the message.
+            let text = "the queue is full or not accepting messages, or the put is still pending; repeat the request";
+            Err(Refusal::new(ErrorCode::LATER, ms, text).into())
         }
         _ => Err(unavailable().into()),
     }
