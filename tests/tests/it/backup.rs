@@ -15,6 +15,7 @@ use integration_tests::{linked, remote, wait};
 use mqe::frame::{ErrorCode, Frame, Hello};
 use serde_json::json;
 
+use crate::exits::set_aside::{repeat_closed_put, set_aside_closed_put};
 use crate::{DEVICE_SIM, GATEWAY, command, expect_refusal, run_tool, set_user};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -123,6 +124,16 @@ fn restored_outbox_waits_for_operator_across_restarts() {
     run_tool(&gateway, &["sources", "start", "hq", "--outbox", "drained"]);
     assert_eq!(drained(&gateway), ["after"]);
     assert!(!gateway.status()["problems"].to_string().contains("restored"));
+}
+
+#[test]
+fn restored_gateway_remembers_a_put_that_was_set_aside() {
+    let mut gateway = crate::mqtt::start("");
+    set_aside_closed_put(&gateway);
+    run_tool(&gateway, &["store", "backup", "backup"]);
+    restore(&mut gateway, &[]);
+    gateway.restart();
+    repeat_closed_put(&gateway);
 }
 
 #[test]

@@ -110,6 +110,23 @@ fn message_is_redelivered_until_confirmed() {
 }
 
 #[test]
+fn letter_of_an_expired_message_expires() {
+    let service = start("");
+    let md = mq_wire::Mqmd { expiry: 30, ..integration_tests::mq::persistent() };
+    // On a slow machine the message may expire before the device has it.
+    let message = wait::until("a delivery", Duration::from_secs(120), || {
+        app(&service).put_md("ORDERS%DEV_1", "GATE1", md.clone(), "brief").unwrap();
+        service.wait_until_transferred();
+        Some(call(&service, "GET messages/next", &[], "")).filter(|response| response.status == 200)
+    });
+    wait::pause(Duration::from_millis(3_100));
+    let request = format!("POST messages/{}/reject?reason=2110", message.header("mq-uid"));
+    assert_eq!(call(&service, &request, &[], "").status, 204);
+    let letter = crate::undelivered::next_message(&service, "DEV.DEAD.LETTER.QUEUE");
+    assert!((1..=600).contains(&letter.md.expiry), "{}", letter.md.expiry);
+}
+
+#[test]
 fn message_can_be_released_deferred_and_rejected() {
     let service = start("");
     send(&service, "DEV_1", &["one", "two"]);

@@ -230,3 +230,18 @@ fn devices_are_freed_after_losing_new_gateway() {
     device.push("DEV.QUEUE.1", &["back".to_owned()]);
     assert_eq!(old.depth("DEV.QUEUE.1"), 2);
 }
+
+#[test]
+fn message_above_a_byte_limit_of_the_new_gateway_moves_too() {
+    let mut peers = Peers::start(GATEWAY);
+    let new = &mut peers.gateways[1];
+    let config = std::fs::read_to_string(new.config_file()).unwrap();
+    std::fs::write(new.config_file(), config + "\n[devices]\ntotal_bytes_max = 100000\n").unwrap();
+    new.kill();
+    new.restart();
+    let old = &peers.gateways[0];
+    integration_tests::linked::app(old).put_one("ORDERS%DEV1", "GATE1", vec![b'x'; 200_000]).unwrap();
+    old.wait_until_transferred();
+    assert!(peers.move_device(0, "DEV1 --to GATE2").assert_success().stdout.contains("was moved"));
+    assert_eq!(peers.gateways[1].device("DEV1").unwrap()["waiting"], 1);
+}

@@ -135,3 +135,16 @@ fn decision_about_a_put_ends_with_its_device() {
     succeeds(&gateway, "devices remove DEV1 --yes", "is removed");
     fails(&gateway, &format!("messages set-aside {id}"), "blocks anything now");
 }
+
+/// Sets aside a put to an inhibited queue, which its device has yet to repeat.
+pub(crate) fn set_aside_closed_put(gateway: &Service) {
+    gateway.mqsc("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
+    assert_eq!(http::call(gateway, &format!("{POST}/CLOSED"), &[], "stuck").status, 503);
+    succeeds(gateway, &format!("messages set-aside {}", wait_for_blocking(gateway, "device")), "");
+}
+
+/// Repeats the put of [`set_aside_closed_put`], and checks that it becomes a dead letter.
+pub(crate) fn repeat_closed_put(gateway: &Service) {
+    assert_eq!(http::call(gateway, &format!("{POST}/CLOSED"), &[], "stuck").status, 201);
+    assert_eq!(dead_letters(gateway, 1), [(Reason::PUT_INHIBITED, "stuck".into())]);
+}

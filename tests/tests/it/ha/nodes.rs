@@ -10,6 +10,7 @@ use integration_tests::{process, remote, tools};
 use store::mirror::Replica;
 
 use super::*;
+use crate::exits::set_aside::{repeat_closed_put, set_aside_closed_put};
 
 #[test]
 fn acknowledged_puts_survive_node_loss() {
@@ -187,4 +188,15 @@ fn reconnected_source_waits_for_lease_renewal() {
     breakpoint.finish(true);
     nodes[0].wait_until_source("remote", "RUNNING");
     assert!(readers().contains("IPPROCS(1)"));
+}
+
+#[test]
+fn takeover_remembers_a_put_that_was_set_aside() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 2, "");
+    let active = nodes.active();
+    set_aside_closed_put(&nodes[active]);
+    nodes[active].destroy();
+    let active = nodes.active();
+    repeat_closed_put(&nodes[active]);
 }
