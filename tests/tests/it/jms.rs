@@ -217,7 +217,8 @@ fn delayed_device_messages_survive_crash() {
 #[test]
 fn poison_messages_are_moved_in_every_mode() {
     let Some(java) = java() else { return };
-    for (login, shared) in [(&[][..], 10), (&["app", "twelve-chars"], 10), (&["app", "twelve-chars"], 0)] {
+    let modes = [(&[][..], 10), (&["app", "twelve-chars"], 10), (&["app", "twelve-chars"], 0)];
+    for (login, shared) in tools::sample(modes, 0, 2) {
         let service = Service::start(GATEWAY);
         if let [name, password] = login {
             set_user(&service, "add", name, password);

@@ -21,22 +21,30 @@ fn ibm_java_supports_server_and_mutual_tls() {
     let args: Vec<_> =
         format!("put {} 2 10 5 40000", service.mq().port()).split(' ').map(str::to_owned).collect();
     let (tls12, tls13) = ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384");
-    for (attributes, suite, identity, refusal) in [
+    let cases = [
         ("SSLCIPH(ANY_TLS12_OR_HIGHER) SSLCAUTH(OPTIONAL)", tls13, None, None),
         ("SSLCIPH(ECDHE_ECDSA_AES_128_GCM_SHA256)", tls12, None, None),
         ("SSLCAUTH(REQUIRED)", tls12, None, Some("AMQ9637")),
         ("SSLPEER('CN=java')", tls12, Some("java"), None),
         ("SSLCIPH(TLS_AES_256_GCM_SHA384)", tls12, Some("java"), Some("AMQ9631")),
         ("SSLCAUTH(REQUIRED)", tls13, Some("java"), None),
-    ] {
+    ];
+    let sampled = tools::count(&[0, 1, 2, 3, 4, 5][..], &[1, 2, 5]);
+    let mut messages = 0;
+    for (number, (attributes, suite, identity, refusal)) in cases.into_iter().enumerate() {
+        // Each case keeps the attributes of the earlier ones.
         alter_app_channel(&service, attributes);
+        if !sampled.contains(&number) {
+            continue;
+        }
+        messages += if refusal.is_none() { 10 } else { 0 };
         let exited = java
             .start_with(&pki.java_options(suite, identity), "Fleet", &args, service.folder())
             .wait(TIMEOUT);
         assert_eq!(exited.status.success(), refusal.is_none(), "{attributes}: {}", exited.stderr);
         refusal.into_iter().for_each(|message| service.wait_until_logged(message));
     }
-    wait::until("40 messages", TIMEOUT, || (service.status()["area"]["messages"] == 40).then_some(()));
+    wait::until("the messages", TIMEOUT, || (service.status()["area"]["messages"] == messages).then_some(()));
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn message_number(text: &str) -> usize {
 }
 
 fn messages_per_device() -> usize {
-    tools::count(40, 8)
+    tools::count(40, 4)
 }
 
 /// Runs one device, which replies to every message. Even-numbered devices keep one connection, and

@@ -3,7 +3,7 @@
 //! alone. A seed gives the same calls on every platform.
 //!
 //! Environment variables:
-//! - `MQI_MODEL_SEEDS`: the number of seeds (default 20).
+//! - `MQI_MODEL_SEEDS`: the number of seeds (default 4, or 200 with `MQE_TESTS=full`).
 //! - `MQI_MODEL_FIRST`: the first seed (default 1).
 //! - `MQI_MODEL_FEATURES`: features to enable or disable; see `generate::Features`.
 //! - `MQI_MODEL_AUDIT`: the number of calls between checks of all queues (default 1,000).
@@ -53,7 +53,9 @@ fn generator_covers_expected_reason_codes() {
 
 /// Returns the seeds to run: `MQI_MODEL_SEEDS` of them, starting at `MQI_MODEL_FIRST`.
 fn seeds() -> std::ops::RangeInclusive<u64> {
-    let (first, count) = (env_number("MQI_MODEL_FIRST", 1) as u64, env_number("MQI_MODEL_SEEDS", 20) as u64);
+    let is_full_run = std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full");
+    let first = env_number("MQI_MODEL_FIRST", 1) as u64;
+    let count = env_number("MQI_MODEL_SEEDS", if is_full_run { 200 } else { 4 }) as u64;
     first..=first + count - 1
 }
 

@@ -133,9 +133,10 @@ fn incremental_backup_is_atomic() {
     dump(&disk, &target);
     let earlier = Manifest::load(&target).unwrap().unwrap();
     let (mut old_count, mut new_count) = (0, 0);
+    let seeds = crate::tests::count(3, 1);
     for operations in 0.. {
-        for seed in 0..3 {
-            let disk = disk.fork(seed + 10);
+        for seed in 0..seeds {
+            let disk = disk.fork(seed as u64 + 10);
             disk.set_crash_after(Some(operations));
             let outcome = second.copy_into(&disk, Some(&earlier));
             let done = !disk.has_crashed();
@@ -149,7 +150,10 @@ fn incremental_backup_is_atomic() {
             new_count += usize::from(found == new);
             assert!(found == new || (found == old && outcome.is_err()), "after {operations}, seed {seed}");
             if done {
-                assert!(outcome.is_ok() && old_count > 20 && new_count > 3, "{old_count} {new_count}");
+                assert!(
+                    outcome.is_ok() && old_count >= 7 * seeds && new_count > seeds,
+                    "{old_count} {new_count}"
+                );
                 return;
             }
         }

@@ -65,6 +65,7 @@ fn flipped_byte_is_found_or_harmless() {
             // Flip a byte in each field of a group header, and a sample of the other bytes.
             let fields = [0, 9, 13, 21, 25, 33, 37, 41, 45, 49, 53, 61, 77, 80, 85, 88, 97];
             let offsets = (0..original.len()).filter(|at| fields.contains(&(at % 32_768)) || at % 4001 == 0);
+            let offsets = offsets.step_by(if killed { 1 } else { crate::tests::count(1, 3) });
             for at in offsets {
                 flip_bit(path, at);
                 let report = check(&rig.data_directory());

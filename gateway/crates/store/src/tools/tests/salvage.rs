@@ -264,7 +264,7 @@ fn check_all_segment_removals(rig: &Rig, expected: &StoreContents) -> usize {
         .map(|path| (path.clone(), std::fs::read(path).unwrap()))
         .collect();
     // Each additional segment doubles the running time.
-    files.truncate(5);
+    files.truncate(crate::tests::count(5, 4));
     for dropped in 0..1_u32 << files.len() {
         for (number, (path, bytes)) in files.iter().enumerate() {
             if dropped & 1 << number == 0 {
