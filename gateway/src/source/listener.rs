@@ -325,7 +325,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if !batch.is_empty() {
                 match self.move_batch(batch.into(), pending_counts).await {
                     Ok(BatchOutcome::Complete) => {}
-                    Ok(BatchOutcome::Blocked { movable_count, cause, refused, parts }) => {
+                    Ok(BatchOutcome::Blocked { movable_count, cause, refused, reason, parts }) => {
                         if movable_count > 0 {
                             self.queue.release().await;
                             next_max = Some(movable_count);
@@ -335,7 +335,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                             let is_at_limit = refused.reason == Reason::Q_SPACE_NOT_AVAILABLE
                                 && refused.refused_by == RefusalSource::Destination;
                             self.waiting.needed = is_at_limit.then(|| needed_capacity(&parts));
-                            self.report_blocking(&first.original, refused.reason, refused.detail);
+                            self.report_blocking(&first.original, reason, refused.detail);
                         }
                         return cause;
                     }
@@ -460,6 +460,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 match self.undelivered.decide(self.queue.q_mgr(), transfer, refused).await {
                     Ok(delivery) => transfer.delivery = delivery,
                     Err(cause) => {
+                        let reason = self.undelivered.original_reason(transfer, refused);
                         let ahead = batch.iter().take_while(|transfer| transfer.key.id != refused.key.id);
                         let movable_count = ahead.filter(|transfer| transfer.key.part == 0).count();
                         let parts =
@@ -468,6 +469,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                             movable_count,
                             cause,
                             refused: refused.clone(),
+                            reason,
                             parts,
                         });
                     }
@@ -485,6 +487,8 @@ pub(super) enum BatchOutcome {
         movable_count: usize,
         cause: Interruption,
         refused: RefusedMessage,
+        /// The reason code for the message's dead letter.
+        reason: Reason,
         /// The blocked message, followed by those that exits emitted for it.
         parts: Vec<Transfer>,
     },

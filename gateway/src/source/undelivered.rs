@@ -103,8 +103,9 @@ impl UndeliveredHandler {
             let detail = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.detail);
             return Err(Interruption::Retry { detail, after: RETRY_DELAY_MIN });
         }
+        let reason = self.original_reason(transfer, refused);
         let tried = self.tried.entry(transfer.key).or_insert_with(|| TriedFallbacks {
-            reason: refused.reason,
+            reason,
             parkable: match &transfer.delivery {
                 // Park under the device's name only if it is unknown. A known device that is full, or does
                 // not accept such messages, would refuse the message again.
@@ -174,6 +175,15 @@ impl UndeliveredHandler {
                     _ => Ok(Delivery::DeadLetter(reason)),
                 }
             }
+        }
+    }
+
+    /// Returns why a message is undelivered, also if the latest refusal is that of its dead letter, report or parking.
+    pub(super) fn original_reason(&self, transfer: &Transfer, refused: &RefusedMessage) -> Reason {
+        match (self.tried.get(&transfer.key), &transfer.delivery) {
+            (Some(TriedFallbacks { reason, .. }), _)
+            | (None, Delivery::DeadLetter(reason) | Delivery::Discard(reason)) => *reason,
+            (None, _) => refused.reason,
         }
     }
 

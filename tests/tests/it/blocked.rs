@@ -79,6 +79,22 @@ fn discard_waits_until_report_is_put() {
 }
 
 #[test]
+fn blocking_message_keeps_the_reason_of_its_own_refusal() {
+    with_each_source("[devices]\nmessages_max = 1\n", |source, gateway| {
+        for queue in [REPORTS, DEAD] {
+            source.mqsc(&format!("ALTER QLOCAL({queue}) PUT(DISABLED)"));
+        }
+        let md = md_with_report(ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG, REPORTS);
+        for data in ["fills the device", "waits for its report"] {
+            app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
+        }
+        let blocking =
+            wait::until("a blocking message", TIMEOUT, || gateway.status()["blocking"].get(0).cloned());
+        assert_eq!(blocking["reason"], Reason::Q_FULL.0);
+    });
+}
+
+#[test]
 fn message_with_undeliverable_report_is_parked() {
     with_each_source("[devices]\nmessages_max = 1\n", |source, gateway| {
         source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXMSGL(0)"));

@@ -64,6 +64,8 @@ impl Model<'_> {
         let is_early = self.was_set_aside_early(message);
         match reason {
             STOPPED_BY_MSG_EXIT => is_early || message.is_blocker(),
+            // The device's queue is being loaded from the index.
+            Reason::STORAGE_NOT_AVAILABLE => is_early,
             Reason::Q_SPACE_NOT_AVAILABLE => {
                 is_early && self.scenario.has(GatewayLimit) || self.may_be_held_up_by_crowd(message)
             }
