@@ -59,8 +59,14 @@ impl Coverage {
 
     /// Returns the pair of main features that occurred least often, among those that can be combined.
     pub(super) fn rarest_pair(&self) -> (u64, Feature, Feature) {
-        use Feature::{CompatRule, CustomRule, DlqRule, FleetRule, LocalSource, RemoteSource};
-        let alternatives = [&[LocalSource, RemoteSource][..], &[FleetRule, CompatRule, DlqRule, CustomRule]];
+        use Feature::*;
+        let alternatives = [
+            &[LocalSource, RemoteSource][..],
+            &[FleetRule, CompatRule, DlqRule, CustomRule],
+            // A slow device could not fetch the backlog's large messages within a run.
+            &[Backlog, ByteRate],
+            &[Backlog, SlowLink],
+        ];
         let pairs = Feature::MAIN.iter().flat_map(|a| Feature::MAIN.iter().map(move |b| (*a, *b)));
         pairs
             .filter(|(a, b)| a < b && !alternatives.iter().any(|set| set.contains(a) && set.contains(b)))
