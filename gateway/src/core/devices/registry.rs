@@ -198,7 +198,7 @@ impl Core {
                 // The notice has more detail than the response to the device.
                 NoticeKind::LoginRefused => self.inspector.refusals.record_login(notice.device, &notice.text),
                 NoticeKind::Removed | NoticeKind::Moved => {
-                    self.blocked_puts.forget_device(notice.device, batch)
+                    self.blocked_puts.forget_device(notice.device, batch);
                 }
                 _ => {}
             }
