@@ -33,7 +33,7 @@ impl StateFactory for ConfigStateFactory {
     ) -> anyhow::Result<StateMachines> {
         let config = &self.config;
         let identity = Identity::recover(recovered, config.queue_manager.name, now, batch)?;
-        let queue_manager = qmgr::QueueManager::new(
+        let mut queue_manager = qmgr::QueueManager::new(
             qmgr::Settings {
                 dev_objects: config.queue_manager.dev_objects,
                 services: config.queue_manager.services,
@@ -50,6 +50,9 @@ impl StateFactory for ConfigStateFactory {
             now.into(),
             batch,
         )?;
+        let mut seed = [0; 8];
+        crate::system::random(&mut seed)?;
+        queue_manager.seed_ids(u64::from_be_bytes(seed));
         let area = device::build_device_store(config, self.rules.clone(), &identity, recovered, now, batch)?;
         let target = |source: &SourceSection| TargetSettings {
             name: config.source_name(source),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use mq_wire::{Ccsid, ChannelName, CompCode, GetOptions, MsgId, QMgrName, QName, Reason, UserId};
+use mq_wire::{Ccsid, ChannelName, CompCode, GetOptions, QMgrName, QName, Reason, UserId};
 use mqsc::{Attribute, Name, Namespace, ObjectKind};
 use store::{Batch, Commit, DiskSpace, Id, Position, UnitId};
 
@@ -71,10 +71,8 @@ pub struct QueueManager {
     /// The next object number. `numbers_reserved` is the limit up to which numbers are durably reserved.
     pub(crate) next_number: u64,
     pub(crate) numbers_reserved: u64,
-    /// The counter for message ids generated since the start. See [`QueueManager::new_msg_id`].
-    pub(crate) msg_id_counter: u64,
-    /// The counter for MsgId bases given to clients since the start.
-    pub(crate) id_base_counter: u32,
+    /// The counter in generated MsgIds and queue names. See [`QueueManager::seed_ids`].
+    pub(crate) id_counter: u64,
     pub(crate) expired: ExpiredMessages,
     pub(crate) delayed: DelayedMessages,
     pub(crate) scans: ScanScheduler,
@@ -537,30 +535,6 @@ impl QueueManager {
     /// Returns MAXUMSGS.
     pub(crate) fn unit_messages_max(&self) -> usize {
         self.int_attribute(Attribute::MAXUMSGS).try_into().unwrap_or_default()
-    }
-
-    /// Returns a unique MsgId: `AMQ `, the start of the queue manager's name, the store's start number (3
-    /// bytes, because the store allows 2^24 starts) and a counter (5 bytes).
-    pub(crate) fn new_msg_id(&mut self, start: u32) -> MsgId {
-        self.msg_id_counter += 1;
-        let mut id = [b' '; 24];
-        id[..4].copy_from_slice(b"AMQ ");
-        id[4..16].copy_from_slice(&self.settings.name.0.as_bytes()[..12]);
-        id[16..19].copy_from_slice(&start.to_be_bytes()[1..]);
-        id[19..].copy_from_slice(&self.msg_id_counter.to_be_bytes()[3..]);
-        MsgId(id)
-    }
-
-    /// Reserves a base for MsgIds that a client generates itself. The client counts in the last two bytes,
-    /// and the others are unique.
-    fn reserve_id_base(&mut self, start: u32) -> Response {
-        // Setting the top bit avoids collisions, because the counter of `new_msg_id` never reaches it.
-        const RESERVED: u32 = 0x80_0000;
-        self.id_base_counter = (self.id_base_counter + 1) % RESERVED;
-        let mut base = self.new_msg_id(start);
-        base.0[19..22].copy_from_slice(&(RESERVED | self.id_base_counter).to_be_bytes()[1..]);
-        base.0[22..].fill(0);
-        Response::immediate(Reply::Reserved { base })
     }
 
     /// Returns the hash of a MsgId or CorrelId.

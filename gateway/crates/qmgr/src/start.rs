@@ -92,8 +92,7 @@ impl QueueManager {
             // the messages of two queues.
             next_number: stored.numbers_reserved.max(stored.highest_number.saturating_add(1)),
             numbers_reserved: stored.numbers_reserved,
-            msg_id_counter: 0,
-            id_base_counter: 0,
+            id_counter: 0,
             expired: ExpiredMessages::default(),
             delayed: DelayedMessages::default(),
             scans: ScanScheduler::default(),

@@ -352,7 +352,7 @@ impl QueueManager {
         let mut commit = Commit::default();
         let (number, name) = loop {
             let number = self.new_object_number(&mut commit);
-            let name = requested.expand(number, batch.start());
+            let name = requested.expand(self.new_unique_number(batch.start()));
             if self.directory.number(name).is_none() {
                 break (number, name);
             }
@@ -551,16 +551,12 @@ impl DynamicName {
         }
     }
 
-    fn expand(&self, number: u64, start: u32) -> QName {
+    fn expand(&self, unique: u64) -> QName {
         match self {
             Self::Exact(name) => *name,
-            // The prefix has at most 33 characters and the suffix 15. Three bytes of the start counter are
-            // enough (see `Id`), and object numbers are never reused.
-            Self::Generic(prefix) => QName(Chars::truncated(&format!(
-                "{prefix}{:06X}{:09X}",
-                start & 0xFF_FFFF,
-                number & 0xF_FFFF_FFFF
-            ))),
+            // The prefix has at most 33 characters, which leaves 15 digits. A late reply to a queue from before a restore
+            // must not reach another application.
+            Self::Generic(prefix) => QName(Chars::truncated(&format!("{prefix}{:015X}", unique % (1 << 60)))),
         }
     }
 }
