@@ -95,6 +95,28 @@ pub enum BackupError {
     #[doc(hidden)]
     #[error("cannot update the users and operators: {0}")]
     Accounts(String),
+    /// The caller would not find the backup at the requested path.
+    #[doc(hidden)]
+    #[error(
+        "the service does not see the same {} as you, because it runs in a sandbox or container with its own copy of that \
+         directory, so the backup would be lost; {advice}",
+        to.display()
+    )]
+    Invisible {
+        /// The requested path.
+        to: std::path::PathBuf,
+        /// Where a backup can be made.
+        advice: &'static str,
+    },
+    /// The service cannot write to the target, because of its sandbox or its user.
+    #[doc(hidden)]
+    #[error("{error}; {advice}")]
+    Confined {
+        /// The failure.
+        error: store::StoreError,
+        /// Where a backup can be made.
+        advice: &'static str,
+    },
     /// Reading the store or writing the target failed.
     #[error("{0}")]
     Store(#[from] store::StoreError),
@@ -109,10 +131,10 @@ impl From<BackupError> for Problem {
 impl From<BackupError> for schema::Problem {
     fn from(error: BackupError) -> Self {
         let status = match &error {
-            BackupError::Relative { .. } => StatusCode::BAD_REQUEST,
+            BackupError::Relative { .. } | BackupError::Invisible { .. } => StatusCode::BAD_REQUEST,
             BackupError::Busy => StatusCode::CONFLICT,
             BackupError::Stopped | BackupError::Accounts(_) => StatusCode::SERVICE_UNAVAILABLE,
-            BackupError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            BackupError::Store(_) | BackupError::Confined { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, format!("backup failed: {error}"))
     }

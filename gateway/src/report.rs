@@ -14,13 +14,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 pub use crate::schema::{
-    BackupReport, BackupRequest, CertificateHealth, ChannelHealth, ChannelsReport, ClassReport,
-    ClearedOutbox, DeviceIdentity, DeviceOrder, DeviceToken, HaReport, HealthReport, HistogramReport,
-    IncomingReport, IndexReport, Intake, LastBackup, ListenerReport, ListenerTls, Listeners, MessageQuery,
-    MoveReport, MqscAnswer, MqscRequest, NodeReport, NodeRole, Page, ParkAct, QueueReport, RemoveMode,
-    RouteReport, SegmentReport, SourceAct, StalledSource, TriggerConditionReport, TriggerPastReport,
-    TriggerReport,
+    BackupReport, CertificateHealth, ChannelHealth, ChannelsReport, ClassReport, ClearedOutbox,
+    DeviceIdentity, DeviceOrder, DeviceToken, HaReport, HealthReport, HistogramReport, IncomingReport,
+    IndexReport, Intake, LastBackup, ListenerReport, ListenerTls, Listeners, MessageQuery, MoveReport,
+    MqscAnswer, MqscRequest, NodeReport, NodeRole, Page, ParkAct, QueueReport, RemoveMode, RouteReport,
+    SegmentReport, SourceAct, StalledSource, TriggerConditionReport, TriggerPastReport, TriggerReport,
 };
+
+/// The request body of `POST /store/backup`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupRequest {
+    pub to: std::path::PathBuf,
+    #[serde(default)]
+    pub incremental: bool,
+}
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

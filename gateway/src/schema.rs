@@ -76,8 +76,8 @@ pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode}
 pub(crate) use registry::{long_name_warning, mq_spelling_advice};
 pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
-pub(crate) use store::StoreReport;
-pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport};
+pub use store::{BackupReport, HistogramReport, SegmentReport};
+pub(crate) use store::{BackupRequest, DirectoryIdentity, StoreReport};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -119,7 +119,7 @@ impl Response {
         }
     }
 
-    fn into_success_body(self) -> anyhow::Result<String> {
+    pub(super) fn into_success_body(self) -> anyhow::Result<String> {
         match self.status {
             200 => Ok(self.body),
             401 => anyhow::bail!(
@@ -147,10 +147,9 @@ impl ServiceArgs {
         }
     }
 
-    /// Sends a POST request, waits indefinitely for the response, and returns its JSON body. Fails on any
-    /// status other than 200.
-    pub(super) fn post_and_wait(&self, path: &str, json: &str) -> anyhow::Result<String> {
-        self.request_with_timeout(None, "POST", path, json)?.into_success_body()
+    /// Sends a POST request, and waits indefinitely for the response.
+    pub(super) fn post_and_wait(&self, path: &str, json: &str) -> anyhow::Result<Response> {
+        self.request_with_timeout(None, "POST", path, json)
     }
 
     /// Sends a POST request, and returns the body of a successful response.

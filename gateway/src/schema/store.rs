@@ -107,12 +107,27 @@ pub struct HistogramReport {
 /// The request body of `POST /store/backup`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct BackupRequest {
+pub(crate) struct BackupRequest {
     /// Absolute path of the backup directory, which must be new, empty or hold an earlier backup.
-    pub to: PathBuf,
+    pub(crate) to: PathBuf,
     /// Whether to update an earlier backup.
     #[serde(default)]
-    pub incremental: bool,
+    pub(crate) incremental: bool,
+    /// A directory on the way to `to`, as a caller on the same machine sees it. The backup is refused if the service
+    /// sees another directory there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) caller_sees: Option<DirectoryIdentity>,
+}
+
+/// Identifies a directory on one machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DirectoryIdentity {
+    /// Its absolute path.
+    pub(crate) path: PathBuf,
+    /// The device number of its file system.
+    pub(crate) device: u64,
+    /// Its inode number.
+    pub(crate) inode: u64,
 }
 
 /// The result of a backup.

@@ -263,3 +263,52 @@ fn offline_commands_are_read_only_and_report_corruption() {
     let stderr = service.spawn().wait(STOP_TIMEOUT).stderr;
     assert!(stderr.contains(&command), "{stderr}");
 }
+
+#[test]
+fn ids_are_not_used_again_after_a_restore() {
+    let mut service = Service::start(GATEWAY);
+    run_tool(&service, &["backup", "backup"]);
+    service.stop();
+    let copy = service.folder().join("copy");
+    crate::upgrade::copy_dir(&service.data(), &copy);
+    let mut seen = std::collections::BTreeSet::new();
+    for way in ["restart", "restore", "restore", "file copy"] {
+        if way != "restart" {
+            fs::remove_dir_all(service.data()).unwrap();
+        }
+        match way {
+            "restore" => drop(run_tool(&service, &["restore", "backup"])),
+            "file copy" => fs::rename(&copy, service.data()).unwrap(),
+            _ => {}
+        }
+        service.restart();
+        let mut app = linked::app(&service);
+        app.put_one("DEV.QUEUE.1", "", "numbered").unwrap();
+        assert!(seen.insert(app.drain("DEV.QUEUE.1")[0].md.msg_id.to_string()), "MsgId after a {way}");
+        let model = mq_wire::Mqod {
+            object_name: "SYSTEM.DEFAULT.MODEL.QUEUE".parse().unwrap(),
+            dynamic_q_name: mq_wire::ObjectName(mq_wire::Chars::truncated("AMQ.*")),
+            ..Default::default()
+        };
+        app.open_object(model, mq_wire::OpenOptions::INPUT_SHARED).unwrap();
+        assert!(seen.insert(service.mqsc("DISPLAY QLOCAL(AMQ.*)")), "dynamic queue after a {way}");
+        service.stop();
+    }
+}
+
+#[test]
+fn backup_is_refused_if_the_service_sees_another_directory() {
+    let service = Service::start(GATEWAY);
+    // This link leads each process to its own working directory.
+    let elsewhere = service.folder().join("elsewhere");
+    fs::create_dir(&elsewhere).unwrap();
+    let mut backup = Command::new(GATEWAY);
+    backup.args(["backup", "/proc/self/cwd/lost", "--data"]).arg(service.data()).current_dir(elsewhere);
+    let output = backup.output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && error.contains("does not see the same"), "{error}");
+    assert!(!service.folder().join("lost").exists());
+    assert_eq!(service.metric("mqe_backup_last_success_timestamp_seconds"), 0.0);
+    let error = expect_refusal(&Service::prepare(GATEWAY), &["restore", "lost"]);
+    assert!(error.contains("does not exist") && !error.contains("salvage"), "{error}");
+}

@@ -47,6 +47,7 @@ pub(in crate::cli) fn run(args: &AcceptClockArgs) -> anyhow::Result<()> {
         }
         destructive::prompt_to_continue(&[effect])?;
     }
-    let report: OperationReport = response::parse(&args.service.post_and_wait("/clock/accept", "{}")?)?;
+    let report: OperationReport =
+        response::parse(&args.service.post_and_wait("/clock/accept", "{}")?.into_success_body()?)?;
     Ok(writeln!(io::stdout(), "{}", report.done.join("\n"))?)
 }

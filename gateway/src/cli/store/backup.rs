@@ -52,7 +52,8 @@ pub(in crate::cli) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let directory = service.data_directory()?;
     // Use an absolute path, because the service has a different working directory.
     let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
-    let request = BackupRequest { to, incremental: args.incremental || args.retention.is_enabled() };
+    let request =
+        BackupRequest { to, incremental: args.incremental || args.retention.is_enabled(), caller_sees: None };
     anyhow::ensure!(
         !generations::is_generation(&request.to),
         "{} is a generation, which must not change; specify the backup directory that contains it",
@@ -82,10 +83,8 @@ pub(in crate::cli) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     };
     let report = match (!service.has_explicit_address()).then(|| with_progress("backup", back_up_offline)) {
         None | Some(Err(StoreError::InUse { .. })) => {
-            let request = serde_json::to_string(&request)?;
-            parse(&with_progress("backup by the service", || {
-                service.post_and_wait("/store/backup", &request)
-            })?)?
+            let is_local = tools::is_in_use(&directory).unwrap_or(false);
+            with_progress("backup by the service", || back_up_online(&service, &request, is_local))?
         }
         Some(report) => {
             let report = report?.into();
@@ -107,6 +106,37 @@ pub(in crate::cli) fn run(args: &BackupArgs) -> anyhow::Result<()> {
         (json["generations"], json["deleted_generations"]) = (kept.into(), deleted.into());
     }
     Ok(CopyReport::new(&directory, json, text).print(data.json)?)
+}
+
+/// Has the running service make the backup. If it is on this machine, the backup must be visible here.
+fn back_up_online(
+    service: &ServiceArgs,
+    request: &BackupRequest,
+    is_local: bool,
+) -> anyhow::Result<BackupReport> {
+    const UNKNOWN_FIELD: u16 = 422;
+    let post =
+        |request: &BackupRequest| service.post_and_wait("/store/backup", &serde_json::to_string(request)?);
+    let caller_sees = if is_local { backup_target::nearest_directory(&request.to) } else { None };
+    let mut response = post(&BackupRequest { caller_sees, ..request.clone() })?;
+    if response.status == UNKNOWN_FIELD {
+        // During an upgrade, the service is older than this program.
+        response = post(request)?;
+    }
+    let report = parse(&response.into_success_body()?)?;
+    let to = request.to.display();
+    // A caller that may not look into the directory cannot tell.
+    if request.to.join("manifest").try_exists().is_ok_and(|exists| !exists) {
+        anyhow::ensure!(
+            !is_local,
+            "the service reports a backup in {to}, but there is none: it runs in a sandbox with its own copy of that \
+             directory; with the package, use a directory in /var/backups/mqe-gateway"
+        );
+        eprintln!(
+            "{PROGRAM}: note: {to} is a directory of the service's machine or container; check the backup there"
+        );
+    }
+    Ok(report)
 }
 
 /// Records the backup of a stopped store, as a running service does.

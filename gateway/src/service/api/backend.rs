@@ -183,8 +183,10 @@ impl Backend {
         // The copy runs to completion even if the client disconnects.
         let copied = tokio::task::spawn_blocking(move || {
             let snapshot = Snapshot::from_ticket(ticket, &directory, time_ms)?;
-            let copied = backup_target::ensure_same_store(&directory, &request, || Some(origin))
-                .and_then(|()| snapshot.copy_to(&to, incremental));
+            let copied = backup_target::ensure_visible(&request).and_then(|()| {
+                backup_target::ensure_same_store(&directory, &request, || Some(origin))?;
+                snapshot.copy_to(&to, incremental).map_err(|error| backup_target::explain(error, &to))
+            });
             match &copied {
                 Ok(report) => {
                     tracing::info!(to = report.to, bytes = report.bytes_copied, "backup completed");
@@ -196,7 +198,7 @@ impl Backend {
                 Err(error) => tracing::warn!(to = %to.display(), %error, "backup failed"),
             }
             drop(busy);
-            Ok(copied?)
+            copied
         });
         copied.await.unwrap_or(Err(BackupError::Stopped)).map(BackupReport::from)
     }

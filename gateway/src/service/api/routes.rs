@@ -128,7 +128,8 @@ async fn index(context: Context, _: NoParams, _: NoParams) -> Response<IndexRepo
 }
 
 async fn backup(context: Context, request: BackupRequest) -> Response<BackupReport> {
-    context.run_audited("backup", json!(request), async { Ok(context.backend.backup(request).await?) }).await
+    let details = json!(BackupRequest { caller_sees: None, ..request.clone() });
+    context.run_audited("backup", details, async { Ok(context.backend.backup(request).await?) }).await
 }
 
 async fn devices(context: Context, _: NoParams, query: DeviceQuery) -> Response<DevicePage> {

@@ -65,11 +65,11 @@ fn restore_with(
 ) -> Result<RestoreReport, StoreError> {
     let source = Source::new(from)?;
     let Some(manifest) = source.manifest() else {
-        return Err(StoreError::Damaged {
-            path: from.join(NAME).display().to_string(),
-            offset: 0,
-            what: "it is missing: this is not a backup, or the backup is unfinished".to_owned(),
-        });
+        let error = match from.exists() {
+            true => format!("it has no file `{NAME}`, so it is not a backup, or the backup is unfinished"),
+            false => "it does not exist".to_owned(),
+        };
+        return Err(StoreError::Io { action: "restore from", path: from.display().to_string(), error });
     };
     if manifest.format > VERSION {
         let directory = from.display().to_string();
