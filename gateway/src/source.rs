@@ -1,7 +1,7 @@
 //! Sources, which drain transmission queues of the embedded or a remote queue manager through one trait.
 //!
 //! `listener` is the shared loop, supported by `exits` and `undelivered`. `local` and `remote` implement the
-//! trait. `address` converts a transmission queue message to a device message, and `control` is the interface
+//! trait. `headers` and `address` convert a transmission queue message to a device message, and `control` is the interface
 //! for administration. `blocking`, `set_aside` and `waiting` handle a message that holds up the others. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
 
 mod address;
@@ -9,6 +9,7 @@ mod blocking;
 mod control;
 mod exits;
 mod fallback;
+mod headers;
 mod listener;
 mod local;
 mod remote;
@@ -27,6 +28,7 @@ pub(crate) use control::{
 };
 pub(crate) use exits::Exits;
 pub(crate) use fallback::{Fallback, Optimisation};
+pub(crate) use headers::wrap;
 pub(crate) use listener::{Interruption, Listener, SourceMessage};
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;

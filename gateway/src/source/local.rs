@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_wire::{Coding, DecodeError, Mqmd, QMgrName, QName, Reader, Reason};
-use mqe_exits::{Direction, ExitMessage, Origin};
+use mq_wire::{Coding, DecodeError, FormatName, Mqmd, QMgrName, QName, Reader, Reason};
+use mqe_exits::{Direction, Origin};
 use mqsc::Pattern;
 use qmgr::{LockOwner, QueuePosition, QueueView};
 use store::StoreError;
@@ -263,6 +263,8 @@ async fn read_message(origin: Origin, locked: LockedBody) -> Result<SourceMessag
     if expiry_ms != 0 {
         descriptor.expiry = crate::clock::remaining_expiry(expiry_ms);
     }
-    let message = ExitMessage::new(origin, descriptor, record.body);
-    Ok(SourceMessage { key, message, file: record.file, shared_body: Some(shared_body), expiry_ms })
+    // The file no longer holds the tail of the data if headers change places.
+    let file = record.file.filter(|_| descriptor.format != FormatName::RF_HEADER_2);
+    let message = super::headers::from_queue(origin, descriptor, record.body);
+    Ok(SourceMessage { key, message, file, shared_body: Some(shared_body), expiry_ms })
 }

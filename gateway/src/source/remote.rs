@@ -22,12 +22,13 @@ use std::time::Duration;
 
 use mq_client::{ClientError, GetResult};
 use mq_wire::{GetOptions, MatchOptions, MsgId, OpenOptions, QMgrName, Reason};
-use mqe_exits::{Direction, ExitMessage, Origin};
+use mqe_exits::{Direction, Origin};
 use qmgr::ReportMessage;
 
 use self::gets::GetSizer;
 use super::control::{SourceControl, State};
 use super::fallback::{Fallback, Optimisation};
+use super::headers;
 use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
 use super::waiting::{BrowseStep, CANCELLATION_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::clock;
@@ -194,7 +195,7 @@ impl RemoteQueue {
         let expiry_ms = u64::try_from(got.md.expiry)
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));
-        let message = ExitMessage::new(self.origin.clone(), got.md, got.data);
+        let message = headers::from_queue(self.origin.clone(), got.md, got.data);
         SourceMessage { key, message, file: None, shared_body: None, expiry_ms }
     }
 }
@@ -396,7 +397,8 @@ impl TransmissionQueue for RemoteQueue {
             open.is_browsing = got.is_some();
             let Some(got) = got else { return Ok(step) };
             if got.total_length as usize <= CANCELLATION_BYTES_MAX {
-                step.messages.push((got.md.msg_id, ExitMessage::new(self.origin.clone(), got.md, got.data)));
+                step.messages
+                    .push((got.md.msg_id, headers::from_queue(self.origin.clone(), got.md, got.data)));
             }
         }
         Ok(BrowseStep { is_last: false, ..step })

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
-use mq_wire::{Coding, Encoding, FormatName, Mqmd, Mqmde, Mqxqh, QMgrName, QName, Writer};
+use mq_wire::{Mqxqh, QMgrName, QName};
 use mqe::{DeviceId, DeviceName};
 use mqe_exits::{ExitMessage, Origin};
 use qmgr::TransactionalPut;
@@ -66,27 +65,10 @@ impl Submitter {
         }
     }
 
-    fn wrap(&self, TransactionalPut { queue, q_mgr, mut md, mut body }: TransactionalPut) -> ExitMessage {
-        if !md.msg_flags.is_empty() {
-            // An MQXQH has no group and segment fields.
-            let mut extended = BytesMut::new();
-            Mqmde::from_md(&md).encode(&mut Writer::new(&mut extended, Coding::NATIVE));
-            extended.extend_from_slice(&body);
-            body = extended.freeze();
-            md = Mqmd {
-                format: FormatName::MD_EXTENSION,
-                encoding: Encoding::NATIVE,
-                ccsid: Coding::NATIVE.ccsid,
-                ..md
-            };
-        }
-        let header = Mqxqh {
-            remote_q_name: queue,
-            remote_q_mgr_name: q_mgr,
-            msg_desc: Mqmd { version: 1, ..md },
-            ..Mqxqh::default()
-        };
-        ExitMessage::wrap(self.origin.clone(), &header, &body)
+    fn wrap(&self, TransactionalPut { queue, q_mgr, md, body }: TransactionalPut) -> ExitMessage {
+        let header =
+            Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc: md, ..Mqxqh::default() };
+        crate::source::wrap(self.origin.clone(), header, &[&body])
     }
 }
 
