@@ -17,6 +17,7 @@
 //! | `on_behalf` | The check for puts whose destination a user's message names |
 //! | `tls` | SSLCIPH, SSLCAUTH and SSLPEER of a channel |
 //! | `refusal` | The explanation of a refusal for the operator |
+//! | `identity` | the user of a message that is put to a transmission queue |
 //! | `set`, `show` | SET, DELETE and DISPLAY of both kinds of records |
 //!
 //! The caller manages users, groups and passwords ([`Accounts`]). Passwords never reach this crate.
@@ -25,6 +26,7 @@ mod authority_set;
 mod channels;
 mod command;
 mod connect;
+mod identity;
 mod on_behalf;
 mod open;
 mod partner;
@@ -119,6 +121,8 @@ pub(crate) struct Rules {
     pub(crate) channels: ChannelRules,
     /// The access refusals from the current call that have not been reported yet.
     pub(crate) refusals: Vec<AccessRefusal>,
+    /// The last put whose user was replaced, until the caller takes it.
+    replaced_user: Option<AccessRefusal>,
 }
 
 impl QueueManager {

@@ -332,7 +332,7 @@ impl QueueManager {
         &mut self,
         now: Now,
         putter: &PutIdentity,
-        put: TransactionalPut,
+        mut put: TransactionalPut,
         file: Option<BodyFile>,
         commit: &mut Commit,
         batch: &mut Batch,
@@ -343,19 +343,24 @@ impl QueueManager {
         self.check_not_model(&route)?;
         // A command runs as the user in its descriptor, so the right to put one must not allow impersonating
         // any user.
-        if let (Rights::User(user), PutContext::SetAll) = (putter.rights, putter.context)
-            && user != put.md.user_identifier
-            && route.queue == Self::command_queue()
-        {
-            self.route(&od, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT, putter.rights)?;
+        if let (Rights::User(user), PutContext::SetAll) = (putter.rights, putter.context) {
+            if user != put.md.user_identifier && route.queue == Self::command_queue() {
+                self.route(&od, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT, putter.rights)?;
+            }
+            put.md.user_identifier = self.relayed_user(user, put.md.user_identifier, &route);
         }
         let context = match putter.context {
             PutContext::Default => ContextSource::Default,
             PutContext::SetIdentity => ContextSource::SetIdentity,
             PutContext::SetAll => ContextSource::SetAll,
         };
-        let sender =
-            Sender { user: putter.user, appl_name: putter.appl_name, appl_type: putter.appl_type, context };
+        let sender = Sender {
+            user: putter.user,
+            appl_name: putter.appl_name,
+            appl_type: putter.appl_type,
+            context,
+            vouches_for_header: false,
+        };
         let message = Message {
             md: put.md,
             body: put.body,

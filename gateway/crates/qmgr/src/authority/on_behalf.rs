@@ -16,11 +16,7 @@ impl QueueManager {
     pub fn may_put_for(&mut self, user: UserId, queue: QName, q_mgr: QMgrName) -> Result<(), Reason> {
         let user = match user {
             user if user.is_blank() => UserId::truncated(PUBLIC_GROUP),
-            user if self.settings.accounts.is_defined(&user)
-                || self.rules.authorities.has_principal(user) =>
-            {
-                user
-            }
+            user if self.is_known_user(user) => user,
             _ => return Ok(()),
         };
         let od = Mqod { object_name: queue.into(), object_q_mgr_name: q_mgr, ..Mqod::default() };
@@ -33,5 +29,10 @@ impl QueueManager {
             return Ok(());
         }
         self.route(&od, OpenOptions::OUTPUT, Rights::User(user)).map(drop)
+    }
+
+    /// Returns whether a user has an account or an authority record here.
+    pub(super) fn is_known_user(&self, user: UserId) -> bool {
+        self.settings.accounts.is_defined(&user) || self.rules.authorities.has_principal(user)
     }
 }

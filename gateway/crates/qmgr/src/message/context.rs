@@ -13,6 +13,8 @@ pub(crate) struct Sender<'a> {
     pub(crate) appl_name: ApplName,
     pub(crate) appl_type: ApplType,
     pub(crate) context: ContextSource<'a>,
+    /// Whether the user in an MQXQH that the sender has written itself is believed.
+    pub(crate) vouches_for_header: bool,
 }
 
 /// The source of a message's context fields.

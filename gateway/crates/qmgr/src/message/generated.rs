@@ -49,6 +49,7 @@ impl QueueManager {
             appl_name: md.put_appl_name,
             appl_type: md.put_appl_type,
             context: ContextSource::SetAll,
+            vouches_for_header: false,
         };
         let message = Message {
             md,

@@ -156,6 +156,12 @@ impl QueueManager {
         let options = pmo.options;
         self.check_quiescing(conn, options.contains(PutOptions::FAIL_IF_QUIESCING))?;
         let messages_max = self.unit_messages_max();
+        let rights = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?.rights;
+        // An application that passes context forwards another's message, such as a dead letter, and has not written it.
+        let is_forwarded =
+            options.intersects(PutOptions::PASS_ALL_CONTEXT | PutOptions::PASS_IDENTITY_CONTEXT);
+        let vouches_for_header =
+            !is_forwarded && self.takes_raw_header(route) && self.may_set_identity(rights, route);
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
         let context =
             select_context(connection.handles.get(&pmo.context), options, passed_context.as_deref())?;
@@ -164,6 +170,7 @@ impl QueueManager {
             appl_name: connection.appl_name,
             appl_type: connection.appl_type,
             context,
+            vouches_for_header,
         };
         let in_unit = options.contains(PutOptions::SYNCPOINT);
         let (unit_id, unit_messages) = (connection.unit.id, connection.unit.messages());

@@ -144,7 +144,7 @@ impl QueueManager {
         self.check_put_enabled(route)?;
         // Headers may be prepended, but the stored data always ends with the body, so the file stays valid. A
         // file that is longer than the body cannot be its tail, and is not used.
-        let file = file.filter(|file| file.length() <= body.len() as u64);
+        let mut file = file.filter(|file| file.length() <= body.len() as u64);
         let (mut md, priority_warning) = self.complete_descriptor(now, sender, route, md, options, start)?;
         md.msg_flags = checked.flags;
         let (mut order_warning, mut next) = (Reason::NONE, None);
@@ -160,7 +160,20 @@ impl QueueManager {
                 order::assign_group_position(put_order.as_deref(), &mut md, mode, new_id)?;
             (order_warning, next) = (warning, put_order.map(Box::new));
         }
-        let parts = self.fit_to_max_length(route, &md, body, header_allowance, start)?;
+        let mut parts = self.fit_to_max_length(route, &md, body, header_allowance, start)?;
+        if !sender.vouches_for_header && self.takes_raw_header(route) {
+            // Each segment is read as a message of its own.
+            let messages = match &mut parts {
+                Parts::Whole(data) => vec![(&md, data)],
+                Parts::Segments(segments) => segments.iter_mut().map(|(md, data)| (&*md, data)).collect(),
+            };
+            for (md, data) in messages {
+                if let Some((changed, unchanged_tail)) = self.with_verified_user(sender, route, md, data) {
+                    *data = changed;
+                    file.take_if(|file| file.length() > unchanged_tail as u64);
+                }
+            }
+        }
         let reason = [order_warning, priority_warning, checked.warning]
             .into_iter()
             .find(|reason| *reason != Reason::NONE);
@@ -327,7 +340,7 @@ impl QueueManager {
 
     /// Returns `true` if the message is put directly to a transmission queue. The sending channel then
     /// validates its contents.
-    fn is_direct_xmitq_put(&self, route: &Route) -> bool {
+    pub(crate) fn is_direct_xmitq_put(&self, route: &Route) -> bool {
         !route.remote && self.directory.get(route.local_queue).is_some_and(|object| object.attrs.transmission)
     }
 
