@@ -92,6 +92,8 @@ pub use hosted::{
 pub use intake::{EnqueueError, EnqueueOutcome};
 pub use login::{LoginClientInfo, LoginSettings};
 pub use moving::{AdoptError, MoveError, MoveView, Role};
+#[doc(hidden)]
+pub use notices::SenderMistake;
 pub use notices::{Notice, NoticeKind};
 pub use offload::{OWNERS, unsettled_owners};
 pub use onboard::OnboardError;
@@ -102,6 +104,8 @@ pub use poison::SuspectView;
 #[doc(hidden)]
 pub use presence::{DevicePresence, DisconnectReason};
 pub use puts::{PutCheck, PutConflict};
+#[doc(hidden)]
+pub use puts::{PutDigest, Repeat};
 #[doc(hidden)]
 pub use recount::RecountError;
 pub use recover::RecoverError;

@@ -165,7 +165,7 @@ fn format_after_headers(
     (rest.len() == payload.len() - length).then_some(after)
 }
 
-fn to_field_value(value: &PropertyValue) -> Value {
+pub(crate) fn to_field_value(value: &PropertyValue) -> Value {
     match value {
         PropertyValue::Null => Value::Array(Vec::new()),
         PropertyValue::Boolean(value) => Value::Boolean(*value),

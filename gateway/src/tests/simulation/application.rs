@@ -318,7 +318,8 @@ pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     let mut data = message.data();
     let values = [
         (PROPERTY, message.has_property.then_some(PropertyValue::Int32(message.number as i32))),
-        ("mqe_replace", message.key.map(PropertyValue::Int32)),
+        // Clients differ in the folder that they use.
+        (["mqe_replace", "own.mqe_replace"][message.number % 2], message.key.map(PropertyValue::Int32)),
         ("mqe_summary", message.wants_summary.then_some(PropertyValue::Boolean(true))),
     ];
     let mut properties = Properties::default();

@@ -58,6 +58,12 @@ impl Property {
             format!("{}.{}", self.folder, self.name)
         }
     }
+
+    /// Returns whether this is the property `name` in a folder that the client has chosen. IBM's classes for Java put a
+    /// plain name that starts with `mq` into the folder `mq`, and other clients put it into `usr`.
+    pub(super) fn is_displaced(&self, name: &str) -> bool {
+        self.name == name && name.starts_with("mq") && !name.contains('.')
+    }
 }
 
 /// The text is not a valid folder.

@@ -16,12 +16,13 @@ pub struct Properties {
 
 impl Properties {
     /// Returns the value of a property by its full name. The `usr.` prefix is optional. `a.b` means `b` in
-    /// the folder `a` if that exists, and otherwise `a.b` in `usr`.
+    /// the folder `a` if that exists, and otherwise `a.b` in `usr`. A plain name that starts with `mq` is found in any folder.
     pub fn get(&self, name: &str) -> Option<&PropertyValue> {
         let find = |(folder, name): (&str, &str)| {
             self.list.iter().find(|property| property.folder == folder && property.name == name)
         };
-        find(split(name)).or_else(|| find(("usr", name))).map(|property| &property.value)
+        let displaced = || self.list.iter().find(|property| property.is_displaced(name));
+        find(split(name)).or_else(|| find(("usr", name))).or_else(displaced).map(|property| &property.value)
     }
 
     /// Adds a property, or replaces the value of the property with the same full name.

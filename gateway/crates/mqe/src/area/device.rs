@@ -15,7 +15,7 @@ use super::hosted::Protocol;
 use super::index::{Index, NEVER};
 use super::keys;
 use super::pending_reports::{PendingReport, PendingReports};
-use super::puts::PutHistory;
+use super::puts::{PutDigest, PutHistory};
 use super::queue::{Entry, SubQueue};
 use super::selection::Selection;
 use crate::{ConnId, DeviceName, Incarnation, RequestId, Sequence, SessionId};
@@ -33,7 +33,8 @@ pub fn owner_device_number(owner: OwnerId) -> Option<u32> {
     if owner.0 & DEVICE_BIT == 0 { None } else { u32::try_from(owner.0 & !DEVICE_BIT).ok() }
 }
 
-/// The state that every device has, 152 bytes in size. A device that has put messages uses 32 more in `put_histories`.
+/// The state that every device has, 152 bytes in size. A device that has put messages uses 48 more in `put_histories`,
+/// and 4 for each digest.
 #[derive(Debug)]
 pub(super) struct Device {
     pub(super) name: DeviceName,
@@ -215,6 +216,8 @@ pub(super) struct Link {
     pub(super) busy_sequence: Option<Sequence>,
     /// The number of admitted puts that have no response yet.
     pub(super) puts_in_flight: u32,
+    /// The digests of the admitted puts that are not recorded yet.
+    pub(super) put_digests: BTreeMap<Sequence, PutDigest>,
     /// The in-flight puts that wait for their outbox entry to complete, each with its request id and
     /// deadline.
     pub(super) deferred_puts: BTreeMap<Sequence, (RequestId, Instant)>,
@@ -519,6 +522,6 @@ mod tests {
     #[test]
     fn idle_device_is_small() {
         assert_eq!(size_of::<Option<Device>>(), 152);
-        assert_eq!(size_of::<(Incarnation, PutHistory)>(), 24);
+        assert_eq!(size_of::<(Incarnation, PutHistory)>(), 40);
     }
 }

@@ -323,6 +323,9 @@ impl Area {
             // Another queue manager may have held it meanwhile.
             batch.deduplicate(message.payload.clone());
         }
+        if let Some(mistake) = super::tracking::ignored_request(*device, message) {
+            self.notices.add_mistake(mistake);
+        }
         let entry = self.write_record(now, to, message, envelope, unit, batch);
         self.count_in_unit(number, entry, entry.length().into(), unit);
         if let Some(new) = record {

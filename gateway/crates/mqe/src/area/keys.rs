@@ -13,7 +13,7 @@
 //! | `dS` id | arrival time of the messages from this id on |
 //! | `dL` chunk | last-seen times of 64 devices, in seconds |
 //! | `dC` number | counters, present once any is nonzero. The first (accepted) is unused, because it is derived from the others |
-//! | `dP` number incarnation | put history: highest sequence, gaps below it, refusals, and puts that wait for an outbox entry |
+//! | `dP` number incarnation | put history: highest sequence, gaps below it, refusals, puts that wait for an outbox entry, and digests |
 //! | `dT` number id | tombstone: creation time |
 //! | `dX` number | purge: highest covered id, then the ids that are kept |
 //! | `dO` id | pending report for a completed message: kind (1 byte), reason (4 bytes), device name |

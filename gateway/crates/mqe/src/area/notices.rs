@@ -3,8 +3,10 @@
 
 use std::collections::VecDeque;
 
+use mq_wire::MsgId;
+
 use super::Area;
-use crate::DeviceName;
+use crate::{DeviceName, Sequence};
 
 /// The maximum number of queued notices. The caller drains them in every iteration of its loop. Further
 /// notices are dropped, but the counters stay exact.
@@ -72,13 +74,63 @@ impl NoticeKind {
     }
 }
 
+/// A mistake of an application or device that the sender may never notice.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SenderMistake {
+    /// A put was refused, because another put had its number.
+    ReusedNumber {
+        /// The sender.
+        device: DeviceName,
+        /// The put's number.
+        sequence: Sequence,
+        /// Whether the device uses HTTP rather than the native protocol.
+        is_http: bool,
+    },
+    /// A put was treated as the repeat of one that is too old to be compared.
+    OldRepeat {
+        /// The sender.
+        device: DeviceName,
+        /// The put's number.
+        sequence: Sequence,
+        /// Whether the device uses HTTP rather than the native protocol.
+        is_http: bool,
+    },
+    /// A message was accepted with a property that looks like a request to the gateway, but is none.
+    IgnoredProperty {
+        /// The device or group that the message is for.
+        to: DeviceName,
+        /// The message's id.
+        msg_id: MsgId,
+        /// The property's full name.
+        name: String,
+    },
+    /// A message was accepted with an MQRFH2 or folder that cannot be parsed, so its requests are unknown.
+    UnreadableHeader {
+        /// The device or group that the message is for.
+        to: DeviceName,
+        /// The message's id.
+        msg_id: MsgId,
+    },
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Notices(VecDeque<Notice>);
+pub(super) struct Notices {
+    events: VecDeque<Notice>,
+    mistakes: Vec<SenderMistake>,
+}
 
 impl Notices {
     pub(super) fn push(&mut self, device: DeviceName, kind: NoticeKind, text: impl Into<String>) {
-        if self.0.len() < WAITING_MAX {
-            self.0.push_back(Notice { device, kind, text: text.into() });
+        if self.events.len() < WAITING_MAX {
+            self.events.push_back(Notice { device, kind, text: text.into() });
+        }
+    }
+
+    pub(super) fn add_mistake(&mut self, mistake: SenderMistake) {
+        if self.mistakes.len() < WAITING_MAX {
+            self.mistakes.push(mistake);
         }
     }
 }
@@ -86,6 +138,12 @@ impl Notices {
 impl Area {
     /// Returns the notices since the last call, oldest first.
     pub fn take_notices(&mut self) -> impl Iterator<Item = Notice> + use<> {
-        std::mem::take(&mut self.notices.0).into_iter()
+        std::mem::take(&mut self.notices.events).into_iter()
+    }
+
+    /// Returns the mistakes of senders since the last call, oldest first.
+    #[doc(hidden)]
+    pub fn take_mistakes(&mut self) -> Vec<SenderMistake> {
+        std::mem::take(&mut self.notices.mistakes)
     }
 }

@@ -13,6 +13,7 @@
 //! repeated put also waits for [`Area::on_outbox_entries_completed`].
 
 mod history;
+mod repeats;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -20,8 +21,10 @@ use std::time::{Duration, Instant};
 use mq_wire::Reason;
 use store::{Batch, Commit, DiskSpace, Id};
 
+pub use self::history::PutDigest;
 pub(super) use self::history::PutHistory;
 use self::history::{Decision, PutStatus};
+pub use self::repeats::Repeat;
 use super::counters::Counter;
 use super::device::Device;
 use super::hosted::UNNUMBERED;
@@ -286,6 +289,7 @@ impl Area {
         let needs = Some(device.last_change());
         if let Some(link) = device.link_for_mut(conn) {
             link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
+            link.put_digests.remove(&sequence);
         }
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::PutAnswer(sequence, outcome) });
     }
@@ -328,6 +332,7 @@ impl Area {
             (lookup(&device.put_histories, incarnation, sequence), device.last_change());
         let Some(link) = device.link_for_mut(conn) else { return };
         link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
+        link.put_digests.remove(&sequence);
         if let PutStatus::Duplicate(outcome) = status {
             // The put already has an outcome. Blocking later puts until it is repeated would block them for
             // ever.
@@ -422,8 +427,12 @@ impl Area {
             }
             device.put_histories = puts.into_boxed_slice();
         }
+        let digest = device.link_for_mut(conn).and_then(|link| link.put_digests.remove(&sequence));
         if let Some((_, history)) = device.put_histories.iter_mut().find(|(other, _)| *other == incarnation) {
             history.record(sequence, decision);
+            if let Some(digest) = digest {
+                history.set_digest(sequence, digest);
+            }
             commit.set(keys::puts(device.number, incarnation), history.to_bytes());
         }
         if decision == Decision::Refused(Reason::NOT_AUTHORIZED) {

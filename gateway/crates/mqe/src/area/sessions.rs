@@ -167,6 +167,7 @@ impl Area {
             selection: None,
             busy_sequence: None,
             puts_in_flight: 0,
+            put_digests: BTreeMap::new(),
             deferred_puts: BTreeMap::new(),
             last_change,
         });

@@ -27,6 +27,7 @@ use crate::Now;
 pub(super) use credit::{Freed, Incoming};
 pub(super) use intake::NewCopy;
 pub use options::TrackingError;
+pub(super) use options::ignored_request;
 pub(super) use record::Origin;
 pub use record::{CopyCounts, CopyRef, CopyState};
 pub use requests::DueSummary;

@@ -28,6 +28,11 @@ impl PropertyHeaders {
         Self { headers, data_description: chain.next, data_offset: chain.length }
     }
 
+    /// Returns the texts of all folders, including those that hold no properties or cannot be parsed.
+    pub fn folders(&self) -> impl Iterator<Item = &str> {
+        self.headers.iter().flat_map(|(_, header)| &header.folders).map(String::as_str)
+    }
+
     /// Removes every occurrence of a property. Returns whether there was one.
     pub fn remove(&mut self, name: &str) -> bool {
         let mut was_found = false;
@@ -36,9 +41,9 @@ impl PropertyHeaders {
             header.folders.retain_mut(|text| {
                 let Some(mut folder) = property_folder(text) else { return true };
                 let count = folder.properties.len();
-                folder
-                    .properties
-                    .retain(|it| ![split(name), ("usr", name)].contains(&(&it.folder, &it.name)));
+                folder.properties.retain(|it| {
+                    ![split(name), ("usr", name)].contains(&(&it.folder, &it.name)) && !it.is_displaced(name)
+                });
                 if folder.properties.len() == count {
                     return true;
                 }

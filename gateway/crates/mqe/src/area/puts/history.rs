@@ -1,6 +1,7 @@
-//! The outcomes of one incarnation's recent puts, and their stored form.
+//! The outcomes and digests of one incarnation's recent puts, and their stored form.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroI32;
 
 use mq_wire::Reason;
 use store::Id;
@@ -9,6 +10,25 @@ use super::CREDIT_MAX;
 use crate::frame::PutOutcome;
 use crate::wire::Cursor;
 use crate::{DecodeError, Sequence};
+
+/// The number of most recent sequence numbers whose digests are kept. It is the default credit, so that it covers every
+/// put that a device can still be waiting for. The history is written with each put, so a larger window would cost journal
+/// space.
+pub(super) const DIGESTS_MAX: u64 = 64;
+
+/// A digest of a put's destination and payload, by which a repeat differs from another put with the same number.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PutDigest(NonZeroI32);
+
+impl PutDigest {
+    /// Wraps a hash. The values that are reserved in a stored history are mapped to another.
+    pub fn new(hash: u32) -> Self {
+        let value = NonZeroI32::new(hash.cast_signed()).filter(|value| value.get() != WAITS);
+        Self(value.unwrap_or(NonZeroI32::MAX))
+    }
+}
 
 /// The outcome to record for a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +46,8 @@ pub(in crate::area) struct PutHistory {
     highest_sequence: u64,
     /// The sequence numbers that were not simply accepted. There are almost always none.
     exceptions: Option<Box<SequenceExceptions>>,
+    /// The digests, indexed by distance from the highest sequence number. Only puts that the device numbers have one.
+    digests: Box<[Option<PutDigest>]>,
 }
 
 /// The sequence numbers that are missing, were permanently refused, or wait for an outbox entry. Only those
@@ -39,6 +61,9 @@ struct SequenceExceptions {
 
 /// The reason value that marks a waiting put in a stored history. The id of its outbox entry follows.
 const WAITS: i32 = i32::MIN;
+/// The bit that marks a digest in a stored history. To an older program, the entry is a refusal of a number far below the
+/// credit window, which it ignores. It can therefore still take over the store, or receive the device in a move.
+const DIGEST: u16 = 0x8000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PutStatus {
@@ -76,9 +101,43 @@ impl PutHistory {
         )
     }
 
+    /// Returns whether a recorded put is among those whose digests are kept.
+    pub(super) fn is_recent(&self, Sequence(sequence): Sequence) -> bool {
+        self.highest_sequence.saturating_sub(sequence) < DIGESTS_MAX
+    }
+
+    pub(super) fn digest(&self, Sequence(sequence): Sequence) -> Option<PutDigest> {
+        let below = self.highest_sequence.checked_sub(sequence)?;
+        *self.digests.get(usize::try_from(below).ok()?)?
+    }
+
+    /// Sets the digest of a recorded put.
+    pub(super) fn set_digest(&mut self, sequence: Sequence, digest: PutDigest) {
+        if !self.is_recent(sequence) {
+            return;
+        }
+        let below = self.highest_sequence.saturating_sub(sequence.0) as usize;
+        let mut digests = std::mem::take(&mut self.digests).into_vec();
+        digests.resize(digests.len().max(below + 1), None);
+        digests[below] = Some(digest);
+        self.digests = digests.into();
+    }
+
+    /// Shifts the digests for a highest sequence number that grows by `steps`.
+    fn shift_digests(&mut self, steps: u64) {
+        if self.digests.is_empty() {
+            return;
+        }
+        let new = std::iter::repeat_n(None, steps.min(DIGESTS_MAX) as usize);
+        let mut digests = Vec::from_iter(new.chain(self.digests.iter().copied()).take(DIGESTS_MAX as usize));
+        while digests.pop_if(|digest| digest.is_none()).is_some() {}
+        self.digests = digests.into();
+    }
+
     pub(super) fn record(&mut self, sequence: Sequence, decision: Decision) {
         let Sequence(sequence) = sequence;
-        let Self { highest_sequence, exceptions } = self;
+        self.shift_digests(sequence.saturating_sub(self.highest_sequence));
+        let Self { highest_sequence, exceptions, .. } = self;
         let next = Some(sequence) == highest_sequence.checked_add(1);
         if next && exceptions.is_none() && decision == Decision::Accepted {
             *highest_sequence = sequence;
@@ -154,6 +213,12 @@ impl PutHistory {
             out.extend(WAITS.to_be_bytes());
             out.extend(id.as_u64().to_be_bytes());
         }
+        for (below, digest) in self.digests.iter().enumerate().rev() {
+            if let Some(PutDigest(value)) = digest {
+                out.extend((DIGEST | below as u16).to_be_bytes());
+                out.extend(value.get().to_be_bytes());
+            }
+        }
         out
     }
 
@@ -166,14 +231,19 @@ impl PutHistory {
             let below = u64::from(cursor.u16(WHAT)?);
             exceptions.gaps.insert(highest_sequence.saturating_sub(below));
         }
+        let mut history = Self { highest_sequence, ..Self::default() };
         while cursor.remaining() > 0 {
-            let sequence = highest_sequence.saturating_sub(cursor.u16(WHAT)?.into());
+            let below = cursor.u16(WHAT)?;
+            let sequence = highest_sequence.saturating_sub((below & !DIGEST).into());
             match cursor.array(WHAT).map(i32::from_be_bytes)? {
+                value if below & DIGEST != 0 => {
+                    history.set_digest(Sequence(sequence), PutDigest::new(value.cast_unsigned()));
+                }
                 WAITS => drop(exceptions.awaiting_outbox.insert(sequence, Id::from_u64(cursor.u64(WHAT)?))),
                 reason => drop(exceptions.refused.insert(sequence, Reason(reason))),
             }
         }
-        let mut history = Self { highest_sequence, exceptions: Some(Box::new(exceptions)) };
+        history.exceptions = Some(Box::new(exceptions));
         history.drop_empty_exceptions();
         Ok(history)
     }

@@ -4,7 +4,8 @@ use mq_wire::Reason;
 
 use store::Id;
 
-use super::{CREDIT_MAX, Decision, PutHistory, PutStatus};
+use super::history::DIGESTS_MAX;
+use super::{CREDIT_MAX, Decision, PutDigest, PutHistory, PutStatus};
 use crate::Sequence;
 use crate::frame::PutOutcome;
 
@@ -91,5 +92,30 @@ fn rejects_truncated_encoding() {
     for length in 0..bytes.len() {
         let truncated = PutHistory::from_bytes(&bytes[..length]);
         assert!(truncated.is_err() || length == bytes.len() - 6, "a prefix of {length}");
+    }
+}
+
+#[test]
+fn recent_puts_keep_their_digests() {
+    let digest =
+        |sequence: u64| PutDigest::new((sequence as u32).wrapping_mul(0x4000_0000) ^ sequence as u32 / 8);
+    let orders: [Vec<u64>; 4] =
+        [(1..=200).collect(), vec![5, 3, 70, 6, 7, 69], vec![1, 2, 1_000], vec![u64::MAX - 1, u64::MAX]];
+    for order in orders {
+        let mut history = PutHistory::default();
+        for sequence in order.iter().copied() {
+            history.record(Sequence(sequence), Decision::Accepted);
+            history.set_digest(Sequence(sequence), digest(sequence));
+            assert_eq!(
+                PutHistory::from_bytes(&history.to_bytes()),
+                Ok(history.clone()),
+                "survives a restart"
+            );
+        }
+        let highest = history.highest_sequence();
+        for sequence in highest.saturating_sub(300)..=highest.saturating_add(1) {
+            let is_kept = order.contains(&sequence) && highest - sequence < DIGESTS_MAX;
+            assert_eq!(history.digest(Sequence(sequence)), is_kept.then(|| digest(sequence)), "{sequence}");
+        }
     }
 }
