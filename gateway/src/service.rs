@@ -511,7 +511,8 @@ impl Service {
             self.core.send(Lane::Control, Command::Object(ObjectCommand::StartWithQueueManager)).await;
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
         let directory = &config.store.directory;
-        startup::apply_scripts(&self.backend, &config.queue_manager).await?;
+        startup::apply_scripts(&self.backend, config).await?;
+        startup::restore_source_states(&self.backend, config).await?;
         startup::finish_startup(&self.backend, directory).await?;
         let token = admin::ensure_token(directory)?;
         self.backend.tolerate_on_node(admin::write_endpoints(directory, &self.endpoints()))?;

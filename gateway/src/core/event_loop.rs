@@ -84,6 +84,7 @@ pub(crate) struct Core {
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
     pub(super) blocked_puts: BlockedPuts,
+    pub(super) kept: super::operator::kept::KeptChanges,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<DeviceOutput>>>,
     pub(super) last_maintenance: Instant,
     last_write: LastWrite,
@@ -192,6 +193,7 @@ impl Core {
             uptime,
             dropped_reports,
             blocked_puts,
+            kept,
             ..
         } = state;
         let (sender, lanes) = lanes::lanes();
@@ -212,6 +214,7 @@ impl Core {
             started: now,
             last_park_reason: None,
             damaged: BTreeMap::new(),
+            incidents: Default::default(),
             recoveries: RecoveryStats::default(),
             offload_stats: OffloadStats::default(),
             history: None,
@@ -235,6 +238,7 @@ impl Core {
             submitted: Position::default(),
             dropped_reports,
             blocked_puts,
+            kept,
             devices: HashMap::new(),
             last_maintenance: now,
             last_write,
@@ -421,6 +425,7 @@ impl Core {
         self.last_write.save(now.wall_ms, &mut batch);
         self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
         self.handle_notices(&mut batch);
+        self.collect_incidents();
         let position = batch.position();
         self.space.needs_measuring |= !batch.is_empty();
         let latest = self.store.submit(batch);

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mq_wire::{Chars, DataDescription, Mqmd, Mqxqh, QMgrName, QName, Reason};
+use mqe::area::{PutCheck, PutDigest, Repeat};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId};
 use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, jms_safe_address};
 use store::BODY_FILE_BYTES;
+use twox_hash::XxHash64;
 
 use super::DeviceServer;
 use crate::clock;
@@ -16,7 +18,7 @@ use crate::core::{
     Stopped, reply_token,
 };
 use crate::net::MemoryReservation;
-use crate::settings::Config;
+use crate::settings::{Config, QueueAddress};
 
 /// The names and naming rules needed to address a put for the exits.
 #[derive(Debug, Clone, Copy)]
@@ -80,22 +82,35 @@ pub(super) async fn submit(
     server: &DeviceServer,
     puts: Vec<Submission>,
 ) -> Result<(), Stopped> {
-    let arrived = puts.iter().map(|Submission { request, put, .. }| (*request, put.sequence)).collect();
-    let new = core
+    submit_and_compare(core, conn, server, puts).await.map(drop)
+}
+
+/// Like [`submit`], and returns for each put whether it is a repeat.
+pub(super) async fn submit_and_compare(
+    core: &CoreHandle,
+    conn: ConnId,
+    server: &DeviceServer,
+    puts: Vec<Submission>,
+) -> Result<Vec<Option<Repeat>>, Stopped> {
+    let identify = |Submission { request, put, .. }: &Submission| {
+        (*request, put.sequence, PutDigest::new(fingerprint_of(put)))
+    };
+    let arrived = puts.iter().map(identify).collect();
+    let checks = core
         .call(Lane::Request, |responder| {
             Command::Device(DeviceCommand::PutsArrived { conn, puts: arrived, responder })
         })
         .await?;
-    let new = puts.into_iter().zip(new).filter_map(|(put, device)| Some((device?, put)));
+    let new = puts.into_iter().zip(&checks).filter_map(|(put, (check, _))| match check {
+        PutCheck::New(device) => Some((*device, put)),
+        PutCheck::Waits | PutCheck::Done => None,
+    });
     let new: Vec<(DeviceName, Submission)> = new.collect();
-    if new.is_empty() {
-        return Ok(());
+    if !new.is_empty() {
+        let puts = prepare(core, server, new).await;
+        core.send(Lane::Request, Command::Device(DeviceCommand::Puts { conn, puts })).await?;
     }
-    core.send(
-        Lane::Request,
-        Command::Device(DeviceCommand::Puts { conn, puts: prepare(core, server, new).await }),
-    )
-    .await
+    Ok(checks.into_iter().map(|(_, repeat)| repeat).collect())
 }
 
 /// Runs puts through the exits, and writes long payloads to files.
@@ -115,8 +130,7 @@ pub(super) async fn prepare(
                 body
             }),
         };
-        let options =
-            DevicePutOptions { fingerprint: put_fingerprint(put.queue, &put.payload), ..options.clone() };
+        let options = DevicePutOptions { fingerprint: fingerprint_of(put), ..options.clone() };
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
     let mut outcomes = server.chain.process(messages).await.into_iter();
@@ -139,15 +153,15 @@ pub(super) async fn prepare(
     puts
 }
 
-/// Returns a digest of a put's queue and data. It covers only the ends of long data, because every put needs one.
-pub(crate) fn put_fingerprint(queue: QName, data: &[u8]) -> u32 {
-    const END_BYTES: usize = 256;
-    let length = data.len();
-    let start = &data[..length.min(END_BYTES)];
-    let end = &data[length.saturating_sub(END_BYTES).max(start.len())..];
-    let digests = [queue.trimmed(), start, end].map(mqe::digest);
-    let combined = digests.into_iter().fold(length as u64, |all, digest| all.rotate_left(21) ^ digest);
-    (combined >> 32) as u32 ^ combined as u32
+/// Returns a digest of a put's destination and data. It is stored, so it must not change. It leaves out the descriptor,
+/// because a repeat may have another expiry.
+pub(crate) fn put_fingerprint(QueueAddress { queue, q_mgr }: QueueAddress, data: &[u8]) -> u32 {
+    let seed = XxHash64::oneshot(XxHash64::oneshot(0, queue.trimmed()), q_mgr.trimmed());
+    XxHash64::oneshot(seed, data) as u32
+}
+
+fn fingerprint_of(put: &Put) -> u32 {
+    put_fingerprint(QueueAddress { queue: put.queue, q_mgr: put.queue_manager }, &put.payload)
 }
 
 /// Applies the exits' changes to the body of `put`, or returns the reason why they refused it.

@@ -14,7 +14,8 @@ use super::objects::scripts;
 use crate::audit::{Actor, Entry, replay};
 use crate::core::Core;
 use crate::schema::Problem;
-use crate::settings::QueueManager;
+use crate::settings::Config;
+use crate::source::DesiredState;
 use crate::system;
 
 impl Backend {
@@ -31,10 +32,29 @@ impl Backend {
     }
 }
 
-pub(super) async fn apply_scripts(backend: &Backend, config: &QueueManager) -> anyhow::Result<()> {
+pub(super) async fn apply_scripts(backend: &Backend, config: &Config) -> anyhow::Result<()> {
     let Some(node) = &backend.node else { return scripts::apply(&backend.core, config).await };
     let problems = scripts::apply_at_takeover(&backend.core, config).await?;
     problems.into_iter().for_each(|problem| node.add_role_problem(problem));
+    Ok(())
+}
+
+/// Stops or pauses the sources that an operator had, before their tasks start.
+pub(super) async fn restore_source_states(backend: &Backend, config: &Config) -> anyhow::Result<()> {
+    let halted = backend.core.query(Core::halted_sources).await?;
+    if !config.gateway.keep_operator_changes {
+        // The sources run now, so their old states must not return with the setting.
+        let names = Vec::from_iter(halted.into_keys());
+        backend.core.update(move |_, turn| Core::keep_source_states(&names, None, turn)).await?;
+        return Ok(());
+    }
+    for control in backend.sources.iter_including_hidden() {
+        match halted.get(&control.name()) {
+            Some(true) => control.request(DesiredState::Pause),
+            Some(false) => control.request(DesiredState::Stop),
+            None => {}
+        }
+    }
     Ok(())
 }
 

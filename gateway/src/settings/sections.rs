@@ -47,7 +47,7 @@ section! {
         key_file: Option<PathBuf> = None;
         /// CAs that sign the certificates of this listener's clients.
         client_ca_file: Option<PathBuf> = None;
-        /// MQSC scripts to apply in order at every startup, before connections are accepted.
+        /// MQSC scripts to apply in order at startup, before connections are accepted.
         mqsc: Vec<PathBuf> = Vec::new();
         /// Whether startup continues, with a log entry, when a script command fails.
         mqsc_continue: bool = false;
@@ -82,6 +82,8 @@ section! {
         /// Whether a device's reply-to queue is written `QUEUE%//DEVICE` where JMS would misread
         /// `QUEUE%DEVICE`.
         jms_safe_reply_to: bool = true;
+        /// Whether an operator's changes to objects, and stopped or paused sources, last through a restart.
+        keep_operator_changes: bool = false;
         /// Maximum number of messages moved in one transaction.
         batch_messages_max: u32 = 400, in 1..=10_000;
         /// Maximum bytes moved in one transaction; a larger message is moved on its own.

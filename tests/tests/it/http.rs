@@ -1,6 +1,7 @@
 //! HTTP devices: receiving, settling and putting messages, recovery after a crash, and error responses.
 
 mod polls;
+mod repeats;
 mod semantics;
 mod websocket;
 mod with_mqtt;

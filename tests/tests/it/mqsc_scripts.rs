@@ -6,7 +6,7 @@ use integration_tests::mq::{Mq, reason};
 use integration_tests::service::{STOP_TIMEOUT, Service};
 use mq_wire::{OpenOptions, Reason, Selector};
 
-use crate::GATEWAY;
+use crate::{GATEWAY, mqsc, run_tool};
 
 fn depth_max(service: &Service, queue: &str) -> i32 {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
@@ -78,4 +78,85 @@ fn startup_script_can_move_messages() {
     let mut service = service.with_args(&["--mqsc", "move.mqsc"]);
     service.restart();
     assert_eq!(["DEV.QUEUE.1", "NEW"].map(|queue| service.depth(queue)), [0, 1]);
+}
+
+const PRODUCTION_SCRIPT: &str = include_str!("../../../gateway/examples/production/objects.mqsc");
+const CHANGES: &str = "ALTER QLOCAL(APP.FROM.DEVICES) MAXDEPTH(2000000) PUT(DISABLED)
+    ALTER QMGR DEADQ(DEV.DEAD.LETTER.QUEUE)
+    DELETE CHANNEL(APPS)
+    SET CHLAUTH('APPS') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) ACTION(REPLACE)
+    SET AUTHREC OBJTYPE(QMGR) GROUP('apps') AUTHRMV(CONNECT)
+    SET AUTHREC PROFILE('APP.**') OBJTYPE(QUEUE) GROUP('apps') AUTHRMV(PUT)";
+
+fn start_with_script(config: &str) -> Service {
+    let mut service = Service::prepare(GATEWAY).with_config(config).with_args(&["--mqsc", "objects.mqsc"]);
+    fs::write(service.folder().join("objects.mqsc"), PRODUCTION_SCRIPT).unwrap();
+    service.restart();
+    service
+}
+
+fn restart_with_script(service: &mut Service, script: &str) {
+    fs::write(service.folder().join("objects.mqsc"), script).unwrap();
+    service.kill();
+    service.restart();
+}
+
+fn definitions(service: &Service) -> Vec<String> {
+    let dump = run_tool(service, &["dmpmqcfg", "-a"]);
+    dump.lines().filter(|line| !line.starts_with('*')).map(str::to_owned).collect()
+}
+
+#[test]
+fn production_keeps_an_operators_changes() {
+    let production = include_str!("../../../gateway/examples/production/mqe-gateway.toml");
+    let section = "[gateway]\nkeep_operator_changes = true\n";
+    assert!(production.contains(section));
+    let mut service = start_with_script(section);
+    mqsc(&service, CHANGES);
+    run_tool(&service, &["sources", "pause", "local"]);
+    let changed = definitions(&service);
+    restart_with_script(&mut service, &format!("* A new comment\n{PRODUCTION_SCRIPT}"));
+    assert_eq!(definitions(&service), changed);
+    service.wait_until_source("local", "PAUSED");
+    run_tool(&service, &["sources", "resume", "local"]);
+
+    // New and edited commands run, and leave the other objects alone.
+    let edited =
+        PRODUCTION_SCRIPT.replace("'DEAD.LETTERS') MAXDEPTH(1000000)", "'DEAD.LETTERS') MAXDEPTH(7)");
+    restart_with_script(&mut service, &format!("{edited}DEFINE QLOCAL(APP.NEW) MAXDEPTH(8)\n"));
+    service.wait_until_source("local", "RUNNING");
+    let depths = service.mqsc("DISPLAY QLOCAL(*) MAXDEPTH");
+    assert!(["(7)", "(8)", "(2000000)"].iter().all(|depth| depths.contains(depth)), "{depths}");
+    assert!(!service.problems().contains("scripts"), "{}", service.problems());
+
+    restart_with_script(&mut service, &edited.replace("DEFPSIST(YES)", "DEFPSIST(YES) DESCR('edited')"));
+    service.wait_until_problem("undid changes to QUEUE(APP.FROM.DEVICES) [");
+}
+
+#[test]
+fn script_that_undoes_a_change_is_reported() {
+    let mut service = start_with_script("");
+    // Commands that undo each other, and edits, are not overrides.
+    let script = format!("{PRODUCTION_SCRIPT}ALTER QLOCAL(DEAD.LETTERS) MAXDEPTH(7)\n");
+    for _ in 0..2 {
+        restart_with_script(&mut service, &script);
+        assert!(!service.problems().contains("scripts"), "{}", service.problems());
+    }
+    mqsc(&service, CHANGES);
+    assert!(run_tool(&service, &["sources", "stop", "local"]).contains("until the gateway restarts"));
+    restart_with_script(&mut service, &script);
+    service.wait_until_logged("the startup scripts undid");
+    let problems = service.problems();
+    for part in [
+        "PUT(DISABLED)",
+        "MAXDEPTH(2000000)",
+        "QMGR [DEADQ]",
+        "CHANNEL(APPS), which was deleted",
+        "CHLAUTH(APPS)",
+        "AUTHREC OBJTYPE(QMGR)",
+        "AUTHREC PROFILE(APP.**)",
+    ] {
+        assert!(problems.contains(part), "{part}: {problems}");
+    }
+    assert!(!problems.contains("DEAD.LETTERS"), "{problems}");
 }

@@ -1,8 +1,8 @@
 //! Applies the commands of device connections.
 
-use mqe::area::{DisconnectReason, PutCheck};
+use mqe::area::{DisconnectReason, PutCheck, PutDigest, Repeat};
 use mqe::frame::Frame;
-use mqe::{DeviceName, RequestId, Sequence};
+use mqe::{RequestId, Sequence};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::command::{DeviceLogin, DeviceOutput, DevicePut, RejectedMessage};
@@ -20,12 +20,11 @@ pub(crate) enum DeviceCommand {
     PasswordChecked(Box<crate::core::devices::passwords::PasswordCheck>),
     /// Any device request other than a put.
     Request { conn: mqe::ConnId, request: RequestId, frame: Frame },
-    /// Checks incoming puts against the put history. Returns the device's name for each new put, which must
-    /// then run through the exits.
+    /// Checks incoming puts against the put history. Each new put must then run through the exits.
     PutsArrived {
         conn: mqe::ConnId,
-        puts: Vec<(RequestId, Sequence)>,
-        responder: oneshot::Sender<Vec<Option<DeviceName>>>,
+        puts: Vec<(RequestId, Sequence, PutDigest)>,
+        responder: oneshot::Sender<Vec<(PutCheck, Option<Repeat>)>>,
     },
     /// New puts from a device that have run through the exits.
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
@@ -50,13 +49,14 @@ impl Core {
             DeviceCommand::PasswordChecked(check) => self.finish_password_check(*check, turn),
             DeviceCommand::PutsArrived { conn, puts, responder } => {
                 let now = turn.mqe_now();
-                let check = |(request, sequence)| {
-                    match self.area.put_arrived(conn, request, sequence, &mut turn.area_effects) {
-                        PutCheck::New(device) => return Some(device),
-                        PutCheck::Waits => self.area.put_waits(now, conn, request, sequence),
-                        PutCheck::Done => {}
+                let check = |(request, sequence, digest)| {
+                    let out = &mut turn.area_effects;
+                    let (check, repeat) =
+                        self.area.put_arrived_with_digest(conn, request, sequence, digest, out);
+                    if check == PutCheck::Waits {
+                        self.area.put_waits(now, conn, request, sequence);
                     }
-                    None
+                    (check, repeat)
                 };
                 reply(responder, puts.into_iter().map(check).collect());
             }

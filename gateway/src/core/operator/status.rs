@@ -172,6 +172,7 @@ impl Core {
         );
         report.add_problems(ProblemKind::RefusedDevices, self.inspector.refusals.describe_lockouts());
         report.add_problems(ProblemKind::Queue, self.inspector.refusals.describe_blocked_put());
+        report.problems.extend(self.process.incidents.problems());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.queue_manager.unmatchable_rules());
         report

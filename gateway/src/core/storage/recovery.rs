@@ -34,6 +34,8 @@ use crate::core::delivery::tokens::ReplyTokens;
 use crate::core::devices::blocked::BlockedPuts;
 use crate::core::event_loop::Core;
 use crate::core::handle::Generation;
+use crate::core::operator::incidents::Incidents;
+use crate::core::operator::kept::KeptChanges;
 use crate::core::presence::Presence;
 use crate::core::watch;
 use crate::core::wiring::CoreContext;
@@ -79,6 +81,7 @@ pub(in crate::core) struct RecoveredState {
     pub(in crate::core) uptime: Uptime,
     pub(in crate::core) dropped_reports: DroppedReports,
     pub(in crate::core) blocked_puts: BlockedPuts,
+    pub(in crate::core) kept: KeptChanges,
     first_position: Position,
 }
 
@@ -125,6 +128,7 @@ impl RecoveredState {
         let targets = OutboxTargets::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
         let blocked_puts = BlockedPuts::recover(&recovered);
+        let kept = KeptChanges::recover(&recovered, &mut batch);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let presence = Presence::recover(&recovered);
         let mut enrolment_times = EnrolmentTimes::recover(&recovered);
@@ -143,6 +147,7 @@ impl RecoveredState {
             uptime,
             dropped_reports,
             blocked_puts,
+            kept,
             first_position,
         })
     }
@@ -176,6 +181,7 @@ pub(in crate::core) struct ProcessState {
     pub(in crate::core) last_park_reason: Option<String>,
     /// The unreadable messages, for `status`.
     pub(in crate::core) damaged: BTreeMap<Id, String>,
+    pub(in crate::core) incidents: Incidents,
     pub(in crate::core) recoveries: RecoveryStats,
     pub(in crate::core) offload_stats: OffloadStats,
     /// The history recorder, or `None` if the history is kept only in memory.

@@ -173,9 +173,12 @@ impl Device {
 /// Sends a PUT to the core as a connection task would, with exits that change nothing.
 async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
-    let puts = vec![(request, sequence)];
+    let puts = vec![(request, sequence, mqe::area::PutDigest::new(sequence.0 as u32))];
     let arrived = |responder| Command::Device(DeviceCommand::PutsArrived { conn, puts, responder });
-    let Some(device) = link.core.call(Lane::Request, arrived).await?.pop().flatten() else { return Ok(()) };
+    let Some((mqe::area::PutCheck::New(device), _)) = link.core.call(Lane::Request, arrived).await?.pop()
+    else {
+        return Ok(());
+    };
     let queue = QName::new("ORDERS").unwrap();
     let message = DeviceMessage::new(queue, Bytes::from(sequence.0.to_string()));
     let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, message });

@@ -17,7 +17,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
-use mqe::area::LoginClientInfo;
+use mqe::area::{LoginClientInfo, Repeat};
 use mqe::frame::{self, ErrorCode, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, Sequence, Uid};
 use serde::Deserialize;
@@ -339,7 +339,7 @@ async fn reserve(device: Device) -> Result<Response, Problem> {
 
 /// Handles a put. A temporarily refused device gets 503, because 403 and 409 mean that the put must not be
 /// retried.
-async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
+async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
     let outcome = async { try_put(device?, headers, body).await };
     outcome.await.map_err(|problem| {
         if !problem.is_about_device {
@@ -351,7 +351,7 @@ async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) ->
     })
 }
 
-async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
+async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
     let (call, _charge) = match read_put(&device, &headers, body).await {
         Ok(read) => read,
         Err(problem) => {
@@ -367,9 +367,10 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
             return Err(problem);
         }
     };
-    match device.call(call).await? {
-        Reply::Put(PutOutcome::Taken) => Ok(StatusCode::CREATED),
-        Reply::Put(PutOutcome::Refused(reason)) => {
+    let Reply::Put(outcome, repeat) = device.call(call).await? else { return Err(unavailable().into()) };
+    let status = match outcome {
+        PutOutcome::Taken => Ok(StatusCode::CREATED),
+        PutOutcome::Refused(reason) => {
             let is_forbidden = reason == Reason::NOT_AUTHORIZED;
             let status = if is_forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNPROCESSABLE_ENTITY };
             Err(Problem {
@@ -377,13 +378,14 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
                 ..Problem::new(status, format!("the put was refused: {reason}"))
             })
         }
-        Reply::Put(PutOutcome::Busy(ms)) => {
+        PutOutcome::Busy(ms) => {
             // With `put_wait`, the gateway may already have the message.
             let text = "the queue is full or not accepting messages, or the put is still pending; repeat the request";
-            Err(Refusal::new(ErrorCode::LATER, ms, text).into())
+            return Err(Refusal::new(ErrorCode::LATER, ms, text).into());
         }
-        _ => Err(unavailable().into()),
-    }
+    };
+    let mark = |repeat| [("mq-repeat", if repeat == Repeat::Verified { "verified" } else { "unverified" })];
+    Ok((repeat.map(mark), status).into_response())
 }
 
 /// Reads a put's headers and body.

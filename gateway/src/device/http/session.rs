@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mqe::area::{DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, SessionAction, SessionParams};
+use mqe::area::{
+    DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, Repeat, SessionAction, SessionParams,
+};
 use mqe::frame::{self, ErrorCode, Frame, MessageHead, Put, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, RequestId, Sequence, Uid};
 use sha2::{Digest, Sha256};
@@ -48,7 +50,7 @@ pub(super) enum Reply {
     Done,
     Message(Box<Delivery>),
     Reserved(Incarnation),
-    Put(PutOutcome),
+    Put(PutOutcome, Option<Repeat>),
 }
 
 pub(super) struct Delivery {
@@ -173,7 +175,8 @@ struct Requests {
     rejections: Vec<(Uid, Responder)>,
     /// Queued puts. They run one at a time, because each selects its own sequence numbering.
     puts: VecDeque<(Box<Put>, Option<Incarnation>, Responder)>,
-    is_putting: bool,
+    /// The put that is running, and whether it is a repeat.
+    running_put: Option<(RequestId, Option<Repeat>)>,
 }
 
 impl Requests {
@@ -312,7 +315,7 @@ impl Session<'_> {
         next: &mut Sequence,
     ) -> Result<(), Stopped> {
         let (core, conn) = (core_conn.core, core_conn.conn);
-        while !self.requests.is_putting
+        while self.requests.running_put.is_none()
             && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
         {
             let select = |reply| {
@@ -326,10 +329,10 @@ impl Session<'_> {
             if reserved.is_none() {
                 put.sequence = std::mem::replace(next, Sequence(next.0 + 1));
             }
-            self.requests.is_putting = true;
             let request = self.requests.add(responder);
             let put = Submission::native(request, *put);
-            puts::submit(core, conn, core_conn.server, vec![put]).await?;
+            let mut repeats = puts::submit_and_compare(core, conn, core_conn.server, vec![put]).await?;
+            self.requests.running_put = Some((request, repeats.pop().flatten()));
         }
         Ok(())
     }
@@ -384,14 +387,15 @@ impl Session<'_> {
                 if let PutOutcome::Busy(ms) = &mut outcome {
                     *ms = core_conn.server.traffic.put_retry_ms(clock::instant()).max(*ms);
                 }
-                self.requests.is_putting = false;
-                self.requests.respond(request, Reply::Put(outcome));
+                let repeat = self.requests.running_put.take().and_then(|(_, repeat)| repeat);
+                self.requests.respond(request, Reply::Put(outcome, repeat));
             }
-            Frame::Error { code: code @ ErrorCode::FENCED, text, .. }
+            Frame::Error { code: code @ (ErrorCode::FENCED | ErrorCode::INCARNATION), text, .. }
                 if let Some(responder) = self.requests.sent.remove(&request) =>
             {
-                // A connection in another protocol is receiving the messages. If the session itself was
-                // fenced, the core closes it next.
+                // A connection in another protocol is receiving the messages, or a put has reused a number. If the
+                // session itself was fenced, the core closes it next.
+                self.requests.running_put.take_if(|(put, _)| *put == request);
                 let _ = responder.send(Err(Refusal::new(code, 0, text)));
             }
             Frame::Error { code, retry_after_ms, text } => {

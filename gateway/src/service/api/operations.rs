@@ -311,9 +311,20 @@ async fn control_source(
         SourceAct::Stop => (DesiredState::Stop, "stopped"),
         SourceAct::Pause => (DesiredState::Pause, "paused"),
     };
+    let is_kept = backend.config().await.gateway.keep_operator_changes;
+    let is_paused = (desired != DesiredState::Run).then_some(desired == DesiredState::Pause);
+    if is_kept && !dry_run {
+        let names = Vec::from_iter(controls.iter().map(|control| control.name()));
+        let core = backend.core.live_connection().await?;
+        let ((), position) =
+            core.update(move |_, turn| Core::keep_source_states(&names, is_paused, turn)).await?;
+        core.wait_durable(Some(position)).await?;
+    }
+    let duration = if is_paused.is_some() && !is_kept { " until the gateway restarts" } else { "" };
     for control in controls {
         let verb = if dry_run { "would be" } else { "is" };
-        let line = format!("source {} ({}) {verb} {description}", control.name(), control.kind().name());
+        let line =
+            format!("source {} ({}) {verb} {description}{duration}", control.name(), control.kind().name());
         if !dry_run {
             control.request(desired);
             tracing::info!(what = line, "operator action");

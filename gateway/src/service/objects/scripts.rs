@@ -10,8 +10,8 @@ use mqsc::{Command as MqscCommand, LocatedCommand, Outcome, Refusal, Script, Syn
 use user_input::{CappedErrors, Kind};
 
 use super::execute;
-use crate::core::{Command, CoreHandle, Lane, ObjectCommand};
-use crate::settings::QueueManager;
+use crate::core::{Command, CoreHandle, Lane, ObjectCommand, ScriptPlan, Subject};
+use crate::settings::{Config, QueueManager};
 
 /// The maximum number of commands that are sent to the core at once.
 const STEP_COMMANDS_MAX: usize = 256;
@@ -20,11 +20,11 @@ const COMMANDS_MAX: u32 = 500_000;
 
 /// Applies the scripts. If any of them has a syntax error, none is applied. An object that already exists
 /// causes a warning; any other failure aborts startup unless `mqsc_continue` is set.
-pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::Result<()> {
-    for script in read_all(config)? {
-        if let Some(failure) = run(core, script, config.mqsc_continue).await?.first {
-            anyhow::ensure!(config.mqsc_continue, "{failure}; the commands before it were applied");
-        }
+pub(crate) async fn apply(core: &CoreHandle, config: &Config) -> anyhow::Result<()> {
+    let continues = config.queue_manager.mqsc_continue;
+    let failures = run_all(core, read_all(&config.queue_manager)?, config, continues).await?;
+    if !continues && let Some(failure) = failures.into_iter().find_map(|failures| failures.first) {
+        anyhow::bail!("{failure}; the commands before it were applied");
     }
     Ok(())
 }
@@ -33,18 +33,17 @@ pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::R
 /// returns the problems. Fails only if the store does.
 pub(in crate::service) async fn apply_at_takeover(
     core: &CoreHandle,
-    config: &QueueManager,
+    config: &Config,
 ) -> anyhow::Result<Vec<String>> {
     const REMEDY: &str = "correct the script; the next takeover runs it again";
-    let scripts = match read_all(config) {
+    let scripts = match read_all(&config.queue_manager) {
         Ok(scripts) => scripts,
         Err(error) => return Ok(vec![format!("the startup scripts were skipped: {error:#}; {REMEDY}")]),
     };
     let mut problems = Vec::new();
-    for script in scripts {
-        let Failures { first, count } = run(core, script, true).await?;
+    for Failures { first, count } in run_all(core, scripts, config, true).await? {
         let more = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
-        problems.extend(first.filter(|_| !config.mqsc_continue).map(|first| {
+        problems.extend(first.filter(|_| !config.queue_manager.mqsc_continue).map(|first| {
             format!(
                 "a command of a startup script failed, and the others were applied: {first}{more}; {REMEDY}"
             )
@@ -118,14 +117,59 @@ fn read_all(config: &QueueManager) -> anyhow::Result<Vec<Script>> {
     Ok(scripts)
 }
 
-async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyhow::Result<Failures> {
+/// Runs the scripts, and records what they have done for the next start.
+async fn run_all(
+    core: &CoreHandle,
+    scripts: Vec<Script>,
+    config: &Config,
+    continue_on_error: bool,
+) -> anyhow::Result<Vec<Failures>> {
+    let keeps_changes = config.gateway.keep_operator_changes;
+    let mut plan = ScriptPlan::default();
+    for script in &scripts {
+        for located in script.commands.iter().take_while(|located| located.command != Ok(MqscCommand::End)) {
+            if let Some(subject) = located.command.as_ref().ok().and_then(Subject::of_command) {
+                plan.add(subject, &located.text);
+            }
+        }
+    }
+    let (mut plan, _) = core.update(move |core, _| core.plan_scripts(plan, keeps_changes)).await?;
+    let mut all_failures = Vec::new();
+    for script in scripts {
+        // After a fatal failure the remaining commands count as failed, because they have not run.
+        let is_abandoned =
+            !continue_on_error && all_failures.iter().any(|failures: &Failures| failures.count > 0);
+        if is_abandoned {
+            let commands = script.commands.iter().filter_map(|located| located.command.as_ref().ok());
+            commands.filter_map(Subject::of_command).for_each(|subject| plan.record_failure(subject));
+        } else {
+            all_failures.push(run(core, script, &mut plan, continue_on_error).await?);
+        }
+    }
+    let ((), position) =
+        core.update(move |core, turn| core.finish_scripts(&plan, keeps_changes, turn)).await?;
+    core.wait_durable(Some(position)).await.ok().context("the journal failed")?;
+    Ok(all_failures)
+}
+
+async fn run(
+    core: &CoreHandle,
+    script: Script,
+    plan: &mut ScriptPlan,
+    continue_on_error: bool,
+) -> anyhow::Result<Failures> {
     let mut failures = Failures::default();
     let (mut applied, mut warned, mut after_durable) = (0, 0, None);
     let is_fatal = if continue_on_error { |_: &Outcome| false } else { is_error };
     // `read_all` has checked that every command in the script parses.
     let read =
         script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
-    let mut remaining = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
+    let (skipped, commands): (Vec<_>, Vec<_>) = read
+        .take_while(|(_, command)| *command != MqscCommand::End)
+        .partition(|(_, command)| plan.skips(command));
+    let subjects = Vec::from_iter(commands.iter().map(|(_, command)| Subject::of_command(command)));
+    let mut subjects = subjects.into_iter();
+    let mut remaining = commands.into_iter().peekable();
     while remaining.peek().is_some() {
         let (lines, outcomes) = if let Some((line, command)) =
             remaining.next_if(|(_, command)| must_run_alone(command))
@@ -145,6 +189,7 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
             (lines, outcomes)
         };
         for (line, outcome) in lines.into_iter().zip(outcomes) {
+            let subject = subjects.next().flatten();
             let location = || format!("{}:{line}", script.name);
             let Outcome::Failed(refusal) = &outcome else {
                 applied += 1;
@@ -154,7 +199,9 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
             if is_error(&outcome) {
                 failures.first.get_or_insert_with(|| format!("{}: {}: {refusal}", location(), refusal.amq()));
                 failures.count += 1;
+                subject.into_iter().for_each(|subject| plan.record_failure(subject));
                 if !continue_on_error {
+                    subjects.flatten().for_each(|subject| plan.record_failure(subject));
                     return Ok(failures);
                 }
             }
@@ -165,7 +212,7 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
     if core.wait_durable(after_durable).await.is_err() {
         anyhow::bail!("{}: the journal failed", script.name);
     }
-    tracing::info!(script = %script.name, done = applied, warned, "script applied");
+    tracing::info!(script = %script.name, done = applied, warned, skipped = skipped.len(), "script applied");
     Ok(failures)
 }
 

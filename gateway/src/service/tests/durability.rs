@@ -309,9 +309,9 @@ async fn puts_and_gets_wait_for_the_disk() {
 async fn startup_scripts_and_replay_wait_for_disk() {
     let fixture = TestService::start().await;
     let (core, folder) = (&fixture.service.core, fixture.folder.path());
-    let mut config = Config::default().queue_manager;
-    config.mqsc = vec![folder.join("start.mqsc")];
-    std::fs::write(&config.mqsc[0], "DEFINE QLOCAL(NEW)").unwrap();
+    let mut config = Config::default();
+    config.queue_manager.mqsc = vec![folder.join("start.mqsc")];
+    std::fs::write(&config.queue_manager.mqsc[0], "DEFINE QLOCAL(NEW)").unwrap();
     assert_waits_for_sync(&fixture, "a script", objects::scripts::apply(core, &config)).await.unwrap();
 
     put_for_device(&fixture).await;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::{Device, IncomingMessage, Link, REJECTED, destination_queue};
 use crate::tests::simulation::application::PROPERTY;
+use crate::tests::simulation::context::{chance, random_duration};
 use crate::tests::simulation::host::HTTP_PORT;
 use crate::tests::simulation::workload::{Defect, Reaction};
 
@@ -92,6 +93,16 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
     let response =
         request(device, link, "POST", &path, &headers, &message.data()).await?.expect(&[201, 422])?;
     device.record_put_outcome(message.number, response.status == 201);
+    if chance(30) {
+        // Reuse the number, as a restored device would, after a delay in which the gateway may restart.
+        tokio::time::sleep(random_duration(3_000)).await;
+        let link = &mut Link::connect(device, HTTP_PORT).await?;
+        let response = request(device, link, "POST", &path, &headers, b"another message").await?;
+        assert!(
+            ![201, 422].contains(&response.status),
+            "a put that reused a number got an outcome: {response:?}"
+        );
+    }
     Ok(())
 }
 
