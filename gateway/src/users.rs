@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `device_hash` | Checks the hashes of devices' imported passwords |
 //! | `file` | Reads and atomically replaces the users file |
+//! | `foreign_hash` | Recognises the hashes of other programs |
 //! | `hash` | Hashes passwords with Argon2 |
 
 mod device_hash;
 mod file;
+mod foreign_hash;
 mod hash;
 
 use std::collections::HashMap;
@@ -32,6 +34,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use device_hash::{DeviceHash, HashError};
 pub(crate) use file::{USERS_FILE, User, UserTable, change, read, rewrite};
+pub(crate) use foreign_hash::ForeignHash;
 pub(crate) use hash::hash_password;
 
 use crate::system;

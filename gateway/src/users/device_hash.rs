@@ -18,7 +18,7 @@ const TEXT_BYTES_MAX: usize = 256;
 pub(crate) enum HashError {
     #[error("expected a hash that starts with $6$, $7$ or $argon2id$")]
     UnknownKind,
-    #[error("the hash is damaged or incomplete")]
+    #[error("the hash is damaged or incomplete, or is not mosquitto's")]
     Damaged,
     #[error(
         "the hash needs more than {ITERATIONS_MAX} iterations, {MEMORY_KIB_MAX} KiB or {PASSES_MAX} passes"

@@ -16,9 +16,11 @@ use super::registry::REQUEST_DEVICES_MAX;
 use crate::cli::destructive;
 use crate::cli::response::ResultArgs;
 use crate::schema::{DevicePassword, Operation, OperationReport};
-use crate::users::{DeviceHash, HashError, hash_password};
+use crate::users::{DeviceHash, ForeignHash, HashError, hash_password};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
+const PADDED: &str = "the password starts or ends with a blank, which the device must send too; \
+                      if it does not, remove the blank and import again";
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ImportArgs {
@@ -28,6 +30,9 @@ pub(in crate::cli) struct ImportArgs {
     /// The lines are USER:PASSWORD. Everything after the first colon is the password, and is hashed here with Argon2id
     #[arg(long)]
     plain: bool,
+    /// Accept passwords that have the form of a digest, such as 32 hexadecimal digits. Use it only if the devices send exactly this text
+    #[arg(long, requires = "plain")]
+    allow_hash_like: bool,
     /// Leave out this user, such as a dashboard's. Can be repeated
     #[arg(long, value_name = "USER", conflicts_with = "user")]
     skip: Vec<String>,
@@ -55,6 +60,15 @@ enum LineError {
     Hash(HashError),
     #[error("this is a hash; leave out --plain")]
     NotPlain,
+    #[error(
+        "this is a kind of hash that cannot be imported; use the password in clear text, or give the device a token"
+    )]
+    ForeignHash,
+    #[error(
+        "this looks like a kind of hash that cannot be imported; only if the device sends exactly this text as its \
+         password, use --plain --allow-hash-like"
+    )]
+    HashLike,
     #[error("the password has control characters, or more than {PASSWORD_BYTES_MAX} bytes")]
     Password,
     #[error(
@@ -121,6 +135,7 @@ impl ImportArgs {
     fn parse<'a>(&self, file: impl Display, text: &'a str) -> anyhow::Result<Vec<(&'a str, &'a str)>> {
         let (mut logins, mut problems, mut first_lines) =
             (Vec::new(), CappedErrors::default(), HashMap::new());
+        let mut padded = CappedErrors::default();
         let mut missing = Vec::from_iter(self.skip.iter().chain(&self.user));
         let lines = (1..).zip(text.lines().map(str::trim_start));
         for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
@@ -143,26 +158,40 @@ impl ImportArgs {
                 }
             });
             match checked {
-                Ok(()) => logins.push((user, secret)),
+                Ok(()) => {
+                    if secret != secret.trim() {
+                        padded.push(format!("warning: {file}:{number}: {PADDED}"));
+                    }
+                    logins.push((user, secret));
+                }
                 Err(problem) => problems.push(format!("{file}:{number}: {problem}")),
             }
         }
         missing.into_iter().for_each(|user| problems.push(format!("{file} has no user {user:?}")));
         anyhow::ensure!(problems.count() == 0, problems);
+        if padded.count() > 0 {
+            eprintln!("{padded}");
+        }
         Ok(logins)
     }
 
     fn check_secret(&self, secret: &str) -> Result<(), LineError> {
-        match (secret.parse::<DeviceHash>().err(), self.plain) {
-            _ if secret.is_empty() => Err(LineError::Form),
-            (None, false) => Ok(()),
-            (Some(error @ HashError::UnknownKind), false) => Err(LineError::NotAHash(error)),
-            (Some(error), false) => Err(LineError::Hash(error)),
+        if secret.is_empty() {
+            return Err(LineError::Form);
+        }
+        match (secret.trim().parse::<DeviceHash>(), self.plain) {
+            (Err(HashError::UnknownKind), _) => {}
+            (_, true) => return Err(LineError::NotPlain),
+            (parsed, false) => return parsed.map(drop).map_err(LineError::Hash),
+        }
+        match ForeignHash::recognise(secret) {
+            Some(ForeignHash::Labelled) => Err(LineError::ForeignHash),
+            Some(ForeignHash::Possible) if !self.allow_hash_like => Err(LineError::HashLike),
+            _ if !self.plain => Err(LineError::NotAHash(HashError::UnknownKind)),
             _ if secret.len() > PASSWORD_BYTES_MAX || secret.contains(char::is_control) => {
                 Err(LineError::Password)
             }
-            (Some(HashError::UnknownKind), true) => Ok(()),
-            (_, true) => Err(LineError::NotPlain),
+            _ => Ok(()),
         }
     }
 }

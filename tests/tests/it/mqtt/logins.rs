@@ -88,6 +88,55 @@ fn damaged_password_file_changes_nothing() {
 }
 
 #[test]
+fn hash_is_never_imported_as_a_password() {
+    let service = start("");
+    let hex = "0f".repeat(32);
+    let base64 = format!("{}=", "A".repeat(43));
+    let labelled = [
+        format!("$2b$10${}", "a".repeat(53)),
+        format!(" \"$2y$10${}\"", "a".repeat(53)),
+        format!("!$y$j9T$salt${}:19000:0", "a".repeat(43)),
+        format!("$apr1$salt${}", "a".repeat(22)),
+        format!("$argon2i$v=19$m=4096,t=3,p=1$c2FsdA${}", "A".repeat(43)),
+        format!("{{SSHA}}{}", "A".repeat(32)),
+        format!("pbkdf2_sha256$600000$salt${base64}"),
+        format!("PBKDF2$sha512$100000$c2FsdA==${base64}"),
+        format!("scrypt:32768:8:1$salt${hex}"),
+        format!("SCRAM-SHA-256$4096:c2FsdA==${base64}:{base64}"),
+        format!("ENC({base64})"),
+    ];
+    let possible = [
+        hex.clone(),
+        format!("{hex},salt"),
+        format!("md5{}", &hex[..32]),
+        format!("*{}", &hex[..40]),
+        format!("c2FsdA==:100:{base64}"),
+        "Zz".repeat(24),
+        format!("$new${}", "a".repeat(20)),
+    ];
+    let own = [format!(" {}", PASSWD.lines().find_map(|line| line.strip_prefix("DEV6:")).unwrap())];
+    let check = |secrets: &[String], options: &[&str], expected: &str| {
+        let lines = secrets.iter().enumerate().map(|(number, secret)| format!("DEV{number}:{secret}\n"));
+        std::fs::write(service.folder().join("passwd"), String::from_iter(lines)).unwrap();
+        let error = expect_refusal(&service, &[&IMPORT, options].concat());
+        assert_eq!(error.matches(expected).count(), secrets.len(), "{error}");
+    };
+    for secrets in labelled.chunks(6) {
+        check(secrets, &["--plain"], "this is a kind of hash");
+        check(secrets, &["--plain", "--allow-hash-like"], "this is a kind of hash");
+    }
+    check(&labelled[..2], &[], "this is a kind of hash");
+    check(&possible, &["--plain"], "this looks like a kind of hash");
+    check(&own, &["--plain"], "leave out --plain");
+
+    import(&service, &format!("DEV1:{hex}"), &["--plain", "--allow-hash-like"]);
+    assert_eq!(log_in(&service, "DEV1", &hex), Success);
+    let ordinary = "DEV1:$5$\nDEV2:shadow:of the colossus\nDEV3:{x}y\nDEV4:s3cret \n";
+    let line = format!("printf '{ordinary}' | gw devices import-passwords --plain - --dry-run 2>&1");
+    crate::inputs::assert_shell(&service, &line, true, ":4: the password starts or ends with a blank");
+}
+
+#[test]
 fn stored_passwords_and_filters_move_with_their_device() {
     let mut gateways = moving::prepare_three_gateways("").map(Service::with_protocols);
     upgrade::extract_fixture("passwords-1", &gateways[0].data());
