@@ -282,23 +282,20 @@ async fn accept<'a>(
     let window =
         if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
     join.window = window.min(server.limits.window_messages_max);
-    let mut invalid_will = None;
+    let mut will_fault = None;
     if let Some(will) = connect.last_will.take() {
         let rules = core_conn.core.query(move |core| core.topic_rules(&id.name())).await?;
-        match wills::to_put(&TopicMapper::new(id, rules, server.names.q_mgr), will) {
-            Ok(will) => join.will = Some(will),
-            Err(fault) if credentials_are_valid(core_conn.core, id, &origin, &connect).await? => {
-                core_conn.send_session_command(refusal_command(id, fault.text.clone())).await?;
-                return Err(fault.into());
-            }
-            // The login fails below, so that an unauthenticated client learns nothing about the device's
-            // routes.
-            Err(fault) => invalid_will = Some(fault),
-        }
+        let will = wills::convert(&TopicMapper::new(id, rules, server.names.q_mgr), will)?;
+        join.will = Some((will.put, will.delay_s));
+        will_fault = will.fault;
     }
     let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(id)?);
     let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join).await?;
-    invalid_will.map_or(Ok(()), Err)?;
+    if let Some(fault) = will_fault {
+        let detail = format!("{fault}; the will becomes a dead letter if the connection is lost");
+        let refused = SessionCommand::Refused { device: id.name(), action: RefusedAction::Will, detail };
+        core_conn.send_session_command(refused).await?;
+    }
     if joined.owes_wills {
         wills::put_pending_wills(core_conn.core, server, id.name()).await?;
     }
@@ -325,11 +322,6 @@ async fn accept<'a>(
     let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
     session.start(core_conn, wire, after_durable, with_window).await?;
     Ok(session)
-}
-
-/// Returns the command that records a refusal for `devices show`. Use it only for an authenticated client.
-fn refusal_command(id: DeviceId, detail: String) -> SessionCommand {
-    SessionCommand::Refused { device: id.name(), action: RefusedAction::MqttConnection, detail }
 }
 
 /// Reports the reason for closing to the client, the log and `devices show`, and closes the connection.

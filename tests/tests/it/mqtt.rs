@@ -293,7 +293,7 @@ fn refused_put_is_explained_or_dead_lettered() {
 
 #[test]
 fn will_is_put_unless_cancelled() {
-    let service = start("[devices]\nmay_put = ['DEV.*']\n");
+    let service = start("");
     let with_will = |connect, topic: &str, text: &str, delay_interval| {
         let properties = LastWillProperties {
             delay_interval,
@@ -308,8 +308,6 @@ fn will_is_put_unless_cancelled() {
         Client::try_connect(&service, connect, Some(will), "")
     };
     let resume = |text, delay| with_will(connect("DEV1", false), OUT, text, delay).0;
-    let forbidden = with_will(connect("DEV1", true), "devices/DEV1/out/PAYROLL", "", None);
-    assert_eq!(forbidden.1.code, ConnectReturnCode::NotAuthorized);
 
     let mut polite = resume("never", None);
     polite.send_bytes(&[0xE0, 0]);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, Reason, UserId};
 use mqe::area::{
-    Access, AreaEffect, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode,
+    Access, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode,
     TokenDigest,
 };
-use mqe::frame::{ErrorCode, Frame, Hello, Put};
+use mqe::frame::Hello;
 use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
@@ -36,23 +36,9 @@ impl Core {
             &mut turn.batch,
             &mut turn.area_effects,
         ) {
-            let will = join.as_ref().and_then(|join| join.will.as_ref());
-            let may_put = |(will, _): &(Put, u32)| {
-                self.rules(&device).may_put(&will.queue, self.classify_queue_manager(will.queue_manager))
-            };
-            // A will for `QUEUE%DEVICE` is checked only when it is due, because the exits resolve its
-            // destination.
-            let will =
-                will.filter(|(will, _)| !will.queue.to_string().contains(self.rules(&device).separator));
-            if let Some(Err(detail)) = will.map(may_put) {
-                let frame =
-                    Frame::error(ErrorCode::DISABLED, 0, format!("the will may not be put to {detail}"));
-                turn.area_effects.push(AreaEffect::Frame { conn, needs: None, request, frame });
-            } else {
-                self.area.set_login_params(conn, id, join);
-                self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);
-                self.area.record_address(&device, caller);
-            }
+            self.area.set_login_params(conn, id, join);
+            self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);
+            self.area.record_address(&device, caller);
         }
         self.inspector.refusals.record_login_outcome(device, conn, &turn.area_effects[before..]);
         self.send_welcome_early(turn, before);

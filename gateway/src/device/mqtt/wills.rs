@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use mq_wire::Reason;
 use mqe::area::WillId;
 use mqe::frame::Put;
-use mqe::{DeviceMessage, DeviceName, RequestId};
+use mqe::{DeviceMessage, DeviceName, RequestId, Sequence};
 use rmqtt_codec::types::Publish;
 use rmqtt_codec::v5::{LastWill, PublishProperties};
 
@@ -21,8 +23,18 @@ use crate::device::{DeviceServer, puts};
 /// The interval between checks for due wills. Will delays are whole seconds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the put for a will, and its delay. The put's expiry is relative to 0 until the will is due.
-pub(super) fn to_put(topics: &TopicMapper, will: LastWill) -> Result<(Put, u32), MqttError> {
+/// A will in the form in which it is stored.
+pub(super) struct StoredWill {
+    /// The expiry is relative to 0 until the will is due. A will needs no sequence number, so that field holds
+    /// the reason code if the will can only become a dead letter.
+    pub(super) put: Put,
+    pub(super) delay_s: u32,
+    /// Why the will can only become a dead letter.
+    pub(super) fault: Option<MqttError>,
+}
+
+/// Converts a will. Only a protocol error fails, because firmware cannot react to the refusal of its will.
+pub(super) fn convert(topics: &TopicMapper, will: LastWill) -> Result<StoredWill, MqttError> {
     let properties = Some(PublishProperties {
         correlation_data: will.correlation_data,
         message_expiry_interval: will.message_expiry_interval,
@@ -33,13 +45,17 @@ pub(super) fn to_put(topics: &TopicMapper, will: LastWill) -> Result<(Put, u32),
         ..PublishProperties::default()
     });
     // Copy, because a slice would keep the buffer with the password alive.
-    let payload = will.message.to_vec().into();
+    let payload = Bytes::copy_from_slice(&will.message);
     let LastWill { qos, retain, topic, .. } = will;
     let publish = Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties };
-    let put = wire::check_publish(&publish).and_then(|()| publish::to_put(topics, publish, 0));
-    let Publication { put, .. } =
-        put.map_err(|fault| MqttError::new(fault.code, format!("invalid will: {fault}")))?;
-    Ok((put, will.will_delay_interval_sec.unwrap_or(0)))
+    wire::check_publish(&publish)
+        .map_err(|fault| MqttError::new(fault.code, format!("invalid will: {fault}")))?;
+    let converted = publish::to_put(topics, publish.clone(), 0);
+    let fault = converted.as_ref().err().cloned();
+    let Publication { mut put, refusal, .. } =
+        converted.or_else(|fault| publish::to_dead_letter(&publish.topic, publish.payload, fault))?;
+    put.sequence = Sequence(refusal.map_or(0, |reason| reason.0.unsigned_abs().into()));
+    Ok(StoredWill { put, delay_s: will.will_delay_interval_sec.unwrap_or(0), fault })
 }
 
 /// Puts wills when they are due, until the service stops. The wills of connections closed by the shutdown
@@ -88,8 +104,10 @@ async fn put(
     can_wait: bool,
 ) -> Result<(), Stopped> {
     let now_ms = clock::now().wall_ms;
-    let submit = |put| {
+    let submit = |put: Put| {
+        let refusal = i32::try_from(put.sequence.0).ok().filter(|code| *code != 0).map(Reason);
         let mut submission = Submission::native(RequestId(0), start_expiry(put, now_ms));
+        submission.refusal = refusal;
         submission.options.dead_letter_on_refusal = true;
         submission
     };

@@ -178,6 +178,8 @@ fn will_is_validated_only_after_authentication() {
     Client::try_connect(&service, enhanced, None, "").0.read_to_end();
     let output = crate::run_tool(&service, &["devices", "show", "DEV1"]);
     assert!(output.contains("it sent no token") && !output.contains("planted"), "{output}");
-    assert!(attempt("planted/text", &token).1.unwrap().contains("invalid will"));
-    wait_for_device_details(&service, "DEV1", "invalid will");
+    let will = LastWill::new("planted/text", "gone", QoS::AtLeastOnce, false, None);
+    let (_client, ack) = Client::try_connect(&service, connect("DEV1", true), Some(will), &token);
+    assert_eq!(ack.code, ConnectReturnCode::Success);
+    wait_for_device_details(&service, "DEV1", "the will becomes a dead letter");
 }

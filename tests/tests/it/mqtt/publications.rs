@@ -32,6 +32,36 @@ fn rejected_publish_is_dead_lettered_if_unreportable() {
 }
 
 #[test]
+fn unusable_will_becomes_a_dead_letter() {
+    let service = start("[devices]\nmay_put = ['DEV.*']\nroutes = ['# -> DEV.QUEUE.1']\n");
+    let properties = |payload_format_indicator, name: &str| LastWillProperties {
+        delay_interval: None,
+        payload_format_indicator,
+        message_expiry_interval: None,
+        content_type: None,
+        response_topic: None,
+        correlation_data: None,
+        user_properties: vec![(name.to_owned(), "x".to_owned())],
+    };
+    let cases = [
+        ("$SYS/broker/connection/DEV1/state", None, Reason::UNKNOWN_OBJECT_NAME),
+        ("devices/DEV2/out/DEV.QUEUE.1", None, Reason::NOT_AUTHORIZED),
+        ("devices/DEV1/out/PAYROLL", None, Reason::NOT_AUTHORIZED),
+        ("devices/DEV1/out/no queue", None, Reason::UNKNOWN_OBJECT_NAME),
+        (OUT, Some(properties(Some(1), "plain")), Reason::FORMAT_ERROR),
+        (OUT, Some(properties(None, "mq-priority")), Reason::MD_ERROR),
+    ];
+    for (topic, properties, reason) in cases {
+        let will = LastWill::new(topic, &b"\xFFgone"[..], QoS::AtLeastOnce, false, properties);
+        let (_, ack) = Client::try_connect(&service, connect("DEV1", true), Some(will), "");
+        assert_eq!(ack.code, ConnectReturnCode::Success, "{topic}");
+        let (found, data) = dead_letters(&service, 1).remove(0);
+        assert!(found == reason && data.ends_with(b"gone"), "{topic}: {found}");
+    }
+    assert_eq!(service.depth("DEV.QUEUE.1"), 0);
+}
+
+#[test]
 fn v3_client_can_publish_after_refusal() {
     let service = start("[devices]\nmay_put = ['DEV.*']\n");
     let mut client = Client::connect_v3(&service, "DEV1");
