@@ -54,9 +54,7 @@ pub use source::SourceSection;
 pub use store::StoreSection;
 pub use tls::Tls;
 pub use topics::{DeliveryRule, Route};
-pub(crate) use topics::{
-    TOPIC_BYTES_MAX, TemplatePart, filter_matches, is_forbidden_in_topic, is_topic_filter,
-};
+pub(crate) use topics::{TOPIC_BYTES_MAX, TemplatePart, filter_matches, is_topic_filter};
 pub use values::{
     Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, DeviceProtocol,
     IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern,

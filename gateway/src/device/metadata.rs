@@ -142,28 +142,34 @@ impl Metadata<&'static str> {
             ("mq-format", (text.is_none() && !md.format.is_blank()).then(|| md.format.text())),
             ("mq-ccsid", (text.is_none() && !md.format.is_blank()).then(|| md.ccsid.0.to_string())),
         ];
-        let mut metadata = Self {
+        let metadata = Self {
             is_text: text.is_some(),
+            content_type: message.properties.get(CONTENT_TYPE).and_then(as_text),
             expiry_s: head
                 .remaining_ms
                 .map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX).max(1)),
             reply_to,
             correl_id: (!correl_id.is_none()).then_some(correl_id),
             fields: fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
-            ..Self::default()
+            properties: device_properties(message),
         };
-        for (name, value) in message.properties.iter() {
-            let Some(value) = as_text(value) else { continue };
-            let others = (name == OTHER_PROPERTIES)
-                .then(|| serde_json::from_str::<Vec<(String, String)>>(&value).ok());
-            match others.flatten() {
-                Some(others) => metadata.properties.extend(others),
-                None if name == CONTENT_TYPE => metadata.content_type = Some(value),
-                None => metadata.properties.push((name.to_owned(), value)),
-            }
-        }
         (metadata, text.unwrap_or_else(|| message.payload.clone()))
     }
+}
+
+/// Returns the properties that a device sees as names and values.
+pub(super) fn device_properties(message: &DeviceMessage) -> Vec<(String, String)> {
+    let mut properties = Vec::new();
+    for (name, value) in message.properties.iter().filter(|(name, _)| *name != CONTENT_TYPE) {
+        let Some(value) = as_text(value) else { continue };
+        let others =
+            (name == OTHER_PROPERTIES).then(|| serde_json::from_str::<Vec<(String, String)>>(&value).ok());
+        match others.flatten() {
+            Some(others) => properties.extend(others),
+            None => properties.push((name.to_owned(), value)),
+        }
+    }
+    properties
 }
 
 /// Returns the payload of [`Metadata::from_message`], for a protocol that has no metadata.

@@ -40,7 +40,7 @@ pub(crate) fn filter_matches(filter: &str, topic: &str) -> bool {
 }
 
 /// Returns `true` for a wildcard, and for a character at which a client may close its connection.
-pub(crate) fn is_forbidden_in_topic(character: char) -> bool {
+fn is_forbidden_in_topic(character: char) -> bool {
     let is_noncharacter = matches!(character, '\u{FDD0}'..='\u{FDEF}') || character as u32 & 0xFFFE == 0xFFFE;
     matches!(character, '+' | '#') || character.is_control() || is_noncharacter
 }
@@ -56,8 +56,13 @@ pub enum RuleError {
     Queue(#[from] InvalidQueueAddress),
     #[error("expected a queue name before the arrow, using A-Z a-z 0-9 . / _ and *")]
     DeviceQueue,
-    #[error("the placeholders are {{id}}, {{id[FROM:TO]}}, {{queue}} and {{property:NAME}}")]
+    #[error(
+        "the placeholders are {{id}}, {{id[FROM:TO]}}, {{queue}}, {{property:NAME}}, {{encoded:NAME}} and \
+         {{properties}}; write NAME=DEFAULT for an optional property"
+    )]
     Placeholder,
+    #[error("the default of a property cannot start with $, or contain /, +, # or a control character")]
+    Default,
     #[error("expected a part of the id that is not empty, such as {{id[5:]}} or {{id[:-13]}}")]
     Slice,
     #[error("a topic cannot contain {0:?}")]
@@ -102,7 +107,41 @@ pub(crate) enum TemplatePart {
     Text(String),
     Id(IdSlice),
     Queue,
-    Property(String),
+    Property(PropertyPart),
+    /// All properties, as a query string.
+    Properties,
+}
+
+/// A placeholder for one message property.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PropertyPart {
+    pub(crate) name: String,
+    /// Whether the value is percent-encoded.
+    pub(crate) is_encoded: bool,
+    /// The value for a message that lacks the property.
+    pub(crate) default: Option<String>,
+}
+
+impl PropertyPart {
+    /// Parses `property:NAME` or `encoded:NAME`, each with an optional `=DEFAULT`.
+    fn parse(text: &str) -> Option<Self> {
+        let (kind, rest) = text.split_once(':').filter(|(kind, _)| ["property", "encoded"].contains(kind))?;
+        let (name, default) = match rest.split_once('=') {
+            Some((name, default)) => (name, Some(default.to_owned())),
+            None => (rest, None),
+        };
+        let part = Self { name: name.to_owned(), is_encoded: kind == "encoded", default };
+        mqe::fields::is_name(name.as_bytes()).then_some(part)
+    }
+
+    /// Returns whether a value leaves the shape of the topic unchanged.
+    pub(crate) fn accepts(&self, value: &str) -> bool {
+        if value.is_empty() {
+            return self.default.is_some();
+        }
+        self.is_encoded
+            || !(value.starts_with('$') || value.contains('/') || value.contains(is_forbidden_in_topic))
+    }
 }
 
 /// Splits a template. Braces that enclose no placeholder stay text. Only a template that `has_message` can refer
@@ -111,12 +150,17 @@ fn parse_template(template: &str, has_message: bool) -> Result<Vec<TemplatePart>
     let mut parts = Vec::new();
     for piece in template.split_inclusive('}') {
         let (text, name) = piece.strip_suffix('}').and_then(|open| open.rsplit_once('{')).unwrap_or_default();
-        let property = name.strip_prefix("property:").filter(|name| mqe::fields::is_name(name.as_bytes()));
-        let placeholder = match (name, name.strip_prefix("id["), property) {
+        let placeholder = match (name, name.strip_prefix("id["), PropertyPart::parse(name)) {
             ("id", ..) => Some(TemplatePart::Id(IdSlice::WHOLE)),
             (_, Some(slice), _) => Some(TemplatePart::Id(IdSlice::parse(slice).ok_or(RuleError::Slice)?)),
             ("queue", ..) if has_message => Some(TemplatePart::Queue),
-            (.., Some(name)) if has_message => Some(TemplatePart::Property(name.to_owned())),
+            ("properties", ..) if has_message => Some(TemplatePart::Properties),
+            (.., Some(property)) if has_message => {
+                if property.default.as_ref().is_some_and(|value| !property.accepts(value)) {
+                    return Err(RuleError::Default);
+                }
+                Some(TemplatePart::Property(property))
+            }
             _ => None,
         };
         parts.push(TemplatePart::Text(if placeholder.is_some() { text } else { piece }.to_owned()));
@@ -144,7 +188,7 @@ impl Route {
         let pieces = self.parts.iter().map(|part| match part {
             TemplatePart::Text(text) => Some(text.as_str()),
             TemplatePart::Id(slice) => slice.of(id),
-            TemplatePart::Queue | TemplatePart::Property(_) => None,
+            TemplatePart::Queue | TemplatePart::Property(_) | TemplatePart::Properties => None,
         });
         pieces.collect()
     }
@@ -188,7 +232,7 @@ impl DeliveryRule {
             TemplatePart::Id(slice) => slice.of(id),
             // A queue's name can span several levels.
             TemplatePart::Queue => Some(if self.queues.0.contains('*') { "#" } else { &self.queues.0 }),
-            TemplatePart::Property(_) => Some("+"),
+            TemplatePart::Property(_) | TemplatePart::Properties => Some("+"),
         });
         let (topic, mut levels) = (pieces.collect::<Option<String>>()?, Vec::new());
         for level in topic.split('/') {
@@ -260,6 +304,8 @@ mod tests {
             ("Q -> {ID}", "placeholders"),
             ("Q -> {id", "placeholders"),
             ("Q -> {property:}", "placeholders"),
+            ("Q -> {encoded:=a}", "placeholders"),
+            ("Q -> {property:a=b/c}", "default"),
             ("Q -> {id[5:3]}", "not empty"),
             ("Q -> {id[48:]}", "not empty"),
             ("Q -> $share/a/b", "$share"),

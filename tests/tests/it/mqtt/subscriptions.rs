@@ -112,6 +112,26 @@ fn property_cannot_change_the_shape_of_a_topic() {
 }
 
 #[test]
+fn properties_in_topics_can_be_encoded_and_optional() {
+    let service = start(
+        "[devices]\ndeliver = ['ALL -> all/{properties}', 'ONE -> one/{encoded:a=x/y}/{property:b=}', \
+         'BARE -> {property:b=}']\n",
+    );
+    let mut client = open(&service, &[("#", AtLeastOnce)]);
+    for (queue, options, topic) in [
+        ("ALL", "", "all/"),
+        ("ALL", "--property 'a=1&c=50%25 +' --property b=", "all/a=1%26c%3D50%2525%20%2B&b="),
+        ("ONE", "", "one/x%2Fy/"),
+        ("ONE", "--property 'a=$ü/#' --property b=2", "one/%24%C3%BC%2F%23/2"),
+    ] {
+        command(&service, &format!("{queue}%DEV1"), "on", options);
+        take(&mut client, topic, "on");
+    }
+    command(&service, "BARE%DEV1", "empty", "");
+    assert_eq!(dead_letters(&service, 1), [(Reason::TOPIC_STRING_ERROR, "empty".into())]);
+}
+
+#[test]
 fn filters_are_limited() {
     let service = start("");
     let mut client = open(&service, &[]);
