@@ -1,10 +1,11 @@
 //! MQTT 3.1.1 and 5 for devices, over TCP, TLS and WebSocket (mqtt.md).
 //!
 //! This file opens and closes a connection, and `session` runs it. `inbound` handles the device's
-//! publications, and `in_flight` tracks deliveries to it. `topics` and `publish` map both to MQ. `wire` reads
-//! and writes packets.
+//! publications. `in_flight` tracks deliveries to it, and `hold` delays them. `topics` and `publish` map both to
+//! MQ. `wire` reads and writes packets.
 
 mod description;
+mod hold;
 mod in_flight;
 mod inbound;
 mod publish;

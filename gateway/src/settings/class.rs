@@ -51,6 +51,9 @@ impl Section for DeviceClass {
         "routes",
         "deliver",
         "subscribe_wait_ms",
+        "resume_wait_ms",
+        "burst_messages_max",
+        "burst_pause_ms",
         "topic_properties",
         "disconnect_on_refusal",
     ];

@@ -216,6 +216,12 @@ section! {
         deliver: Vec<super::DeliveryRule> = Vec::new();
         /// Milliseconds that a new "telemetry" session has to subscribe before it is sent its other messages.
         subscribe_wait_ms: u32 = 1_000, in 0..=60_000;
+        /// Milliseconds for which a resumed MQTT session is sent nothing, unless it repeats its subscriptions.
+        resume_wait_ms: u32 = 0, in 0..=60_000;
+        /// Maximum number of messages that an MQTT client is sent at a time, at any QoS; 0 means no limit.
+        burst_messages_max: u32 = 0, in 0..=10_000;
+        /// Milliseconds between two bursts, if burst_messages_max is set.
+        burst_pause_ms: u32 = 1_000, in 0..=3_600_000;
         /// Whether a publication's topic, QoS and retain flag become message properties.
         topic_properties: bool = false;
         /// Whether an MQTT 3.1.1 client is disconnected for a publication that has no route or is not

@@ -41,8 +41,17 @@ pub(crate) struct TopicRules {
     pub(crate) routes: Vec<Route>,
     pub(crate) deliver: Vec<DeliveryRule>,
     pub(crate) subscribe_wait: Duration,
+    pub(crate) resume_wait: Duration,
+    pub(crate) burst: Option<BurstLimit>,
     pub(crate) topic_properties: bool,
     pub(crate) disconnect_on_refusal: bool,
+}
+
+/// The number of messages that an MQTT client is sent at a time, and the pause after them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BurstLimit {
+    pub(crate) messages: u32,
+    pub(crate) pause: Duration,
 }
 
 impl TopicRules {
@@ -54,6 +63,11 @@ impl TopicRules {
             routes: devices.routes.clone(),
             deliver: devices.deliver.clone(),
             subscribe_wait: Duration::from_millis(devices.subscribe_wait_ms.into()),
+            resume_wait: Duration::from_millis(devices.resume_wait_ms.into()),
+            burst: (devices.burst_messages_max > 0).then(|| BurstLimit {
+                messages: devices.burst_messages_max,
+                pause: Duration::from_millis(devices.burst_pause_ms.into()),
+            }),
             topic_properties: devices.topic_properties,
             disconnect_on_refusal: devices.disconnect_on_refusal,
         })

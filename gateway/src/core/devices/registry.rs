@@ -25,7 +25,7 @@ type TokenDigests = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
     pub(super) fn complete_login(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
-        let DeviceLogin { request, id, hello, caller, join } = login;
+        let DeviceLogin { request, id, hello, caller, mut join } = login;
         let (before, device) = (turn.area_effects.len(), hello.device);
         self.area.set_time(turn.mqe_now());
         if self.area.login(
@@ -36,6 +36,11 @@ impl Core {
             &mut turn.batch,
             &mut turn.area_effects,
         ) {
+            if let Some(join) = &mut join
+                && let Some(burst) = self.rules(&device).topics.burst
+            {
+                join.window = join.window.min(burst.messages);
+            }
             self.area.set_login_params(conn, id, join);
             self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);
             self.area.record_address(&device, caller);

@@ -17,6 +17,7 @@ use rmqtt_codec::v5::{Connect, Disconnect, DisconnectReasonCode, Packet, Publish
 use store::Position;
 
 use super::CloseReason;
+use super::hold::DeliveryHold;
 use super::in_flight::InFlight;
 use super::inbound::{Acknowledgement, InboundPublishes, RefusalMode};
 use super::publish::{self, CorrelationCache};
@@ -64,6 +65,7 @@ pub(super) struct Session<'a> {
     /// The id of the latest request for messages, and whether another is due.
     get: RequestId,
     is_get_due: bool,
+    hold: DeliveryHold,
     /// The last refusal, until it is reported to the core.
     last_refusal: Option<(RefusedAction, String)>,
     /// The keep-alive timeout: one and a half keep-alive intervals.
@@ -97,6 +99,8 @@ impl<'a> Session<'a> {
         topics.subscriptions = Subscriptions::from_stored(topics.id, joined.filters, joined.subscriptions);
         topics.subscribing_until =
             (topics.is_telemetry() && !joined.resumed && !wait.is_zero()).then(|| now + wait);
+        let resume_wait = if joined.resumed { topics.rules.resume_wait } else { Duration::ZERO };
+        let hold = DeliveryHold::for_resumed_session(now, resume_wait, &topics.subscriptions);
         let refusal_mode = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
             (true, _) => RefusalMode::ReasonCode,
             (false, false) => RefusalMode::DisconnectIfNoDeadLetter,
@@ -122,6 +126,7 @@ impl<'a> Session<'a> {
             awaiting_durable: VecDeque::new(),
             get: AWAITED_REQUEST,
             is_get_due: true,
+            hold,
             last_refusal: None,
             keep_alive_timeout: (connect.keep_alive > 0)
                 .then(|| Duration::from_millis(1_500) * connect.keep_alive.into()),
@@ -147,7 +152,7 @@ impl<'a> Session<'a> {
         after_durable: Option<Position>,
         with_window: bool,
     ) -> Result<(), CloseReason> {
-        let with_window = with_window && self.topics.delivery_qos().is_some();
+        let with_window = with_window && self.topics.delivery_qos().is_some() && self.hold.until().is_none();
         let candidates = std::mem::take(&mut core_conn.first_candidates);
         if self.subscription_update.is_some()
             && !candidates.is_empty()
@@ -234,7 +239,8 @@ impl<'a> Session<'a> {
             }
             let retry_at = self.inbound.retry_at().filter(|_| self.put_task.is_none());
             let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| may_read));
-            let wake_times = [self.paused_until, retry_at, catch_up_at, self.topics.subscribing_until];
+            let wake_times =
+                [self.paused_until, retry_at, catch_up_at, self.topics.subscribing_until, self.hold.until()];
             let timeout = wake_times.into_iter().chain(deadlines).flatten().min();
             tokio::select! {
                 biased;
@@ -348,6 +354,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), Stopped> {
         let now = clock::instant();
         self.paused_until.take_if(|until| *until <= now);
+        self.hold.handle_timeout(now);
         if self.topics.subscribing_until.take_if(|until| *until <= now).is_some() {
             self.restart_selection();
         }
@@ -401,7 +408,8 @@ impl<'a> Session<'a> {
         }
         // A closing connection still replaces a waiting request that its old subscriptions made.
         let is_open = self.closing.is_none();
-        if std::mem::take(&mut self.is_get_due) && (is_open || self.subscription_update.is_some()) {
+        let is_get_due = self.hold.until().is_none() && std::mem::take(&mut self.is_get_due);
+        if is_get_due && (is_open || self.subscription_update.is_some()) {
             self.get = RequestId(self.get.0.wrapping_add(1));
             let (qos, bytes) =
                 (self.topics.delivery_qos().filter(|_| is_open), core_conn.flow.window(u32::MAX));

@@ -15,7 +15,7 @@ const FILTERS_MAX: usize = 256;
 const FILTER_BYTES_MAX: usize = 16 << 10;
 
 /// The filters, each with its granted QoS.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Subscriptions(pub(super) Vec<(String, u8)>);
 
 impl Subscriptions {

@@ -52,6 +52,57 @@ fn rate_limited_delivery_does_not_block_native() {
 }
 
 #[test]
+fn resumed_session_waits_for_its_handlers() {
+    let service = start(
+        "[devices]\nresume_wait_ms = 60000\n[[class]]\nname = 'brief'\npattern = 'DEV2'\nresume_wait_ms = 50\n",
+    );
+    for id in ["DEV1", "DEV2"] {
+        let mut client = Client::connect_and_subscribe(&service, id, QoS::AtLeastOnce);
+        client.subscribe("jobs", QoS::AtLeastOnce);
+        send(&service, id, &["in flight"]);
+        client.expect_message("in flight");
+    }
+    send(&service, "DEV1", &["waiting"]);
+    let mut client = Client::connect(&service, connect("DEV1", false), true);
+    client.subscribe("devices/DEV1/in/#", QoS::AtLeastOnce);
+    assert_eq!(client.put(qos_1(OUT, "reading")).0, PubAckReason::Success);
+    client.sync();
+    client.subscribe("jobs", QoS::AtLeastOnce);
+    let repeat = client.expect_message("in flight");
+    assert!(repeat.dup);
+    client.send(Packet::PubAck(PubAck::new(repeat.pkid, None)));
+    client.expect_message("waiting");
+
+    Client::connect(&service, connect("DEV2", false), true).expect_message("in flight");
+}
+
+#[test]
+fn burst_is_limited_at_every_qos() {
+    let service = start(
+        "[devices]\nqos_min = 0\nburst_messages_max = 2\nburst_pause_ms = 3600000\n\
+         [[class]]\nname = 'brief'\npattern = 'DEV9'\nburst_pause_ms = 10\n",
+    );
+    let backlog = ["1", "2", "3", "4", "5"];
+    for (id, qos) in [("DEV0", QoS::AtMostOnce), ("DEV1", QoS::AtLeastOnce)] {
+        send(&service, id, &backlog);
+        let mut client = Client::connect_and_subscribe(&service, id, qos);
+        let burst = ["1", "2"].map(|text| client.expect_message(text).pkid);
+        for pkid in burst.into_iter().filter(|_| qos == QoS::AtLeastOnce) {
+            client.send(Packet::PubAck(PubAck::new(pkid, None)));
+        }
+        client.sync();
+        client.sync();
+        assert_eq!(service.device(id).unwrap()["waiting"], 3, "{qos:?}");
+    }
+
+    send(&service, "DEV9", &backlog);
+    let mut client = Client::connect_and_subscribe(&service, "DEV9", QoS::AtMostOnce);
+    for text in backlog {
+        client.expect_message(text);
+    }
+}
+
+#[test]
 fn slow_download_may_exceed_ack_timeout() {
     let service = start("[mqtt]\nack_seconds_max = 1\n");
     let large = "x".repeat(200_000);

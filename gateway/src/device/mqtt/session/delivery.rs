@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use bytestring::ByteString;
 use mq_wire::Reason;
-use mqe::area::InFlightSlot;
+use mqe::area::{InFlightSlot, SessionAction};
 use mqe::frame::{self, MessageHead};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::Packet;
@@ -14,6 +14,7 @@ use super::selection::AddressedMessage;
 use crate::clock;
 use crate::core::{RefusedAction, SessionCommand, Stopped};
 use crate::device::core_connection::CoreConnection;
+use crate::device::mqtt::hold::DeliveryHold;
 use crate::device::mqtt::publish;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::wire::PacketStream;
@@ -64,13 +65,17 @@ impl Session<'_> {
             clock::instant(),
         );
         if !is_sent {
-            self.dead_letter(
-                slot,
-                head,
-                Reason::MSG_TOO_BIG_FOR_Q,
-                "exceeds the client's Maximum Packet Size",
-            );
-        } else if slot.qos == 0 {
+            let cause = "exceeds the client's Maximum Packet Size";
+            return self.dead_letter(slot, head, Reason::MSG_TOO_BIG_FOR_Q, cause);
+        }
+        if let Some(burst) = self.topics.rules.burst {
+            if self.hold.until().is_none() {
+                // A request that already waits in the core would refill the window as soon as a slot is free.
+                self.pending_updates.push(SessionAction::CancelGet);
+            }
+            self.hold = DeliveryHold::Pausing { until: clock::instant() + burst.pause };
+        }
+        if slot.qos == 0 {
             self.complete_delivery(slot.packet, None);
         }
     }

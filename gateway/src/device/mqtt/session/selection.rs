@@ -58,6 +58,7 @@ impl Session<'_> {
         let mut ack =
             SubscribeAck { packet_id, properties: Vec::new(), reason_string: None, status: Vec::new() };
         for (filter, options) in topic_filters {
+            self.hold.renew(&filter);
             let code = self.topics.subscribe(&filter, options.qos.value()).unwrap_or_else(|fault| {
                 if ack.reason_string.is_none() {
                     self.record_refusal(RefusedAction::Subscription, &fault);
@@ -76,6 +77,7 @@ impl Session<'_> {
         Unsubscribe { packet_id, topic_filters, .. }: Unsubscribe,
     ) -> Result<(), MqttError> {
         check_filter_count(topic_filters.len())?;
+        topic_filters.iter().for_each(|filter| self.hold.renew(filter));
         let status = topic_filters.iter().map(|filter| match self.topics.subscriptions.remove(filter) {
             true => UnsubscribeAckReason::Success,
             false => UnsubscribeAckReason::NoSubscriptionExisted,
