@@ -413,6 +413,13 @@ impl Pipe {
         if let Stream::Tls(stream) = &self.stream { Some(stream) } else { None }
     }
 
+    /// Limits the size of further TLS records, if the connection uses TLS.
+    pub(crate) fn limit_tls_records(&mut self, bytes: usize) {
+        if let Stream::Tls(stream) = &mut self.stream {
+            stream.limit_records(bytes);
+        }
+    }
+
     /// Describes the TLS session for the queue manager.
     pub(crate) fn tls_session(&self) -> Option<Arc<TlsSession>> {
         let (stream, mut session) = (self.tls()?, TlsSession::default());

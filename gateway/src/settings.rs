@@ -52,6 +52,7 @@ pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
 pub use source::SourceSection;
 pub use store::StoreSection;
+pub(crate) use tls::TLS_RECORD_BYTES_MAX;
 pub use tls::Tls;
 pub use topics::{DeliveryRule, Route};
 pub(crate) use topics::{TOPIC_BYTES_MAX, TemplatePart, filter_matches, is_topic_filter};

@@ -301,6 +301,7 @@ async fn accept<'a>(
         wills::put_pending_wills(core_conn.core, server, id.name()).await?;
     }
 
+    wire.limit_tls_records(rules.tls_record_bytes_max);
     let topics = TopicMapper::new(id, rules, server.names.q_mgr);
     let bytes_max = server.limits.frame_bytes_max;
     let credit = u16::try_from(server.limits.put_credit).ok().and_then(NonZeroU16::new);

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::settings::{Admin, Config, DeviceListener, QueueManager, Section};
+use crate::settings::{Admin, Config, DeviceListener, QueueManager, Section, TLS_RECORD_BYTES_MAX};
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -114,21 +114,24 @@ impl Certificates {
     /// Loads every file that the configuration names.
     pub(crate) fn load(config: &Config) -> anyhow::Result<Self> {
         let loaded = Self { outbound_files: config.tls.outbound_files(), ..Self::default() };
-        let acceptor = |section: &str, is_required: bool| -> anyhow::Result<_> {
+        let acceptor = |section: &str, is_required: bool, record_bytes: u32| -> anyhow::Result<_> {
             let Some(files) = config.listener_files(section) else { return Ok(None) };
             let client_auth = if is_required { ClientAuth::Required } else { ClientAuth::Optional };
-            let acceptor = Acceptor::new(files, client_auth).with_context(|| format!("[{section}] tls"))?;
+            let acceptor = Acceptor::with_record_limit(files, client_auth, record_bytes as usize)
+                .with_context(|| format!("[{section}] tls"))?;
             loaded.watch(format!("[{section}]"), acceptor.clone());
             Ok(Some(acceptor))
         };
         // The client certificate is optional here, because the channel's SSLCAUTH decides, and the channel is
         // known only after the handshake.
-        let mq = acceptor(QueueManager::NAME, false)?;
+        let mq = acceptor(QueueManager::NAME, false, TLS_RECORD_BYTES_MAX)?;
         let mut devices = BTreeMap::new();
         for (listener, _) in config.device_listeners() {
-            devices.insert(listener.title(), acceptor(&listener.title(), listener.needs_certificate())?);
+            let acceptor =
+                acceptor(&listener.title(), listener.needs_certificate(), listener.tls_record_bytes_max)?;
+            devices.insert(listener.title(), acceptor);
         }
-        let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some())?;
+        let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some(), TLS_RECORD_BYTES_MAX)?;
         if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
             loaded.outbound().context("[tls]")?;
         } else if config.tls.outgoing_cert_file.is_some()

@@ -33,6 +33,7 @@ impl Config {
             client_ca_file: fixed.client_ca_file,
             require_certificate: fixed.require_certificate,
             certificate_name: fixed.certificate_name,
+            tls_record_bytes_max: fixed.tls_record_bytes_max,
             heartbeat_seconds: fixed.heartbeat_seconds,
             window_messages_max: fixed.window_messages_max,
             window_bytes_max: fixed.window_bytes_max,

@@ -54,6 +54,7 @@ impl Section for DeviceClass {
         "resume_wait_ms",
         "burst_messages_max",
         "burst_pause_ms",
+        "tls_record_bytes_max",
         "topic_properties",
         "disconnect_on_refusal",
     ];

@@ -9,6 +9,7 @@ use toml::de::DeValue;
 
 use super::section::{read_with_defaults, section};
 use super::setting::read_text;
+use super::tls::{TLS_RECORD_BYTES_MAX, TLS_RECORD_BYTES_MIN};
 use super::{
     CertificateName, Config, DeviceProtocol, Devices, Http, IdentitySource, Mqtt, Section, Setting, Source,
 };
@@ -39,6 +40,8 @@ section! {
         require_certificate: bool = false;
         /// The certificate field with the device's id. The default is that of `[devices]`.
         certificate_name: CertificateName = CertificateName::CommonName;
+        /// Maximum data in a TLS record that is sent, in bytes. The default is that of `[devices]`.
+        tls_record_bytes_max: u32 = TLS_RECORD_BYTES_MAX, in TLS_RECORD_BYTES_MIN..=TLS_RECORD_BYTES_MAX;
         /// Where an MQTT client's device id comes from.
         identity: IdentitySource = IdentitySource::ClientId;
         /// The addresses whose connections start with a PROXY header.
@@ -127,8 +130,13 @@ impl Config {
     }
 
     fn listener_defaults(&self) -> DeviceListener {
-        let Devices { require_certificate, certificate_name, .. } = self.devices;
-        DeviceListener { require_certificate, certificate_name, ..DeviceListener::default() }
+        let Devices { require_certificate, certificate_name, tls_record_bytes_max, .. } = self.devices;
+        DeviceListener {
+            require_certificate,
+            certificate_name,
+            tls_record_bytes_max,
+            ..DeviceListener::default()
+        }
     }
 
     fn listener_problem(&self, listener: &DeviceListener) -> Option<String> {

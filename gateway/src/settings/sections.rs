@@ -11,6 +11,7 @@ use super::QueueAddress;
 use super::class::Destinations;
 use super::class::DeviceQueues;
 use super::section::section;
+use super::tls::{TLS_RECORD_BYTES_MAX, TLS_RECORD_BYTES_MIN};
 use super::topics::Route;
 use super::values::{
     ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern,
@@ -137,6 +138,8 @@ section! {
         require_certificate: bool = false;
         /// The certificate field that holds a device's name: "cn" or "san".
         certificate_name: CertificateName = CertificateName::CommonName;
+        /// Maximum data in a TLS record that is sent to a device, in bytes.
+        tls_record_bytes_max: u32 = TLS_RECORD_BYTES_MAX, in TLS_RECORD_BYTES_MIN..=TLS_RECORD_BYTES_MAX;
         /// How devices are created.
         onboarding: Onboarding = Onboarding::Auto;
         /// Devices to create at startup.

@@ -7,6 +7,10 @@ use mqe_tls::Files;
 use super::section::section;
 use super::{Admin, Config, Devices, IdentitySource, Problem, QueueManager, Section};
 
+/// The largest TLS record, and the smallest that a client can request (RFC 6066).
+pub(crate) const TLS_RECORD_BYTES_MAX: u32 = 16_384;
+pub(super) const TLS_RECORD_BYTES_MIN: u32 = 512;
+
 section! {
     /// Certificates for all listeners and outgoing connections.
     pub struct Tls, "tls" {

@@ -8,6 +8,7 @@ mod firmware;
 mod libraries;
 mod logins;
 mod publications;
+mod records;
 mod subscriptions;
 
 use std::time::Duration;

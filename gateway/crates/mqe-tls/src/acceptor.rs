@@ -14,8 +14,11 @@ use crate::files::{Files, TlsMaterial};
 use crate::finding::Finding;
 use crate::rejection::Role;
 use crate::reloading::{Expiry, Reload, Reloader};
-use crate::stream::Stream;
+use crate::stream::{RECORD_BYTES_MAX, Stream};
 use crate::verifier::ClientVerifier;
+
+/// The size of a record's header, which rustls includes in its limit.
+const RECORD_HEADER_BYTES: usize = 5;
 
 /// Whether clients must present a certificate. A certificate that is presented must always be valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,13 +35,26 @@ pub enum ClientAuth {
 pub struct Acceptor {
     current: Arc<Reloader<Arc<ServerConfig>>>,
     client_auth: ClientAuth,
+    record_bytes_max: usize,
 }
 
 impl Acceptor {
     /// Loads the certificate files and creates an acceptor.
     pub fn new(files: Files, client_auth: ClientAuth) -> Result<Self, FileError> {
-        let current = Reloader::load(files, Role::Server, &|_, material| configure(material, client_auth))?;
-        Ok(Self { current: Arc::new(current), client_auth })
+        Self::with_record_limit(files, client_auth, RECORD_BYTES_MAX)
+    }
+
+    /// Like [`Acceptor::new`], but limits the plaintext in each record that is sent, also in the handshake.
+    #[doc(hidden)]
+    pub fn with_record_limit(
+        files: Files,
+        client_auth: ClientAuth,
+        record_bytes_max: usize,
+    ) -> Result<Self, FileError> {
+        let current = Reloader::load(files, Role::Server, &|_, material| {
+            configure(material, client_auth, record_bytes_max)
+        })?;
+        Ok(Self { current: Arc::new(current), client_auth, record_bytes_max })
     }
 
     /// Describes the certificate in use. This may read a file.
@@ -59,7 +75,7 @@ impl Acceptor {
 
 impl Reload for Acceptor {
     fn reload(&self) -> Result<bool, FileError> {
-        self.current.reload(&|_, material| configure(material, self.client_auth))
+        self.current.reload(&|_, material| configure(material, self.client_auth, self.record_bytes_max))
     }
 
     fn expiries(&self) -> Vec<Expiry> {
@@ -75,7 +91,11 @@ impl Reload for Acceptor {
     }
 }
 
-fn configure(material: &TlsMaterial, client_auth: ClientAuth) -> Result<Arc<ServerConfig>, FileError> {
+fn configure(
+    material: &TlsMaterial,
+    client_auth: ClientAuth,
+    record_bytes_max: usize,
+) -> Result<Arc<ServerConfig>, FileError> {
     let identity =
         material.identity.as_ref().ok_or(FileError::Incomplete("a TLS server needs a certificate"))?;
     let verifier = match (&material.authorities, client_auth) {
@@ -99,5 +119,6 @@ fn configure(material: &TlsMaterial, client_auth: ClientAuth) -> Result<Arc<Serv
     config.ticketer = ring::Ticketer::new().map_err(FileError::from_setup)?;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 1;
+    config.max_fragment_size = Some(record_bytes_max + RECORD_HEADER_BYTES);
     Ok(Arc::new(config))
 }

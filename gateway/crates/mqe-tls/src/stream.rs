@@ -24,6 +24,8 @@ use crate::certificate::Certificate;
 use crate::error::TlsError;
 
 const READ_BYTES_MAX: usize = 64 * 1024;
+/// The maximum plaintext in a TLS record.
+pub(crate) const RECORD_BYTES_MAX: usize = 16 * 1024;
 /// How long a server keeps reading after a failed handshake. Closing with unread input would reset the
 /// connection, and the client might never see the alert.
 const LINGER: Duration = Duration::from_secs(1);
@@ -83,6 +85,8 @@ pub struct Stream {
     plaintext: BytesMut,
     /// The EOF or error that ended the input. It is reported after the remaining plaintext.
     input_end: Option<Result<(), TlsError>>,
+    /// A limit on the size of the records sent, if it was set after the handshake.
+    record_bytes_max: Option<u16>,
 }
 
 impl Stream {
@@ -92,7 +96,13 @@ impl Stream {
         limit: Duration,
     ) -> Result<Self, TlsError> {
         let socket = Arc::new(Socket { tcp, is_revoked: AtomicBool::new(false) });
-        let mut stream = Self { socket, tls: Box::new(tls), plaintext: BytesMut::new(), input_end: None };
+        let mut stream = Self {
+            socket,
+            tls: Box::new(tls),
+            plaintext: BytesMut::new(),
+            input_end: None,
+            record_bytes_max: None,
+        };
         let outcome = timeout(limit, stream.negotiate()).await.map_err(|_| TlsError::TimedOut(limit))?;
         let Err(error) = outcome else { return Ok(stream) };
         if matches!(*stream.tls, Connection::Server(_)) {
@@ -148,6 +158,12 @@ impl Stream {
         self.tls.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
+    /// Limits the plaintext in each further record that is sent.
+    #[doc(hidden)]
+    pub fn limit_records(&mut self, bytes: usize) {
+        self.record_bytes_max = (1..RECORD_BYTES_MAX).contains(&bytes).then_some(bytes as u16);
+    }
+
     pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
         self.tls.peer_certificates().unwrap_or_default()
     }
@@ -187,7 +203,11 @@ impl Stream {
     /// is buffered.
     pub fn try_write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         self.try_flush()?;
-        let written = self.tls.writer().write_vectored(pieces)?;
+        let written = match self.record_bytes_max.zip(pieces.iter().find(|piece| !piece.is_empty())) {
+            // rustls fixes its record size before the handshake, but never joins two writes.
+            Some((limit, piece)) => self.tls.writer().write(&piece[..piece.len().min(limit.into())])?,
+            None => self.tls.writer().write_vectored(pieces)?,
+        };
         self.try_flush().or_else(ignore_would_block)?;
         Ok(written)
     }

@@ -43,6 +43,7 @@ pub(crate) struct TopicRules {
     pub(crate) subscribe_wait: Duration,
     pub(crate) resume_wait: Duration,
     pub(crate) burst: Option<BurstLimit>,
+    pub(crate) tls_record_bytes_max: usize,
     pub(crate) topic_properties: bool,
     pub(crate) disconnect_on_refusal: bool,
 }
@@ -68,6 +69,7 @@ impl TopicRules {
                 messages: devices.burst_messages_max,
                 pause: Duration::from_millis(devices.burst_pause_ms.into()),
             }),
+            tls_record_bytes_max: devices.tls_record_bytes_max as usize,
             topic_properties: devices.topic_properties,
             disconnect_on_refusal: devices.disconnect_on_refusal,
         })

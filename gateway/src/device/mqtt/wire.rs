@@ -96,6 +96,10 @@ impl PacketStream {
         self.framing.is_none() && self.pipe.tls().is_none()
     }
 
+    pub(super) fn limit_tls_records(&mut self, bytes: usize) {
+        self.pipe.limit_tls_records(bytes);
+    }
+
     pub(super) fn is_accepted(&self) -> bool {
         self.is_accepted
     }
