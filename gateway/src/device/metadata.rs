@@ -145,9 +145,7 @@ impl Metadata<&'static str> {
         let metadata = Self {
             is_text: text.is_some(),
             content_type: message.properties.get(CONTENT_TYPE).and_then(as_text),
-            expiry_s: head
-                .remaining_ms
-                .map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX).max(1)),
+            expiry_s: head.remaining_ms.map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX)),
             reply_to,
             correl_id: (!correl_id.is_none()).then_some(correl_id),
             fields: fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),

@@ -165,7 +165,8 @@ fn to_properties(
     PublishProperties {
         is_utf8_payload: metadata.is_text,
         content_type: metadata.content_type.map(text),
-        message_expiry_interval: metadata.expiry_s.and_then(NonZeroU32::new),
+        // The codec cannot write 0, and without the property an expired repeat would seem to last for ever.
+        message_expiry_interval: metadata.expiry_s.and_then(|seconds| NonZeroU32::new(seconds.max(1))),
         response_topic: metadata.reply_to.map(|to| text(topics.put_topic(to))),
         correlation_data: metadata.correl_id.map(|id| correlations.data_for(id)),
         user_properties: pairs.map(|(name, value)| (name, text(value))).collect(),

@@ -1,5 +1,7 @@
 //! Deliveries that are slow, delayed, too large, or never acknowledged.
 
+use std::time::Instant;
+
 use integration_tests::frames::FrameClient;
 use mqe::frame::{Frame, PutOutcome};
 use mqe::{DeviceMessage, Incarnation, SessionId};
@@ -100,6 +102,43 @@ fn burst_is_limited_at_every_qos() {
     for text in backlog {
         client.expect_message(text);
     }
+}
+
+#[test]
+fn expired_message_is_repeated_only_for_an_exact_outcome() {
+    let mut service = start("");
+    let poll = |service: &Service| {
+        let mut client = Client::open_at(service.http());
+        client.send_bytes(
+            b"GET /v1/devices/DEV3/messages/next?wait=30 HTTP/1.1\r\nHost: gateway\r\nConnection: close\r\n\r\n",
+        );
+        client
+    };
+    let clients = [("DEV1", QoS::AtLeastOnce), ("DEV2", QoS::ExactlyOnce)]
+        .map(|(id, qos)| Client::connect_and_subscribe(&service, id, qos));
+    let mut http = poll(&service);
+    let mut app = app(&service);
+    for id in ["DEV1", "DEV2", "DEV3"] {
+        let md = Mqmd { expiry: 30, ..mq::persistent() };
+        app.put_md(&format!("CMD%{id}"), "GATE1", md, &b"late"[..]).unwrap();
+    }
+    for mut client in clients {
+        client.expect_message("late");
+    }
+    assert_eq!(http.receive_bytes(12), b"HTTP/1.1 200");
+    drop(http);
+    let expiry = Instant::now() + Duration::from_millis(3_100);
+    wait::until("the expiry", TIMEOUT, || (Instant::now() > expiry).then_some(()));
+
+    send(&service, "DEV1", &["fresh"]);
+    Client::connect(&service, connect("DEV1", false), true).expect_message("fresh");
+    assert!(Client::connect(&service, connect("DEV2", false), true).expect_message("late").dup);
+    let head = String::from_utf8(poll(&service).receive_bytes(250)).unwrap();
+    assert!(head.contains("mq-expiry: 0\r\n"), "{head}");
+    service.kill();
+    service.restart();
+    let device = service.device("DEV1").unwrap();
+    assert_eq!([&device["counters"]["expired"], &device["in_doubt"]], [1, 1]);
 }
 
 #[test]

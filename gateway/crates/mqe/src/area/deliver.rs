@@ -125,7 +125,12 @@ impl Area {
         let device = self.devices.get(number).filter(|device| !device.access_state().paused);
         let Some(link) = device.and_then(|device| device.link()) else { return GetResult::default() };
         let (conn, is_hosted) = (link.conn, link.protocol.is_some());
-        let repeated = if is_hosted { self.resend_in_flight(number, now, out) } else { 0 };
+        let repeated = if is_hosted {
+            self.expire_repeats(number, now, batch);
+            self.resend_in_flight(number, now, out)
+        } else {
+            0
+        };
         let capacity = self.in_doubt_capacity(number);
         let Some(device) = self.devices.get_mut(number) else { return GetResult::default() };
         let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;

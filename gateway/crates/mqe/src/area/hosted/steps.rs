@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use store::{Batch, Commit};
 
-use super::{Filters, PacketIdClaim, Session, UNNUMBERED, WillId};
+use super::{Filters, PacketIdClaim, Protocol, Session, UNNUMBERED, WillId};
 use crate::area::deliver::{Window, message_head};
 use crate::area::device::{Device, WaitingGet};
 use crate::area::history::TraceEventKind;
 use crate::area::poison::is_suspect;
-use crate::area::{Area, AreaEffect, keys};
+use crate::area::{Area, AreaEffect, Counter, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Refusal};
 use crate::{ConnId, Incarnation, Now, RequestId, Uid};
 
@@ -197,6 +197,43 @@ impl Area {
             }
         }
         true
+    }
+
+    /// Completes the expired messages that an MQTT connection would be sent again at QoS 1. A client that lacks
+    /// one must not act on it, and one that has it needs no second copy. QoS 2 and HTTP promise an exact
+    /// outcome, which only the repeat can establish.
+    pub(in crate::area) fn expire_repeats(&mut self, number: u32, now: Now, batch: &mut Batch) {
+        let session = self.hosted_sessions.sessions.get_mut(&number);
+        let session = session.filter(|session| session.receiver == Some(Protocol::Mqtt));
+        let Some((session, device)) = session.zip(self.devices.get_mut(number)) else { return };
+        let in_doubt = &mut device.active().in_doubt;
+        let mut expired = Vec::new();
+        session.slots.retain(|slot| {
+            let is_expired = !slot.sent
+                && slot.qos == 1
+                && in_doubt.get(&slot.id).is_some_and(|doubt| doubt.entry.is_expired(now.wall_ms));
+            if is_expired {
+                expired.extend(in_doubt.remove(&slot.id).map(|doubt| doubt.entry));
+            }
+            !is_expired
+        });
+        let Some(first) = expired.first() else { return };
+        let text = format!(
+            "not repeating {} starting at {}: expired without an acknowledgement, and possibly delivered",
+            crate::message_count(expired.len()),
+            first.id
+        );
+        self.notices.push(device.name, NoticeKind::Forced, text);
+        let mut commit = Commit::default();
+        for entry in &expired {
+            self.bytes -= u64::from(entry.length());
+            let reports = &mut self.pending_reports;
+            let completion =
+                device.complete_message(entry, Counter::Expired, now.instant, reports, &mut commit);
+            completion.record(&mut self.history, &mut self.tracking, &mut commit);
+        }
+        session.save(number, &mut commit);
+        device.commit(commit, batch, &mut self.last_change);
     }
 
     /// Resends the slots not yet sent on the current connection, as far as its window allows. Returns how
