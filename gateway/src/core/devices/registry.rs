@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, Reason, UserId};
 use mqe::area::{
-    Access, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode,
-    TokenDigest,
+    Access, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode, TokenDigest,
 };
 use mqe::frame::Hello;
 use mqe::{ConnId, DeviceId, DeviceName};

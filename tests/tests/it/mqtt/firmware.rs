@@ -1,4 +1,6 @@
-//! The classes of the migration guide, with mosquitto's clients acting as each firmware.
+//! The classes of the migration guide, with mosquitto's clients acting as each firmware at its own QoS.
+//!
+//! `.ci/vendors` runs the classes with the vendors' libraries.
 
 use integration_tests::linked::app;
 use integration_tests::service::free_address;
@@ -23,7 +25,7 @@ struct Firmware {
     status_topic: &'static str,
 }
 
-const FIRMWARE: [Firmware; 7] = [
+const FIRMWARE: [Firmware; 11] = [
     Firmware {
         id: "DVES_A1B2C3",
         login: "-u DVES_USER -P DVES_PASS",
@@ -61,22 +63,58 @@ const FIRMWARE: [Firmware; 7] = [
         status_topic: "porch-light/switch/relay/state -r",
     },
     Firmware {
+        id: "node-4",
+        login: "-u node-4 -P pw5",
+        filters: "-t node-4/cmd/#",
+        command: ("VALVE", ""),
+        command_topic: "node-4/cmd/VALVE",
+        will_topic: "node-4/online",
+        status_topic: "node-4/level",
+    },
+    Firmware {
         id: "edge-7",
         login: "-V 5 -u edge-7 -P pw4",
-        filters: "-q 1 -t spBv1.0/plant1/NCMD/edge-7 -t spBv1.0/plant1/DCMD/edge-7/# -t spBv1.0/STATE/scada",
+        filters: "-t spBv1.0/plant1/NCMD/edge-7/# -t spBv1.0/plant1/DCMD/edge-7/# -t spBv1.0/STATE/scada",
         command: ("DCMD", "--property device=press"),
         command_topic: "spBv1.0/plant1/DCMD/edge-7/press",
-        will_topic: "spBv1.0/plant1/NDEATH/edge-7 --will-qos 1",
+        will_topic: "spBv1.0/plant1/NDEATH/edge-7",
         status_topic: "spBv1.0/plant1/NBIRTH/edge-7",
     },
     Firmware {
         id: "sensor-12",
         login: "-q 1 -c -u hub.example.com/sensor-12/?api-version=2021-04-12",
-        filters: "-t devices/sensor-12/messages/devicebound/# -t $iothub/methods/POST/# -t $iothub/twin/res/#",
-        command: ("C2D", ""),
-        command_topic: "devices/sensor-12/messages/devicebound/",
+        filters: "-t devices/sensor-12/messages/devicebound/#",
+        command: ("C2D", "--property level=a/b"),
+        command_topic: "devices/sensor-12/messages/devicebound/level=a%2Fb",
         will_topic: "devices/sensor-12/messages/events/",
         status_topic: "devices/sensor-12/messages/events/%24.ct=text",
+    },
+    Firmware {
+        id: "sensor-13",
+        login: "-c -u hub.example.com/sensor-13/?api-version=2021-04-12",
+        filters: "-t $iothub/methods/POST/# -t $iothub/twin/res/#",
+        command: ("METHOD", "--property method=reboot --property rid=1"),
+        command_topic: "$iothub/methods/POST/reboot/?$rid=1",
+        will_topic: "devices/sensor-13/messages/events/",
+        status_topic: "devices/sensor-13/messages/events/",
+    },
+    Firmware {
+        id: "thing-1",
+        login: "",
+        filters: "-t $aws/things/thing-1/shadow/update/delta",
+        command: ("shadow/update/delta", ""),
+        command_topic: "$aws/things/thing-1/shadow/update/delta",
+        will_topic: "$aws/things/thing-1/shadow/update",
+        status_topic: "$aws/rules/store/telemetry",
+    },
+    Firmware {
+        id: "thing-2",
+        login: "-q 1",
+        filters: "-t $aws/things/thing-2/jobs/start-next/accepted -t $aws/things/thing-2/jobs/+/update/accepted",
+        command: ("JOB.UPDATE", "--property job=job-1"),
+        command_topic: "$aws/things/thing-2/jobs/job-1/update/accepted",
+        will_topic: "$aws/things/thing-2/shadow/update",
+        status_topic: "$aws/things/thing-2/jobs/start-next",
     },
     Firmware {
         id: "thing-3",
