@@ -1,2 +1,7 @@
-// ESLint's recommended rules for the console's script. The type checker finds undefined names.
-module.exports = [require("@eslint/js").configs.recommended, { rules: { "no-undef": "off" } }];
+// ESLint's recommended rules. In the console's script, the type checker finds undefined names.
+const nodeGlobals = { console: "readonly", process: "readonly", setTimeout: "readonly" };
+module.exports = [
+  require("@eslint/js").configs.recommended,
+  { files: ["gateway/**/*.js"], rules: { "no-undef": "off" } },
+  { files: ["tests/**/*.js"], languageOptions: { sourceType: "commonjs", globals: nodeGlobals } },
+];
