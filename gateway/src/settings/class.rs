@@ -52,6 +52,7 @@ impl Section for DeviceClass {
         "deliver",
         "subscribe_wait_ms",
         "resume_wait_ms",
+        "repeat_expired",
         "burst_messages_max",
         "burst_pause_ms",
         "tls_record_bytes_max",

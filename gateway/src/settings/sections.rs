@@ -221,6 +221,8 @@ section! {
         subscribe_wait_ms: u32 = 1_000, in 0..=60_000;
         /// Milliseconds for which a resumed MQTT session is sent nothing, unless it repeats its subscriptions.
         resume_wait_ms: u32 = 0, in 0..=60_000;
+        /// Whether an unacknowledged QoS 1 message is sent again after it has expired.
+        repeat_expired: bool = true;
         /// Maximum number of messages that an MQTT client is sent at a time, at any QoS; 0 means no limit.
         burst_messages_max: u32 = 0, in 0..=10_000;
         /// Milliseconds between two bursts, if burst_messages_max is set.

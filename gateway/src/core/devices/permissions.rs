@@ -42,6 +42,7 @@ pub(crate) struct TopicRules {
     pub(crate) deliver: Vec<DeliveryRule>,
     pub(crate) subscribe_wait: Duration,
     pub(crate) resume_wait: Duration,
+    pub(crate) repeat_expired: bool,
     pub(crate) burst: Option<BurstLimit>,
     pub(crate) tls_record_bytes_max: usize,
     pub(crate) topic_properties: bool,
@@ -65,6 +66,7 @@ impl TopicRules {
             deliver: devices.deliver.clone(),
             subscribe_wait: Duration::from_millis(devices.subscribe_wait_ms.into()),
             resume_wait: Duration::from_millis(devices.resume_wait_ms.into()),
+            repeat_expired: devices.repeat_expired,
             burst: (devices.burst_messages_max > 0).then(|| BurstLimit {
                 messages: devices.burst_messages_max,
                 pause: Duration::from_millis(devices.burst_pause_ms.into()),

@@ -35,10 +35,10 @@ impl Core {
             &mut turn.batch,
             &mut turn.area_effects,
         ) {
-            if let Some(join) = &mut join
-                && let Some(burst) = self.rules(&device).topics.burst
-            {
-                join.window = join.window.min(burst.messages);
+            if let Some(join) = &mut join {
+                let rules = &self.rules(&device).topics;
+                join.window = rules.burst.map_or(join.window, |burst| join.window.min(burst.messages));
+                join.drops_expired = !rules.repeat_expired;
             }
             self.area.set_login_params(conn, id, join);
             self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);

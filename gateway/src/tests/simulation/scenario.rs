@@ -202,10 +202,16 @@ impl Scenario {
         let rules = format!("'ORDERS -> shop/{{id}}/orders', '* -> $cfg/{{queue}}/{{property:{PROPERTY}}}'");
         let deliver = if self.has(Templates) { &rules } else { "" };
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
+        let firmware = match self.has(FirmwareClass) {
+            true => {
+                "resume_wait_ms = 300\nrepeat_expired = false\nburst_messages_max = 2\nburst_pause_ms = 50\n"
+            }
+            false => "",
+        };
         format!(
             "[devices]\nonboarding = 'listed'\nheartbeat_seconds = 5\nqos_min = 0\ndeliver = [{deliver}]\n\
              releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n\
-             total_messages_max = {}\ntotal_bytes_max = {}\n{devices}{last_resort}",
+             total_messages_max = {}\ntotal_bytes_max = {}\n{devices}{last_resort}{firmware}",
             total_messages_max.unwrap_or(0),
             total_bytes_max.unwrap_or(0),
         )
@@ -261,6 +267,7 @@ impl Scenario {
             AgeLimit,
             InDoubtLimit,
             Fifo,
+            FirmwareClass,
             NonPersistent,
             UnknownReplyQueue,
             RemovedDevice,

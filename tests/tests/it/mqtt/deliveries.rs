@@ -105,8 +105,8 @@ fn burst_is_limited_at_every_qos() {
 }
 
 #[test]
-fn expired_message_is_repeated_only_for_an_exact_outcome() {
-    let mut service = start("");
+fn class_can_drop_an_expired_message_in_flight() {
+    let mut service = start("[[class]]\nname = 'relays'\npattern = 'DEV1*'\nrepeat_expired = false\n");
     let poll = |service: &Service| {
         let mut client = Client::open_at(service.http());
         client.send_bytes(
@@ -114,11 +114,11 @@ fn expired_message_is_repeated_only_for_an_exact_outcome() {
         );
         client
     };
-    let clients = [("DEV1", QoS::AtLeastOnce), ("DEV2", QoS::ExactlyOnce)]
+    let clients = [("DEV1", QoS::AtLeastOnce), ("DEV10", QoS::ExactlyOnce), ("DEV2", QoS::AtLeastOnce)]
         .map(|(id, qos)| Client::connect_and_subscribe(&service, id, qos));
     let mut http = poll(&service);
     let mut app = app(&service);
-    for id in ["DEV1", "DEV2", "DEV3"] {
+    for id in ["DEV1", "DEV2", "DEV3", "DEV10"] {
         let md = Mqmd { expiry: 30, ..mq::persistent() };
         app.put_md(&format!("CMD%{id}"), "GATE1", md, &b"late"[..]).unwrap();
     }
@@ -132,7 +132,9 @@ fn expired_message_is_repeated_only_for_an_exact_outcome() {
 
     send(&service, "DEV1", &["fresh"]);
     Client::connect(&service, connect("DEV1", false), true).expect_message("fresh");
-    assert!(Client::connect(&service, connect("DEV2", false), true).expect_message("late").dup);
+    for id in ["DEV2", "DEV10"] {
+        assert!(Client::connect(&service, connect(id, false), true).expect_message("late").dup);
+    }
     let head = String::from_utf8(poll(&service).receive_bytes(250)).unwrap();
     assert!(head.contains("mq-expiry: 0\r\n"), "{head}");
     service.kill();

@@ -59,6 +59,9 @@ pub struct SessionParams {
     /// The protocol level in CONNECT: 4 for MQTT 3.1.1, or 5.
     #[doc(hidden)]
     pub mqtt_level: u8,
+    /// Whether an unacknowledged QoS 1 message is dropped instead of repeated once it has expired.
+    #[doc(hidden)]
+    pub drops_expired: bool,
 }
 
 /// The state of a hosted session at the start of a connection.
@@ -189,6 +192,7 @@ impl Area {
             (session.has_mqtt, session.expiry_s, session.disconnected_at_ms) = (true, join.expiry_s, None);
             (session.window, session.qos, session.unmatched) = (join.window, None, Vec::new());
             session.mqtt_level = join.mqtt_level;
+            session.drops_expired = join.drops_expired;
             owes_wills = self.hosted_sessions.wills.device_reconnected(
                 number,
                 resumed,

@@ -333,9 +333,10 @@ impl Model<'_> {
             || plan.has_two_receivers() && self.delivery_guarantee(device) != Guarantee::ExactlyOnce;
         let may_be_deleted_while_queued =
             self.may_expire(message) || self.may_be_purged(message) || self.scenario.has(WhenFullDropOldest);
-        // At QoS 1, a message whose PUBACK was lost is not repeated once it has expired.
-        let may_expire_in_flight =
-            plan.mqtt().is_some_and(|client| client.qos == 1) && self.may_expire(message);
+        // With `repeat_expired = false`, a QoS 1 message whose PUBACK was lost is not repeated once it has expired.
+        let may_expire_in_flight = self.scenario.has(FirmwareClass)
+            && plan.mqtt().is_some_and(|client| client.qos == 1)
+            && self.may_expire(message);
         self.guarantee(device) == Guarantee::AtMostOnce
             || may_expire_in_flight
             || self.scenario.has(InDoubtLimit)

@@ -116,6 +116,8 @@ pub(in crate::area) struct Session {
     pub(super) window: u32,
     /// The protocol level of the latest MQTT connection. Not stored.
     pub(super) mqtt_level: u8,
+    /// See [`SessionParams::drops_expired`](super::SessionParams::drops_expired). It is not stored.
+    pub(super) drops_expired: bool,
     /// The QoS at which the current MQTT connection receives new messages. Not stored.
     pub(super) qos: Option<u8>,
     /// The latest messages that no subscription matched, with their topics. Not stored.

@@ -199,12 +199,12 @@ impl Area {
         true
     }
 
-    /// Completes the expired messages that an MQTT connection would be sent again at QoS 1. A client that lacks
-    /// one must not act on it, and one that has it needs no second copy. QoS 2 and HTTP promise an exact
-    /// outcome, which only the repeat can establish.
+    /// Completes the expired messages that an MQTT connection would be sent again at QoS 1, if its class
+    /// prefers that to a late command. The client may have such a message: only the repeat would establish the outcome.
     pub(in crate::area) fn expire_repeats(&mut self, number: u32, now: Now, batch: &mut Batch) {
         let session = self.hosted_sessions.sessions.get_mut(&number);
-        let session = session.filter(|session| session.receiver == Some(Protocol::Mqtt));
+        let session =
+            session.filter(|session| session.drops_expired && session.receiver == Some(Protocol::Mqtt));
         let Some((session, device)) = session.zip(self.devices.get_mut(number)) else { return };
         let in_doubt = &mut device.active().in_doubt;
         let mut expired = Vec::new();
