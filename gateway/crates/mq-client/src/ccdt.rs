@@ -177,9 +177,9 @@ struct Security {
     certificate_label: String,
 }
 
-/// Returns the addresses for a queue manager in file order. The result is never empty. The name can be blank
-/// if the table has only one queue manager. A leading `*` is ignored, and `*` alone selects the channels
-/// without a queue manager name.
+/// Returns the addresses for a queue manager in file order. The result is never empty. A leading `*` is
+/// ignored. A blank name or `*` alone selects the channels without a queue manager name, or else those of the
+/// table's only queue manager.
 pub fn read_ccdt(path: &Path, qmgr: QMgrName) -> Result<Vec<CcdtEntry>, CcdtError> {
     user_input::read_bytes(path, Kind::CCDT)
         .map_err(TableError::Read)
@@ -203,7 +203,8 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, TableError> {
         channel["clientConnection"]["queueManager"].as_str().unwrap_or_default().trim().to_owned()
     };
     let qmgr_names: BTreeSet<_> = table.channel.iter().map(channel_qmgr).collect();
-    if qmgr.is_blank() && qmgr_names.len() > 1 {
+    let has_unnamed = qmgr_names.iter().any(|name| name.trim_start_matches('*').is_empty());
+    if qmgr.is_blank() && qmgr_names.len() > 1 && !has_unnamed {
         return Err(TableError::SeveralQueueManagers(qmgr_names));
     }
     let requested = qmgr.to_string();
@@ -326,6 +327,14 @@ mod tests {
         assert_eq!(entries[1].cipher, "ANY_TLS13".parse().ok());
         assert_eq!(entries[1].peer_name, "CN=b".parse().ok());
         assert!(read(&table(), "C").unwrap_err().to_string().contains("no channel for queue manager C"));
+    }
+
+    #[test]
+    fn blank_name_selects_channel_without_queue_manager() {
+        let mut table = table();
+        table["channel"][0]["clientConnection"]["queueManager"] = json!("");
+        let hosts = Vec::from_iter(read(&table, "").unwrap().into_iter().map(|entry| entry.options.host));
+        assert_eq!(hosts, ["a"]);
     }
 
     #[test]
