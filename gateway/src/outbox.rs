@@ -2,7 +2,7 @@
 //! sync message that lists exactly the entries it put (exactly-once.md#device-to-mq).
 //!
 //! ```text
-//!  record batch (durable) ──> MQPUT1 each │ sync message (number, entries) │ MQCMIT ──> delete entries ──> next batch
+//!  record batch (durable) ──> put each │ sync message (number, entries) │ MQCMIT ──> delete entries ──> next batch
 //! ```
 //!
 //! After a disconnect, the sync message decides the outcome. If it is one batch ahead of the journal, the

@@ -10,7 +10,7 @@ use super::put::to_put;
 use super::{OpenConnection, read_entry};
 use crate::clock;
 use crate::core::NextEntry;
-use crate::remote::{AsyncPutError, LinkError, RemoteSettings};
+use crate::remote::{AsyncPutError, LinkError, RemoteSettings, is_stale_binding};
 use crate::source::{Fallback, SourceControl};
 
 /// The result of an attempt to put a batch asynchronously. Unless it is `Put`, the unit of work is empty.
@@ -60,8 +60,9 @@ impl OpenConnection {
             Err(AsyncPutError::PutRefused(reason)) => {
                 tracing::debug!(source = settings.name, %reason, "repeating a batch with synchronous puts");
                 fallback.record_backout();
-                // A full queue may drain before the repetition, which also redirects a refused report.
-                if reason == Reason::Q_FULL || has_report {
+                // A full queue may drain before the repetition, which also binds a destination again and
+                // redirects a refused report.
+                if reason == Reason::Q_FULL || is_stale_binding(reason) || has_report {
                     Attempt::Skipped
                 } else {
                     Attempt::Refused(reason)

@@ -156,7 +156,11 @@ impl OpenConnection {
 
     async fn put_message(&mut self, entry: &OutboxEntry, put: Put) -> Result<(), LinkError> {
         if self.is_returning(entry) {
-            match self.link.put1(Put { options: PutOptions::SET_ALL_CONTEXT, ..put.clone() }).await {
+            match self
+                .link
+                .put(Put { options: PutOptions::SET_ALL_CONTEXT, is_ordered: false, ..put.clone() })
+                .await
+            {
                 Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => tracing::warn!(
                     queue = %entry.message.queue,
                     "a released message loses its sender and put time; grant SETALL as in `init --ibm-mq`"
@@ -164,7 +168,7 @@ impl OpenConnection {
                 outcome => return outcome.map(drop),
             }
         }
-        self.link.put1(put).await.map(drop)
+        self.link.put(put).await.map(drop)
     }
 
     /// Handles an expired entry as a queue would: puts only the expiry report, if one is requested.
@@ -204,5 +208,5 @@ pub(super) fn to_put(settings: &RemoteSettings, entry: &OutboxEntry, mut md: Mqm
         // Use the authenticated name, never one that the device supplied.
         md.user_identifier = Chars::truncated(&device.to_string());
     }
-    Put { od, md, options, body }
+    Put { od, md, options, body, is_ordered: entry.kind == EntryKind::Put }
 }

@@ -3,8 +3,8 @@
 
 use mq_client::ClientError;
 use mq_wire::{
-    CloseOptions, Feedback, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName,
-    QName, Reason, ReportOptions,
+    Feedback, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName, QName, Reason,
+    ReportOptions,
 };
 use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
@@ -160,16 +160,17 @@ impl DeadLetterWriter {
     async fn put_to_reply_queue(&mut self, link: &mut Link, report: &ReportMessage) -> Result<(), LinkError> {
         let ReportMessage { queue, q_mgr, md, body } = report;
         let od = Mqod { object_name: ObjectName::from(*queue), object_q_mgr_name: *q_mgr, ..Mqod::default() };
-        let put = |options| Put { od: od.clone(), md: md.clone(), options, body: body.clone() };
+        let put =
+            |options| Put { od: od.clone(), md: md.clone(), options, body: body.clone(), is_ordered: false };
         if self.sets_context(link, md, (*queue, *q_mgr)) {
-            match link.put1(put(PutOptions::SET_ALL_CONTEXT)).await {
+            match link.put(put(PutOptions::SET_ALL_CONTEXT)).await {
                 Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => {
                     self.without_context.push((*queue, *q_mgr));
                 }
                 outcome => return outcome.map(drop),
             }
         }
-        link.put1(put(PutOptions::empty())).await.map(drop)
+        link.put(put(PutOptions::empty())).await.map(drop)
     }
 
     /// Puts a dead letter. Returns the reason if the dead-letter queue refuses it.
@@ -213,10 +214,8 @@ impl DeadLetterWriter {
         let refused = refusal(error, queue)?;
         // Close the handle, because some refusals last as long as it is open.
         self.handle = None;
-        match link.connection.close(handle, CloseOptions::empty()).await.map_err(LinkError::from) {
-            Ok(_) | Err(LinkError::Refused(..)) => Ok(refused),
-            Err(link_error) => Err(link_error),
-        }
+        link.close_destination(handle).await?;
+        Ok(refused)
     }
 }
 

@@ -8,6 +8,7 @@ use mq_wire::{
     QMgrName, QName, Reason, Selector,
 };
 
+use super::bindings::Bindings;
 use super::settings::RemoteSettings;
 use crate::net;
 
@@ -21,6 +22,7 @@ pub(crate) struct Link {
     pub(crate) dead_letter_queue: Option<QName>,
     /// The address that was connected to.
     pub(crate) address: String,
+    pub(super) bindings: Bindings,
 }
 
 /// The reason a link could not be established.
@@ -148,7 +150,7 @@ impl Link {
         let dead_letter_queue = dead_letter_queue.and_then(|name| QName::new(&name).ok());
         let q_mgr_id = text(48..96).filter(|id| !id.is_empty()).ok_or(ConnectError::NoIdentifier)?;
         let q_mgr = text(96..144).and_then(|name| QMgrName::new(&name).ok()).ok_or(ConnectError::NoName)?;
-        Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address })
+        Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address, bindings: Bindings::default() })
     }
 
     /// Opens a queue with MQOPEN, and returns its handle.

@@ -1,10 +1,11 @@
-//! Puts messages in a unit of work with MQPUT1: one at a time, or a whole batch in one round trip, with
+//! Puts messages in a unit of work: one at a time, or a whole batch in one round trip, with
 //! asynchronous puts and MQSTAT.
 
 use bytes::Bytes;
 use mq_client::PutResult;
 use mq_wire::{Mqmd, Mqod, Mqpmo, PutOptions, Reason};
 
+use super::bindings::{Binding, is_stale_binding};
 use super::link::{Link, LinkError};
 
 /// The maximum number of bytes of puts sent in one write.
@@ -18,6 +19,8 @@ pub(crate) struct Put {
     /// The options besides those of every put in a unit of work.
     pub(crate) options: PutOptions,
     pub(crate) body: Bytes,
+    /// Whether the message must reach the same instance of a cluster queue as earlier ones.
+    pub(crate) is_ordered: bool,
 }
 
 /// The reason why a batch of asynchronous puts was backed out. The connection is still usable.
@@ -37,9 +40,45 @@ pub(crate) enum AsyncPutError {
 
 impl Link {
     /// Puts a message under syncpoint.
-    pub(crate) async fn put1(&mut self, put: Put) -> Result<PutResult, LinkError> {
+    pub(crate) async fn put(&mut self, put: Put) -> Result<PutResult, LinkError> {
+        if !put.is_ordered {
+            return self.put_to(Binding::Named(put.od.object_q_mgr_name), put).await;
+        }
+        if let Some(binding) = self.bindings.find(&put) {
+            match self.put_to(binding, put.clone()).await {
+                Err(LinkError::Refused(reason, _)) if is_stale_binding(reason) => {
+                    self.unbind(&put, reason).await?
+                }
+                outcome => return self.unbind_if_refused(&put, outcome).await,
+            }
+        }
+        let outcome = match self.bind(&put).await {
+            Ok(binding) => self.put_to(binding, put.clone()).await,
+            Err(error) => Err(error),
+        };
+        self.unbind_if_refused(&put, outcome).await
+    }
+
+    async fn put_to(&mut self, binding: Binding, put: Put) -> Result<PutResult, LinkError> {
         let options = put.options | PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
-        Ok(self.connection.put1(put.od, put.md, Mqpmo { options, ..Mqpmo::default() }, put.body).await?)
+        let pmo = Mqpmo { options, ..Mqpmo::default() };
+        Ok(match binding {
+            Binding::Handle(handle) => self.connection.put(handle, put.md, pmo, put.body).await?,
+            Binding::Named(object_q_mgr_name) => {
+                self.connection.put1(Mqod { object_q_mgr_name, ..put.od }, put.md, pmo, put.body).await?
+            }
+        })
+    }
+
+    async fn unbind_if_refused(
+        &mut self,
+        put: &Put,
+        outcome: Result<PutResult, LinkError>,
+    ) -> Result<PutResult, LinkError> {
+        if let Err(LinkError::Refused(reason, _)) = outcome {
+            self.unbind(put, reason).await?;
+        }
+        outcome
     }
 
     /// Puts a batch into an empty unit of work, and calls `on_progress` before each put. Unless MQSTAT accounts
@@ -74,7 +113,7 @@ impl Link {
         let (mut sent, mut refusal) = (0, None);
         for put in puts {
             on_progress();
-            match self.put1(Put { options: put.options | PutOptions::ASYNC_RESPONSE, ..put }).await {
+            match self.put(Put { options: put.options | PutOptions::ASYNC_RESPONSE, ..put }).await {
                 Ok(put) => sent += i64::from(!put.answered),
                 Err(LinkError::Refused(reason, _) | LinkError::UnitOfWork(reason, _)) => {
                     refusal = Some(reason);

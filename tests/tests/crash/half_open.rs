@@ -160,6 +160,10 @@ fn half_open_outbox_connection_causes_no_duplicates() {
     for forward_held in [true, false] {
         for fault in (1..=PUT_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]) {
             let case = format!("{fault:?}, forwarded: {forward_held}");
+            // The first put on a connection has further requests, which bind its destination.
+            world.device().push("DEV.QUEUE.1", &["first".to_owned()]);
+            assert_arrives_once(&mut world, "DEV.QUEUE.1", &case);
+            wait::until(&case, TIMEOUT, || (world.gateway.source("outbox")["waiting"] == 0).then_some(()));
             world.proxy.arm(fault, None);
             world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
             let held = world.proxy.wait_for_held(TIMEOUT);

@@ -22,6 +22,7 @@ mod blocked;
 mod bulk;
 mod channel_exits;
 mod channels;
+mod clusters;
 mod code_pages;
 mod command_line;
 mod configuration;
