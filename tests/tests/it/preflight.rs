@@ -2,7 +2,10 @@
 
 use std::process::Command;
 
+use integration_tests::fault_proxy::{Segment, start_rewriting_proxy};
+use integration_tests::remote;
 use integration_tests::service::{Service, free_address};
+use mq_wire::{Body, Call, OpenOptions};
 use pretty_assertions::assert_eq;
 use serde_json::{Value, json};
 
@@ -124,6 +127,37 @@ fn suggested_fixes_make_tls_source_work() {
     assert_eq!(device(&gateway).pull(1)[0]["payload"], "an order");
     device(&gateway).push("APP.IN", &["an answer".to_owned()]);
     assert_eq!(crate::ibm_mq::receive(&mut app, "APP.IN", 1)[0].data, "an answer");
+}
+
+#[test]
+fn warns_about_paths_that_are_not_persistent() {
+    let hq = queue_manager();
+    let gateway = gateway(&hq, &format!("connect = '{}'", hq.server("MQE.GATEWAY")));
+    let init =
+        Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(gateway.config_file()).output();
+    mqsc(&hq, &(String::from_utf8(init.unwrap().stdout).unwrap() + "DEFINE QLOCAL(APP.IN)"));
+    assert!(hq.mqsc("DISPLAY QREMOTE(WEST)").contains("DEFPSIST(YES)"));
+    let fixes = ["ALTER QLOCAL('GATE1') DEFPSIST(YES)", "ALTER QREMOTE('WEST') DEFPSIST(YES)"];
+    mqsc(&hq, &fixes.join("\n").replace("YES", "NO"));
+    let mut found = failed_checks(&gateway, &[]);
+    found.retain(|check| check["check"] != "TLS");
+    assert_eq!(Vec::from_iter(found.iter().map(|check| &check["fix"][0])), fixes, "{found:#?}");
+}
+
+/// IBM MQ lets only privileged applications open a transmission queue for output.
+#[test]
+fn transmission_queue_is_not_opened_for_output() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let refuse = |segment: &mut Segment| match &segment.body {
+        Body::Call(_, Call::Open(open)) => {
+            !(open.od.object_name.to_string() == "GATE1" && open.options.contains(OpenOptions::OUTPUT))
+        }
+        _ => true,
+    };
+    let proxy = start_rewriting_proxy(hq.mq(), refuse).unwrap();
+    let found = failed_checks(&remote::gateway_at(GATEWAY, proxy, "", ""), &[]);
+    assert!(found.iter().all(|check| check["outcome"] == "warning"), "{found:#?}");
 }
 
 #[test]

@@ -98,7 +98,14 @@ fn region_moves_between_three_gateways() {
         run_tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3"]);
     });
 
-    hq.mqsc("ALTER QREMOTE(EAST) RQMNAME(GATE3)");
+    // The guide's command must work while an application has a queue open.
+    let mut running = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
+    running.open("ORDERS%DEV.EAST1", "EAST", mq_wire::OpenOptions::OUTPUT).unwrap();
+    let guide = include_str!("../../../gateway/docs/guide/scale-out.md");
+    hq.mqsc(guide.split('`').find(|code| code.starts_with("ALTER QREMOTE")).unwrap());
+    for name in REGIONS.map(|(region, _)| region).into_iter().chain(["GATE1", "GATE2", "GATE3"]) {
+        assert!(hq.mqsc(&format!("DISPLAY QUEUE({name}) DEFPSIST")).contains("DEFPSIST(YES)"), "{name}");
+    }
     let accepted =
         || device_names("EAST").map(|device| one.device(&device).unwrap()["counters"]["accepted"].clone());
     assert_eq!(accepted(), [3 * MESSAGES_PER_ROUND; 2]);

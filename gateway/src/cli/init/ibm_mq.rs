@@ -19,6 +19,11 @@ const DEAD_LETTER_QUEUES: &str = "**.DEAD.LETTER.QUEUE";
 /// IBM's default MAXMSGL of a queue manager, which neither a queue nor a channel may exceed.
 const MESSAGE_BYTES_MAX: u32 = 4_194_304;
 
+/// The comment on the grant for a queue that devices put to, which alone does not cover a cluster queue.
+pub(in crate::cli) const CLUSTER_ADVICE: &str = "\
+    * For a cluster queue of another queue manager, this grant needs ClusterQueueAccessControl=RQMName in qm.ini.\n\
+    * Otherwise define a local QALIAS for the queue, let devices put to the alias, and grant on that.\n";
+
 /// Returns the commands for each source of a configuration, or for a default source if it has none.
 pub(super) fn commands(config: &Config) -> anyhow::Result<String> {
     let example = [SourceSection::default()];
@@ -89,7 +94,11 @@ impl<'a> Script<'a> {
     }
 
     pub(in crate::cli) fn define_alias(&self, alias: &str) -> String {
-        format!("DEFINE QREMOTE('{alias}') RNAME('') RQMNAME('{alias}') XMITQ('{}') NOREPLACE\n", self.queue)
+        // The first definition on a message's path gives its default persistence.
+        format!(
+            "DEFINE QREMOTE('{alias}') RNAME('') RQMNAME('{alias}') XMITQ('{}') DEFPSIST(YES) NOREPLACE\n",
+            self.queue
+        )
     }
 
     fn channels(&self, endpoints: &[Endpoint]) -> String {
@@ -182,6 +191,7 @@ impl<'a> Script<'a> {
         out += &grant(dead_letter_queue.as_deref().unwrap_or(DEAD_LETTER_QUEUES), "PUT,SETALL");
         out += "* The queues that devices put to and that reports go to. A put to any other becomes a dead letter (2035).\n";
         out.extend(application_queues(self.config).iter().map(|profile| grant(profile, &put)));
+        out += CLUSTER_ADVICE;
         out += "* For replies and reports to another queue manager, fill in its transmission queue:\n* ";
         out += &grant("XMITQ.NAME", &put);
         out += "* Applications that send to devices need this authority. Fill in their group:\n";
@@ -258,7 +268,7 @@ mod tests {
         let commands = commands(&config).unwrap();
         for part in [
             "DEFINE QLOCAL('TO.EAST') USAGE(XMITQ)",
-            "DEFINE QREMOTE('EAST') RNAME('') RQMNAME('EAST') XMITQ('TO.EAST')",
+            "DEFINE QREMOTE('EAST') RNAME('') RQMNAME('EAST') XMITQ('TO.EAST') DEFPSIST(YES)",
             "DEFINE QREMOTE('WEST')",
             "DEFINE QLOCAL('MY.SYNC') DEFPSIST(YES) SHARE",
             "DEFINE CHANNEL('A.B') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('*NOACCESS') DISCINT(120)",

@@ -145,11 +145,11 @@ impl Probe {
             // This message exceeds the first buffer of its get (2080).
             let body = Bytes::from_static(b"a longer test");
             let put = self.put(version, body.clone());
-            // Dead letters are put with MQPUT.
+            // Dead letters, and puts to another queue manager, use MQPUT.
             let pmo =
                 Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
             link.connection.put(handle, put.md.clone(), pmo, BODY).await?;
-            link.put1(put).await?;
+            link.put(put).await?;
             let mut got = Vec::new();
             // The last get finds no message (2033).
             for wait in [Some(WAIT), None, last_wait] {
@@ -167,7 +167,7 @@ impl Probe {
         let terms = link.connection.terms();
         let length = terms.segment_bytes_max.min(terms.max_msg_length).min(self.length_max);
         let body: Bytes = (0..length).map(|index| index as u8).collect();
-        link.put1(self.put(2, body.clone())).await?;
+        link.put(self.put(2, body.clone())).await?;
         let (md, gmo) = get_options(link, None);
         let got = link.connection.get_whole(handle, md, gmo).await?;
         commit_if_retrieved(link, vec![got], &[body]).await
@@ -176,7 +176,7 @@ impl Probe {
     async fn pipelined_gets(&self, link: &mut Link, handle: i32) -> Result<(), ProbeError> {
         let bodies = two_bodies();
         for body in &bodies {
-            link.put1(self.put(2, body.clone())).await?;
+            link.put(self.put(2, body.clone())).await?;
         }
         let (md, gmo) = get_options(link, None);
         let got = link.connection.get_pipelined(handle, md, gmo, BODY.len() as u32, bodies.len() + 1).await?;
@@ -189,19 +189,27 @@ impl Probe {
         let handle = self.plain_calls(link).await?;
         let bodies = two_bodies();
         let puts = [1, 2].into_iter().zip(bodies.clone()).map(|(version, body)| self.put(version, body));
-        link.put_asynchronously(puts.collect(), || ()).await??;
-        let mut got = Vec::new();
-        for _ in 0..=bodies.len() {
-            let (md, gmo) = get_options(link, None);
-            got.push(link.connection.get_whole(handle, md, gmo).await?);
+        let puts = Vec::from_iter(puts);
+        // A local queue gets MQPUT1, and one at another queue manager MQPUT.
+        for uses_handle in [false, true] {
+            if uses_handle {
+                link.bind_to_handle(&puts[0], handle).await?;
+            }
+            link.put_asynchronously(puts.clone(), || ()).await??;
+            let mut got = Vec::new();
+            for _ in 0..=bodies.len() {
+                let (md, gmo) = get_options(link, None);
+                got.push(link.connection.get_whole(handle, md, gmo).await?);
+            }
+            commit_if_retrieved(link, got, &bodies).await?;
         }
-        commit_if_retrieved(link, got, &bodies).await
+        Ok(())
     }
 
     /// Returns a test message with a descriptor of this version.
     fn put(&self, version: i32, body: Bytes) -> Put {
         let md = Mqmd { version, persistence: Persistence::PERSISTENT, correl_id: PROBE, ..Mqmd::default() };
-        Put { od: queue_descriptor(self.queue), md, options: PutOptions::empty(), body }
+        Put { od: queue_descriptor(self.queue), md, options: PutOptions::empty(), body, is_ordered: true }
     }
 }
 

@@ -2,15 +2,16 @@
 //!
 //! No message is put or retrieved here. `calls` makes the checks that need test messages.
 
-use mq_client::ClientError;
+use mq_client::{ClientError, OpenDefaults};
 use mq_wire::{
-    Chars, CloseOptions, Mqod, MsgId, ObjectName, ObjectType, OpenOptions, QName, Reason, Selector,
+    Chars, CloseOptions, Mqod, MsgId, ObjectName, ObjectType, OpenOptions, Persistence, QName, Reason,
+    Selector,
 };
 
 use super::calls::{BROKEN_ADVICE, PROBE, Probe};
 use super::{Outcome, Preflight};
-use crate::cli::init::ibm_mq::{application_queues, define_sync_queue};
-use crate::remote::{Endpoint, Link};
+use crate::cli::init::ibm_mq::{CLUSTER_ADVICE, application_queues, define_sync_queue};
+use crate::remote::{Endpoint, Link, bound_open};
 use crate::schema::human;
 use crate::settings::MessageContext;
 
@@ -72,15 +73,15 @@ impl Preflight<'_> {
             &format!("GET,BROWSE,INQ,PUT{},SETALL", self.script.setid_authority()),
         );
         let define = self.script.define_transmission_queue() + &grant;
-        let options = OpenOptions::BROWSE | OpenOptions::INQUIRE | OpenOptions::OUTPUT;
-        if !self.can_open(link, check, queue_descriptor(queue), options, &define, &grant).await? {
+        // Never open it for output, as the service does not: IBM MQ allows that only to privileged applications.
+        let options = OpenOptions::BROWSE | OpenOptions::INQUIRE;
+        if self.open(link, check, queue_descriptor(queue), options, &define, &grant).await?.is_none() {
             return Ok(());
         }
-        self.context_authority(link, check, queue_descriptor(queue), "released messages", &grant).await?;
         match try_open(link, queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE)
             .await?
         {
-            Ok(()) => self.report_ok(check, "can be opened for exclusive input"),
+            Ok(_) => self.report_ok(check, "can be opened for exclusive input"),
             Err(error) if error.reason() == Reason::OBJECT_IN_USE => {
                 let detail = "in use, which is expected only if this gateway is running";
                 self.report(
@@ -105,7 +106,9 @@ impl Preflight<'_> {
         let is_usable = usage == USAGE_TRANSMISSION && no_get == 0 && no_put == 0;
         let attributes = "USAGE(XMITQ) GET(ENABLED) PUT(ENABLED)";
         let detail = format!("{} {attributes}", if is_usable { "has" } else { "must be a local queue with" });
-        self.report_check(is_usable, Outcome::Failed, check, detail, &alter(attributes));
+        // The usage of a queue that is open or has messages changes only by force.
+        let force = if usage == USAGE_TRANSMISSION { "" } else { " FORCE" };
+        self.report_check(is_usable, Outcome::Failed, check, detail, &alter(&format!("{attributes}{force}")));
         if is_usable {
             // Recovery without a sync message searches by id. No message has this one.
             let handle = link.connection.open(queue_descriptor(queue), OpenOptions::BROWSE).await?.handle;
@@ -135,19 +138,50 @@ impl Preflight<'_> {
             detail,
             &fix,
         );
+        if !is_usable {
+            return Ok(());
+        }
+        self.path_to_gateway(link, &format!("puts through {queue}"), &queue.to_string(), "QLOCAL", &define)
+            .await?;
         for alias in self.script.aliases.clone() {
-            let od = Mqod {
-                object_q_mgr_name: alias.parse().unwrap_or_default(),
-                ..queue_descriptor(QName(Chars::truncated("ANY")))
-            };
-            let grant = self.script.grant(&alias, &format!("PUT{},SETALL", self.script.setid_authority()));
-            let define = self.script.define_alias(&alias) + &grant;
-            let check = &format!("alias {alias}");
-            if self.can_open(link, check, od.clone(), OpenOptions::OUTPUT, &define, &grant).await? {
-                self.context_authority(link, check, od, "released messages", &grant).await?;
-            }
+            let define = self.script.define_alias(&alias);
+            self.path_to_gateway(link, &format!("alias {alias}"), &alias, "QREMOTE", &define).await?;
         }
         Ok(())
+    }
+
+    /// Checks puts to the queue manager `name`, as applications and `park release` make them. An object of the MQSC
+    /// type `kind` defines that name.
+    async fn path_to_gateway(
+        &mut self,
+        link: &mut Link,
+        check: &str,
+        name: &str,
+        kind: &str,
+        define: &str,
+    ) -> CheckResult {
+        let od = Mqod {
+            object_q_mgr_name: name.parse().unwrap_or_default(),
+            ..queue_descriptor(QName(Chars::truncated("ANY")))
+        };
+        let rights = format!("PUT{},SETALL", self.script.setid_authority());
+        let queue = self.settings.queue.to_string();
+        let mut grant = self.script.grant(name, &rights);
+        if name != queue {
+            // IBM MQ checks the first definition that is not a queue manager alias.
+            grant += &self.script.grant(&queue, &rights);
+        }
+        let define = define.to_owned() + &grant;
+        let Some(defaults) = self.open(link, check, od.clone(), OpenOptions::OUTPUT, &define, &grant).await?
+        else {
+            return Ok(());
+        };
+        if defaults.persistence == Persistence::NOT_PERSISTENT {
+            let detail =
+                "has DEFPSIST(NO), so a restart loses the messages of applications that use the default";
+            self.report(Outcome::Warning, check, detail, &format!("ALTER {kind}('{name}') DEFPSIST(YES)"));
+        }
+        self.context_authority(link, check, od, "released messages", &grant).await
     }
 
     async fn dead_letter_queue(&mut self, link: &mut Link) -> CheckResult {
@@ -160,7 +194,11 @@ impl Preflight<'_> {
         let check = &format!("dead-letter queue {queue}");
         let grant = self.script.grant(&queue.to_string(), "PUT,SETALL");
         let define = format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) NOREPLACE\n{grant}");
-        if self.can_open(link, check, queue_descriptor(queue), OpenOptions::OUTPUT, &define, &grant).await? {
+        if self
+            .open(link, check, queue_descriptor(queue), OpenOptions::OUTPUT, &define, &grant)
+            .await?
+            .is_some()
+        {
             self.context_authority(link, check, queue_descriptor(queue), "dead letters", &grant).await?;
         }
         Ok(())
@@ -189,18 +227,18 @@ impl Preflight<'_> {
 
     /// Checks the queues that `may_put` lists by exact name.
     async fn destinations(&mut self, link: &mut Link) -> CheckResult {
-        let mut options = OpenOptions::OUTPUT;
-        options.set(OpenOptions::SET_IDENTITY_CONTEXT, self.settings.context == MessageContext::SetIdentity);
+        let sets_identity = self.settings.context == MessageContext::SetIdentity;
         for profile in application_queues(self.config) {
             let check = &format!("device puts to {profile}");
             let grant = self.script.grant(&profile, &format!("PUT{}", self.script.setid_authority()));
             let Ok(queue) = QName::new(&profile) else {
                 let detail = "not checked, because may_put gives a pattern; each queue needs this authority";
-                self.report(Outcome::Warning, check, detail, &grant);
+                self.report(Outcome::Warning, check, detail, &(grant + CLUSTER_ADVICE));
                 continue;
             };
-            let (outcome, detail, fix) = match try_open(link, queue_descriptor(queue), options).await? {
-                Ok(()) => (Outcome::Ok, "can be opened".to_owned(), String::new()),
+            let (od, options) = bound_open(queue_descriptor(queue), sets_identity);
+            let (outcome, detail, fix) = match try_open(link, od, options).await? {
+                Ok(_) => (Outcome::Ok, "can be opened".to_owned(), String::new()),
                 // Only warn, because `may_put` also covers the embedded queue manager, other sources and
                 // other devices.
                 Err(error) if error.reason() == Reason::UNKNOWN_OBJECT_NAME => (
@@ -208,9 +246,11 @@ impl Preflight<'_> {
                     error.to_string(),
                     format!("DEFINE QLOCAL('{queue}') NOREPLACE\n{grant}"),
                 ),
-                Err(error) => {
-                    (Outcome::Failed, error.to_string(), grant + &self.script.grant_queue_manager())
-                }
+                Err(error) => (
+                    Outcome::Failed,
+                    error.to_string(),
+                    grant + CLUSTER_ADVICE + &self.script.grant_queue_manager(),
+                ),
             };
             self.report(outcome, check, detail, &fix);
         }
@@ -228,17 +268,8 @@ impl Preflight<'_> {
         let grant = self.script.grant(&queue.to_string(), "PUT,GET,BROWSE,INQ");
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE | OpenOptions::INQUIRE;
-        if !self
-            .can_open(
-                link,
-                check,
-                queue_descriptor(queue),
-                options,
-                &(define_sync_queue(queue) + &grant),
-                &grant,
-            )
-            .await?
-        {
+        let define = define_sync_queue(queue) + &grant;
+        if self.open(link, check, queue_descriptor(queue), options, &define, &grant).await?.is_none() {
             return Ok(None);
         }
         let selectors = [Selector::IA_SHAREABILITY, Selector::IA_MAX_MSG_LENGTH];
@@ -251,8 +282,8 @@ impl Preflight<'_> {
     }
 
     /// Reports whether an object can be opened, with `define` as the fix if it is missing and `grant` if it
-    /// is forbidden.
-    async fn can_open(
+    /// is forbidden. Returns its defaults if it can.
+    async fn open(
         &mut self,
         link: &mut Link,
         check: &str,
@@ -260,11 +291,14 @@ impl Preflight<'_> {
         options: OpenOptions,
         define: &str,
         grant: &str,
-    ) -> Result<bool, ClientError> {
+    ) -> Result<Option<OpenDefaults>, ClientError> {
         let name = od.object_name;
-        let Err(error) = try_open(link, od, options).await? else {
-            self.report_ok(check, "can be opened");
-            return Ok(true);
+        let error = match try_open(link, od, options).await? {
+            Ok(defaults) => {
+                self.report_ok(check, "can be opened");
+                return Ok(Some(defaults));
+            }
+            Err(error) => error,
         };
         let fix = match error.reason() {
             Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_REMOTE_Q_MGR => define.to_owned(),
@@ -275,7 +309,7 @@ impl Preflight<'_> {
             ),
         };
         self.report(Outcome::Failed, check, error, &fix);
-        Ok(false)
+        Ok(None)
     }
 
     /// Reports a check as passed if `passed` is true. If not, reports it with the outcome `failure_outcome`
@@ -297,9 +331,15 @@ pub(super) fn queue_descriptor(queue: QName) -> Mqod {
 }
 
 /// Opens an object and closes it again. The inner error means that the queue manager refused the open.
-async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<CheckResult, ClientError> {
+async fn try_open(
+    link: &mut Link,
+    od: Mqod,
+    options: OpenOptions,
+) -> Result<Result<OpenDefaults, ClientError>, ClientError> {
     match link.connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await {
-        Ok(opened) => link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(())),
+        Ok(opened) => {
+            link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(opened.defaults))
+        }
         Err(error) if error.is_broken() => Err(error),
         Err(error) => Ok(Err(error)),
     }
