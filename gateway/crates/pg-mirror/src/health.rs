@@ -45,7 +45,8 @@ impl Database {
         if has_wildcard && !self.options.is_replicated_externally {
             problems.push(
                 "synchronous_standby_names contains *, so a backup or change-data-capture tool can confirm a \
-                 commit that no replica has; name the replicas, as in 'ANY 1 (db1,db2,db3)'"
+                 commit that no replica has; name the replicas, as in 'ANY 1 (db1,db2,db3)', unless Patroni manages \
+                 them: in strict mode it writes * while no replica is available, so start one"
                     .to_owned(),
             );
         }
