@@ -55,3 +55,18 @@ fn lists_export_as_csv() {
         assert!(output.contains(part), "{line}: {output}");
     }
 }
+
+#[test]
+fn mq_tools_reach_the_same_gateway_as_other_commands() {
+    let service = Service::start(GATEWAY);
+    let check =
+        |line: &str, part| crate::sending::succeeds(&service, &format!("unset MQSERVER; {line}"), part);
+    check("echo order | gw amqsput DEV.QUEUE.1", "put 1 message");
+    assert_eq!(service.depth("DEV.QUEUE.1"), 1);
+    check("echo 'DISPLAY QLOCAL(DEV.QUEUE.1) CURDEPTH' | gw runmqsc -c", "CURDEPTH(1)");
+    check("gw dmpmqcfg -c default -n DEV.QUEUE.1", "DEFINE QLOCAL");
+    // Without a data directory, the configuration has the address.
+    let config = format!("[queue_manager]\nlisten = '{}'\n[store]\ndirectory = 'none'", service.mq());
+    std::fs::write(service.folder().join("mqe-gateway.toml"), config).unwrap();
+    check("unset MQE_DATA; gw amqsget DEV.QUEUE.1 --limit 1", "order");
+}

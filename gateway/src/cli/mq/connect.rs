@@ -1,6 +1,7 @@
 //! Connection options for the MQ tools. The address comes from `--connect`, then MQSERVER. Without either, a
-//! tool uses the local service or the local developer channel.
+//! tool uses the same service as the other commands: its admin listener, or a developer channel on its MQ listener.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,14 +11,13 @@ use mq_client::{
 };
 use mq_wire::tls::{CipherSpec, PeerName};
 use mq_wire::{ChannelName, Chars, Mqod, ObjectName, OpenOptions, QMgrName, Reason, StatusCode};
-use mqe_tls::{Connector, TlsArgs};
+use mqe_tls::Connector;
 use mqsc::Attribute;
 
 use crate::cli::http::{AccessDenied, ServiceArgs};
+use crate::cli::location::LocationArgs;
 use crate::cli::password::{read_password, read_password_or_stdin};
 
-/// The transport and address used, with a default channel, when none is specified.
-const DEFAULT_ADDRESS: &str = "TCP/127.0.0.1(1414)";
 pub(in crate::cli) const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
 /// The default channel for tools that need administrative authority.
 pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
@@ -25,7 +25,7 @@ pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 #[derive(Debug, Clone, Default, Args)]
 pub(in crate::cli) struct ConnectArgs {
     /// Channel and address, or several addresses separated by commas [default: the local service, or its
-    /// developer channel at 127.0.0.1(1414)]
+    /// developer channel]
     #[arg(long, value_name = "CHANNEL/TCP/host(port)", env = "MQSERVER")]
     connect: Option<String>,
     /// User to connect as; the password is read from MQ_PASSWORD, --password-file or a prompt
@@ -102,11 +102,12 @@ impl ConnectArgs {
     /// Returns the addresses to try. The queue manager must be named `q_mgr` unless that is blank.
     pub(in crate::cli) fn destination(
         &self,
-        tls: &TlsArgs,
+        service: &ServiceArgs,
         appl_name: &str,
         default_channel: &str,
         q_mgr: QMgrName,
     ) -> anyhow::Result<Destination> {
+        let tls = &service.tls;
         let addresses = if let Some(table) = &self.ccdt {
             anyhow::ensure!(!self.has_connect_flag(), "--connect and --ccdt cannot be used together");
             let entries = read_ccdt(table, self.ccdt_qmgr.unwrap_or(q_mgr))?;
@@ -121,7 +122,10 @@ impl ConnectArgs {
             notes.iter().for_each(|note| eprintln!("note: {}", user_input::escape(note)));
             entries.into_iter().map(|entry| (entry.options, entry.cipher, entry.peer_name)).collect()
         } else {
-            let text = self.server().unwrap_or_else(|| format!("{default_channel}/{DEFAULT_ADDRESS}"));
+            let text = self.server().unwrap_or_else(|| {
+                let address = local_listener(&service.location);
+                format!("{default_channel}/TCP/{}({})", address.ip(), address.port())
+            });
             let list =
                 ConnectOptions::parse_list(&text).with_context(|| format!("cannot connect to {text:?}"))?;
             list.into_iter().map(|options| (options, None, None)).collect::<Vec<_>>()
@@ -284,6 +288,13 @@ impl ToolConnectArgs {
         running.map_or_else(|| location.valid_settings().gateway.name.to_string(), |running| running.gateway)
     }
 
+    /// Returns the service whose admin listener [`Self::connect`] tries first, unless the options name a channel.
+    pub(in crate::cli) fn preferred_service(&self) -> Option<&ServiceArgs> {
+        let names_channel =
+            self.channel.has_explicit_options() || (self.channel.server().is_some() && !self.names_service());
+        (!names_channel).then_some(&self.service)
+    }
+
     fn names_service(&self) -> bool {
         self.service.has_explicit_address() || self.service.location.is_on_command_line()
     }
@@ -295,11 +306,11 @@ impl ToolConnectArgs {
         default_channel: &str,
         q_mgr: QMgrName,
     ) -> anyhow::Result<Destination> {
-        self.channel.destination(&self.service.tls, appl_name, default_channel, q_mgr)
+        self.channel.destination(&self.service, appl_name, default_channel, q_mgr)
     }
 
     /// Connects to the queue manager, which must be named `q_mgr` unless that is blank. If no option is given
-    /// and the default data directory has no running service, falls back to `default_channel` on localhost.
+    /// and the default data directory has no running service, falls back to `default_channel` on its MQ listener.
     pub(in crate::cli) async fn connect(
         &self,
         appl_name: &str,
@@ -308,8 +319,8 @@ impl ToolConnectArgs {
     ) -> anyhow::Result<Connection> {
         let destination = self.destination(appl_name, default_channel, q_mgr)?;
         let is_service_specified = self.names_service();
-        if !self.channel.has_explicit_options() && (is_service_specified || self.channel.server().is_none()) {
-            match self.service.upgrade_to_mq().await {
+        if let Some(service) = self.preferred_service() {
+            match service.upgrade_to_mq().await {
                 Ok(stream) => return destination.connect_as_operator(stream).await,
                 Err(error) if is_service_specified || error.is::<AccessDenied>() => return Err(error),
                 Err(_) => {}
@@ -345,6 +356,19 @@ pub(in crate::cli) async fn open_queue(
         .handle)
 }
 
+/// Returns the address of the local service's MQ listener: the one that it last recorded, or else the configured one.
+fn local_listener(location: &LocationArgs) -> SocketAddr {
+    let endpoints = location.directory().ok().and_then(|data| crate::admin::read_endpoints(&data).ok());
+    let recorded = endpoints.and_then(|endpoints| endpoints.listeners.mq.parse().ok());
+    let mut address: SocketAddr = recorded.unwrap_or_else(|| location.valid_settings().queue_manager.listen);
+    match address.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    address
+}
+
 /// Returns the name of the operating system's user, or an empty string. IBM's clients assert it when they have
 /// no credentials, and CHLAUTH records can match it.
 fn system_user() -> String {
@@ -376,16 +400,16 @@ mod tests {
 
     #[test]
     fn resolves_destination_and_credentials() {
+        let folder = tempfile::tempdir().unwrap();
+        let service =
+            ServiceArgs::new(None, &LocationArgs::from_data_dir(folder.path()), &Default::default());
         let first = |channel: ConnectArgs| {
-            anyhow::Ok(
-                channel.destination(&TlsArgs::default(), "amqsput", APP_CHANNEL, QMgrName::BLANK)?.first.0,
-            )
+            anyhow::Ok(channel.destination(&service, "amqsput", APP_CHANNEL, QMgrName::BLANK)?.first.0)
         };
         let options = first(ConnectArgs::default()).unwrap();
         assert_eq!((options.channel.to_string().as_str(), options.port), ("DEV.APP.SVRCONN", 1414));
         assert_eq!((options.user, options.password), (system_user(), None));
 
-        let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("password");
         std::fs::write(&file, "secret\nmore\n").unwrap();
         let connect = Some("A/TCP/host(1)".to_owned());

@@ -189,7 +189,7 @@ impl RunmqscArgs {
             Some(via) => (via, qmgr),
             None => (qmgr, QMgrName::BLANK),
         };
-        let destination = self.connect.destination(&self.service.tls, "runmqsc", ADMIN_CHANNEL, connected)?;
+        let destination = self.connect.destination(&self.service, "runmqsc", ADMIN_CHANNEL, connected)?;
         let wait = Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into());
         CommandServer::connect(&destination, commands, wait)
     }
@@ -231,7 +231,7 @@ impl TargetArgs {
                 let connect = definition
                     .map_or_else(|| Ok(self.connect.clone()), |text| self.connect.with_channel(text))?;
                 let via = self.remote.and(self.qmgr).unwrap_or(QMgrName::BLANK);
-                let destination = connect.destination(&self.service.tls, tool, ADMIN_CHANNEL, via)?;
+                let destination = connect.destination(&self.service, tool, ADMIN_CHANNEL, via)?;
                 let (remote, wait) =
                     (self.remote.unwrap_or(QMgrName::BLANK), Duration::from_secs(self.wait.into()));
                 Target::CommandServer(Box::new(CommandServer::connect(&destination, remote, wait)?))
