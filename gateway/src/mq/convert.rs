@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mq_channel as channel;
 use mq_wire::{
     Ccsid, CompCode, DataDescription, Encoding, FormatName, GetOptions, Mqmd, Mqod, OpenOptions, Persistence,
-    PropertyControl, Reason,
+    Reason,
 };
 use qmgr::{GetResult, Verb};
 use store::Record;
@@ -212,23 +212,12 @@ fn open_defaults(queue: Option<qmgr::QueueDefaults>, options: OpenOptions) -> ch
     }
 }
 
-/// Inspects the properties at the start of a put's data. Returns their length, and whether PROPCTL(COMPAT)
-/// delivers them.
+/// Validates and describes the properties at the start of a put's data.
 fn properties(md: &Mqmd, data: &Bytes) -> Result<qmgr::Properties, Reason> {
-    if md.format != FormatName::RF_HEADER_2 {
-        return Ok(qmgr::Properties::default());
+    if md.format == FormatName::RF_HEADER_2 {
+        mq_wire::check_folders(DataDescription::from_md(md), data)?;
     }
-    let described = DataDescription::from_md(md);
-    mq_wire::check_folders(described, data)?;
-    let (_, without) = mq_wire::without_properties(described, data);
-    let length = u32::try_from(data.len() - without.len()).unwrap_or_default();
-    if length == 0 {
-        return Ok(qmgr::Properties::default());
-    }
-    let compatible = PropertyControl::Compatibility;
-    let delivered = mq_wire::deliver(compatible, GetOptions::empty(), false, described, data);
-    let compatible = delivered.is_ok_and(|(_, delivered)| delivered.len() == data.len());
-    Ok(qmgr::Properties { length, compatible })
+    Ok(qmgr::Properties::from_message(md, data))
 }
 
 /// Decodes a message's stored descriptor, and updates it with the current values from the get.

@@ -362,6 +362,7 @@ impl QueueManager {
             vouches_for_header: false,
         };
         let message = Message {
+            properties: Properties::from_message(&put.md, &put.body),
             md: put.md,
             body: put.body,
             file,
@@ -370,7 +371,6 @@ impl QueueManager {
             header_allowance: HEADER_ALLOWANCE,
             skip_descriptor_checks: putter.context == PutContext::SetAll,
             check_headers: false,
-            properties: Properties::default(),
         };
         let prepared = self.prepare(now, &sender, &route, message, batch.start())?;
         let (md, reason) = (prepared.md.clone(), prepared.reason);

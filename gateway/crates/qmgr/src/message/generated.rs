@@ -52,6 +52,7 @@ impl QueueManager {
             vouches_for_header: false,
         };
         let message = Message {
+            properties: Properties::from_message(&md, &body),
             md,
             body,
             file: None,
@@ -60,7 +61,6 @@ impl QueueManager {
             header_allowance: HEADER_ALLOWANCE,
             skip_descriptor_checks: true,
             check_headers: false,
-            properties: Properties::default(),
         };
         let prepared = self.prepare(now, &sender, &route, message, batch.start())?;
         held.extend(self.write(now, &route, prepared, unit, batch)?);

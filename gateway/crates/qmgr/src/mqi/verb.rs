@@ -5,8 +5,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use mq_wire::{
-    AccountingToken, ApplName, ApplType, Ccsid, Chars, CloseOptions, CompCode, CorrelId, GroupId,
-    MessageFlags, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, OpenOptions, QMgrName, QName, Reason, UserId,
+    AccountingToken, ApplName, ApplType, Ccsid, Chars, CloseOptions, CompCode, CorrelId, DataDescription,
+    FormatName, GetOptions, GroupId, MessageFlags, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, OpenOptions,
+    PropertyControl, QMgrName, QName, Reason, UserId,
 };
 use store::{BodyFile, Id, Location, Position};
 
@@ -394,6 +395,23 @@ pub struct Properties {
     /// Whether any property name starts with `mcd.`, `jms.`, `usr.` or `mqext.`. PROPCTL(COMPAT) depends on
     /// this.
     pub compatible: bool,
+}
+
+impl Properties {
+    /// Describes the properties of a message with this descriptor and data.
+    #[doc(hidden)]
+    pub fn from_message(md: &Mqmd, data: &Bytes) -> Self {
+        if md.format != FormatName::RF_HEADER_2 {
+            return Self::default();
+        }
+        let described = DataDescription::from_md(md);
+        let (_, without) = mq_wire::without_properties(described, data);
+        let length = u32::try_from(data.len() - without.len()).unwrap_or_default();
+        let compatible = length > 0
+            && mq_wire::deliver(PropertyControl::Compatibility, GetOptions::empty(), false, described, data)
+                .is_ok_and(|(_, delivered)| delivered.len() == data.len());
+        Self { length, compatible }
+    }
 }
 
 /// A further segment of a reassembled message.
