@@ -10,7 +10,7 @@
 //!
 //! A stream is the events of one store to one queue. A new stream announces every device again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::Buf;
 use mqe::DeviceId;
@@ -21,6 +21,9 @@ const DEVICE_KEY: &[u8] = b"gP";
 const STREAM_KEY: &[u8] = b"gQ";
 /// The number of a device's waiting events above which two that cancel each other are dropped.
 const DEVICE_EVENTS_MAX: usize = 4;
+/// The number of waiting devices above which one that is removed before its first event gets no events. The backlog
+/// is thus bounded by this number, the known devices and the announced ones.
+const UNMERGED_DEVICES_MAX: usize = 10_000;
 
 /// The state of a device. Each event moves it to a neighbouring one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +58,8 @@ struct Announced {
 #[derive(Debug)]
 struct Waiting {
     id: DeviceId,
+    /// The device's key in [`Backlog::order`].
+    position: u64,
     /// Never empty.
     events: Vec<Event>,
 }
@@ -64,7 +69,7 @@ pub(super) struct Backlog {
     announced: BTreeMap<u32, Announced>,
     waiting: BTreeMap<u32, Waiting>,
     /// The keys of `waiting`, oldest first. A removed device thus precedes a new one of the same name.
-    order: VecDeque<u32>,
+    order: BTreeMap<u64, u32>,
     last_sequence: u64,
     stream: u32,
     stream_name: Vec<u8>,
@@ -118,6 +123,14 @@ impl Backlog {
             self.push(number, id.unwrap_or(old_id), Event { from, to: Observation { state, ..observed } });
             from = state;
         }
+        if observed.state == State::Absent
+            && self.order.len() > UNMERGED_DEVICES_MAX
+            && !self.announced.contains_key(&number)
+            && let Some(Waiting { position, events, .. }) = self.waiting.remove(&number)
+        {
+            self.order.remove(&position);
+            self.merged += events.len() as u64;
+        }
     }
 
     /// Passes up to `max` events to `put`, each with its sequence number, and records in `commit` those that it
@@ -131,8 +144,8 @@ impl Backlog {
     ) -> Result<(), E> {
         let mut changed = Vec::new();
         let outcome = (0..max).try_for_each(|_| {
-            let Some(number) = self.order.front().copied() else { return Ok(()) };
-            let Some(Waiting { id, events }) = self.waiting.get_mut(&number) else { return Ok(()) };
+            let Some(number) = self.order.values().next().copied() else { return Ok(()) };
+            let Some(Waiting { id, events, .. }) = self.waiting.get_mut(&number) else { return Ok(()) };
             // The clock keeps the numbers rising after a restore, which sets the stored one back.
             let sequence = (self.last_sequence + 1).max(now_ms.saturating_mul(1_000));
             put(*id, events[0], sequence, commit)?;
@@ -143,7 +156,7 @@ impl Backlog {
             };
             if events.is_empty() {
                 self.waiting.remove(&number);
-                self.order.pop_front();
+                self.order.pop_first();
             }
             changed.push(number);
             Ok(())
@@ -155,8 +168,9 @@ impl Backlog {
 
     fn push(&mut self, number: u32, id: DeviceId, event: Event) {
         let waiting = self.waiting.entry(number).or_insert_with(|| {
-            self.order.push_back(number);
-            Waiting { id, events: Vec::with_capacity(1) }
+            let position = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.order.insert(position, number);
+            Waiting { id, position, events: Vec::with_capacity(1) }
         });
         if waiting.events.len() >= DEVICE_EVENTS_MAX
             && let Some(at) = waiting.events.windows(2).position(|pair| pair[0].from == pair[1].to.state)
@@ -199,6 +213,20 @@ mod tests {
     fn observe(backlog: &mut Backlog, number: usize, state: State) {
         let id = (state != State::Absent).then(|| number.to_string().parse().unwrap());
         backlog.observe(number as u32, id, Observation { state, at_ms: 0, protocol: None, reason: None });
+    }
+
+    #[test]
+    fn removed_devices_do_not_accumulate() {
+        let mut backlog = Backlog::default();
+        let announced = UNMERGED_DEVICES_MAX + 5;
+        observe(&mut backlog, announced, State::Offline);
+        backlog.publish(1, 0, &mut Commit::default(), |_, _, _, _| Ok::<(), ()>(())).unwrap();
+        for number in 0..=announced {
+            observe(&mut backlog, number, State::Offline);
+            observe(&mut backlog, number, State::Absent);
+        }
+        assert_eq!((backlog.device_count(), backlog.merged), (UNMERGED_DEVICES_MAX + 1, 10));
+        assert!(backlog.waiting.contains_key(&(announced as u32)), "an announced device gets its last event");
     }
 
     proptest! {
