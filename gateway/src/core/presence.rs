@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The time in an outbox after which `status` reports the events as waiting.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// An upper bound on the size of an event's outbox entry.
-const ENTRY_BYTES_MAX: u64 = 1_024;
+const ENTRY_BYTES_MAX: u64 = 1_536;
 /// Events use at most one in this many of an outbox's free places, so that devices can still put.
 const OUTBOX_SHARE: usize = 4;
 
@@ -36,6 +36,7 @@ const OUTBOX_SHARE: usize = 4;
 pub(crate) struct PresenceSettings {
     queue: Option<QueueAddress>,
     http_idle: Duration,
+    has_jms_properties: bool,
 }
 
 impl PresenceSettings {
@@ -43,6 +44,7 @@ impl PresenceSettings {
         Self {
             queue: devices.events_queue,
             http_idle: Duration::from_secs(devices.events_http_idle_seconds.into()),
+            has_jms_properties: devices.events_jms_properties,
         }
     }
 }
@@ -210,7 +212,9 @@ impl Core {
             now_ms,
             &mut commit,
             |id, event, sequence, commit| {
-                let message = message::build(self.context.primary_name(), id, event, sequence);
+                let has_jms_properties = self.context.presence.has_jms_properties;
+                let message =
+                    message::build(self.context.primary_name(), id, event, sequence, has_jms_properties);
                 self.put_event(source.as_deref(), address, message, commit, turn)
                     .map(|()| self.presence.sent += 1)
             },

@@ -178,6 +178,8 @@ section! {
         events_queue: Option<QueueAddress> = None;
         /// Seconds without a request after which presence events report an HTTP device as disconnected.
         events_http_idle_seconds: u32 = 60, in 0..=604_800;
+        /// Whether those events also have the properties `device` and `event`, which JMS applications can read.
+        events_jms_properties: bool = false;
         /// Whether each message from a device gets the property _device_id with the device's authenticated
         /// id.
         sender_property: bool = false;

@@ -9,6 +9,7 @@ use integration_tests::peers::Peers;
 use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
+use mq_wire::{DataDescription, GetOptions, OpenOptions};
 use serde_json::Value;
 
 use crate::written_bytes::pull;
@@ -76,6 +77,34 @@ fn events_have_protocol_and_reason() {
 
     http::call(&gateway, "GET /v1/devices/DEV3/messages/next?wait=0", &[], "");
     reader.expect(&gateway, &["DEV3 enrolled", "DEV3 connected http", "DEV3 disconnected idle"]);
+}
+
+#[test]
+fn properties_reach_only_readers_that_expect_them() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut remote = remote::gateway(GATEWAY, &hq, "", CONFIG);
+    remote.restart();
+    let local = start(CONFIG);
+    for (gateway, queue_manager) in [(&local, &local), (&remote, &hq)] {
+        run_tool(gateway, &["devices", "add", "DEV-1"]);
+        let mut application = app(queue_manager);
+        let handle = application.open(QUEUE, "", OpenOptions::BROWSE).unwrap();
+        let options = GetOptions::BROWSE_FIRST | GetOptions::PROPERTIES_FORCE_MQRFH2;
+        let event = application.get(handle, options, Duration::from_secs(60)).unwrap().unwrap();
+        assert_eq!(properties(&event), ["gateway.device=DEV-1", "gateway.event=enrolled"]);
+        Reader::default().expect(queue_manager, &["DEV-1 enrolled"]);
+    }
+    crate::configure(&local, &format!("{CONFIG}events_jms_properties = true"));
+    run_tool(&local, &["reload"]);
+    run_tool(&local, &["devices", "add", "DEV2"]);
+    let event = &crate::ibm_mq::receive(&mut app(&local), QUEUE, 1)[0];
+    assert_eq!(properties(event)[2..], ["device=DEV2", "event=enrolled"]);
+}
+
+fn properties(message: &mq_client::GetResult) -> Vec<String> {
+    let properties = mq_wire::parse_properties(DataDescription::from_md(&message.md), &message.data);
+    properties.iter().map(|property| format!("{}={}", property.full_name(), property.value)).collect()
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Builds the message for a presence event (presence.md#the-events).
 
 use bytes::Bytes;
-use mq_wire::{Ccsid, FormatName, Mqmd, Persistence, QMgrName};
+use mq_wire::{
+    Ccsid, DataDescription, FormatName, Mqmd, Persistence, Properties, QMgrName, prepend_properties,
+};
 use mqe::DeviceId;
 use mqe::area::DisconnectReason;
 use serde::Serialize;
@@ -22,11 +24,16 @@ struct Body {
     reason: Option<&'static str>,
 }
 
+/// Returns the descriptor and data of an event.
+///
+/// Its properties are in the folder `gateway`, which PROPCTL(COMPAT) hides from a reader that expects no MQRFH2. JMS
+/// shows only those in `usr`, so `has_jms_properties` repeats them there.
 pub(super) fn build(
     gateway: QMgrName,
     device: DeviceId,
     Event { from, to }: Event,
     sequence: u64,
+    has_jms_properties: bool,
 ) -> (Mqmd, Bytes) {
     let time = jiff::Timestamp::from_millisecond(to.at_ms.cast_signed()).unwrap_or_default();
     let body = Body {
@@ -51,6 +58,17 @@ pub(super) fn build(
         priority: 0,
         ..Mqmd::default()
     };
+    let folders: &[&str] = if has_jms_properties { &["gateway", "usr"] } else { &["gateway"] };
+    let mut properties = Properties::default();
+    for folder in folders {
+        for (name, value) in [("device", body.device.as_str()), ("event", body.event)] {
+            // Only an invalid name is refused.
+            _ = properties.set(&format!("{folder}.{name}"), value.to_owned().into());
+        }
+    }
     // Strings and integers always serialize.
-    (md, serde_json::to_vec(&body).unwrap_or_default().into())
+    let json = serde_json::to_vec(&body).unwrap_or_default().into();
+    let (DataDescription { format, encoding, ccsid }, data) =
+        prepend_properties(&properties, DataDescription::from_md(&md), &json);
+    (Mqmd { format, encoding, ccsid, ..md }, data)
 }
