@@ -22,7 +22,8 @@ const INLINE_BYTES_MAX: usize = 4 * 1024;
 ///
 /// `device` is required. Without `queue`, the queue is unchanged. The exit handles only messages from MQ that
 /// are addressed to one of the gateway's names. Values are read in the data's code page, and surrounding
-/// blanks are trimmed.
+/// blanks are trimmed. A device can be given by its id, with `-` and `:`. `property:` also takes the JMS names
+/// `JMSCorrelationID`, `JMSType` and `JMSXGroupID`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationFrom {
     device: NameLocation,
@@ -36,6 +37,7 @@ pub struct DestinationFrom {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NameLocation {
     Property(String),
+    CorrelationId,
     Bytes { offset: usize, length: usize },
     Json(String),
 }
@@ -44,6 +46,9 @@ impl NameLocation {
     fn parse(option: &str, text: &str) -> Result<Self, ExitError> {
         let invalid = |why: &str| ExitError::option(option, why);
         match text.split_once(':') {
+            Some(("property", "JMSCorrelationID")) => Ok(Self::CorrelationId),
+            Some(("property", "JMSType")) => Ok(Self::Property("mcd.Type".to_owned())),
+            Some(("property", "JMSXGroupID")) => Ok(Self::Property("jms.Gid".to_owned())),
             Some(("property", name)) if !name.is_empty() && !name.contains([' ', '"', '\'', '*', '|']) => {
                 Ok(Self::Property(name.to_owned()))
             }
@@ -74,6 +79,17 @@ impl NameLocation {
                     value.to_string()
                 }
                 _ => return None,
+            },
+            Self::CorrelationId => match message.property("jms.Cid").ok()? {
+                Some(id) => id.to_string(),
+                // Without an MQRFH2, JMS has only the descriptor for the text, which it pads with zeros.
+                None => {
+                    let id = message.xqh().ok()?.msg_desc.correl_id.0;
+                    let text = str::from_utf8(&id).ok()?.trim_end_matches('\0');
+                    // A full field may be a truncated name, which could be another device's.
+                    let is_text = text.len() < id.len() && !text.contains(char::is_control);
+                    is_text.then(|| text.to_owned())?
+                }
             },
             Self::Bytes { offset, length } => {
                 let bytes = message.data().ok()?.get(*offset..offset.checked_add(*length)?)?;
@@ -107,7 +123,7 @@ impl DestinationFrom {
             ExitError::option("device", "is required: specify where in the message the device name is")
         })?;
         let affix = |options: &mut DataOptions, option: &str| match options.take(option) {
-            Some(text) if !text.is_empty() => QMgrName::new(&text)
+            Some(text) if !text.is_empty() => QMgrName::new(&text.replace(['-', ':'], "_"))
                 .map(|_| text)
                 .map_err(|error| ExitError::option(option, error.to_string())),
             _ => Ok(String::new()),
@@ -224,6 +240,27 @@ mod tests {
         let grouped = message.in_group();
         assert_eq!(destination("device=property:device", grouped.clone()).await, pair("ORDERS", "DEV9"));
         assert_eq!(destination("device=bytes:0+4", grouped).await, pair("ORDERS", "data"));
+    }
+
+    #[tokio::test]
+    async fn accepts_device_ids() {
+        assert_eq!(destination("device=bytes:0+6", message_with("pump-7")).await, pair("ORDERS", "pump_7"));
+        assert_eq!(
+            destination("device=bytes:0+3 prefix=a-", message_with("0:7")).await,
+            pair("ORDERS", "a_0_7")
+        );
+    }
+
+    #[tokio::test]
+    async fn reads_correlation_id_from_descriptor() {
+        let with_id = |id: &'static [u8]| {
+            message_with("x").descriptor(|md| md.correl_id.0[..id.len()].copy_from_slice(id))
+        };
+        let data = "device=property:JMSCorrelationID on_missing=pass";
+        assert_eq!(destination(data, with_id(b"SHOP3")).await, pair("ORDERS", "SHOP3"));
+        for id in [&b""[..], b"\x01\x02", &[b'D'; 24]] {
+            assert_eq!(destination(data, with_id(id)).await, pair("ORDERS", "GATE1"));
+        }
     }
 
     /// The MQRFH2 header uses a different code page than the data after it.

@@ -162,12 +162,14 @@ impl ExitMessage {
         Ok(self.destination()?.1.to_string())
     }
 
-    /// Sets the destination by its MQ name: a device, a group such as `/north`, or a queue manager.
+    /// Sets the destination: a device, a group such as `/north`, or a queue manager. Each `-` and `:` becomes `_`,
+    /// so a device's id works as well as its MQ name.
     pub fn set_device(&mut self, device: &str) -> Result<(), ExitError> {
         // With the reason for an unknown device, the message would be parked for a name that can never exist.
         let invalid =
             |error| failure(Reason::UNKNOWN_OBJECT_Q_MGR, format!("the device {device:?}: {error}"));
-        self.xqh_mut()?.remote_q_mgr_name = QMgrName::new(device).map_err(invalid)?;
+        self.xqh_mut()?.remote_q_mgr_name =
+            QMgrName::new(&device.replace(['-', ':'], "_")).map_err(invalid)?;
         Ok(())
     }
 
