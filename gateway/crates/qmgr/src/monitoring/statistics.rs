@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mq_wire::pcf::{CommandId, Header, Message, Parameter, ParameterId, Type};
-use mq_wire::{FormatName, Reason};
+use mq_wire::{FormatName, GetOptions, Reason};
 use mqsc::Attribute;
 
 use crate::channels::{ChannelEnd, ChannelStatistics};
@@ -70,7 +70,7 @@ impl Accounting {
 
 /// The kind of a call for statistics, with the MQOT type of its object where that is counted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum CallKind {
+enum CallKind {
     NotCounted,
     Connect,
     Open(usize),
@@ -80,16 +80,36 @@ pub(crate) enum CallKind {
     Put,
     Put1,
     Get,
+    Browse,
     Commit,
     Back,
 }
 
+/// A call for statistics. Its queue is found before it runs, because a close removes the handle.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CountedCall {
+    kind: CallKind,
+    queue: Option<u64>,
+}
+
 impl QueueManager {
     /// Classifies a call for statistics, before it runs.
-    pub(crate) fn classify_call(&self, conn: ConnId, verb: &Verb) -> CallKind {
+    pub(crate) fn classify_call(&self, conn: ConnId, verb: &Verb) -> CountedCall {
         if !self.monitoring.counts_calls() {
-            return CallKind::NotCounted;
+            return CountedCall { kind: CallKind::NotCounted, queue: None };
         }
+        let queue = match verb {
+            Verb::Close { handle, .. } => self.queue_for_handle(conn, *handle),
+            Verb::Put(put) | Verb::PutFile(put, _) => self.queue_for_handle(conn, put.handle),
+            Verb::Get(get) => self.queue_for_handle(conn, get.handle),
+            Verb::Put1(put) | Verb::Put1File(put, _) => {
+                let found =
+                    self.resolver().resolve(put.od.object_q_mgr_name, put.od.object_name.into(), &mut ());
+                found.ok().map(|found| found.local_queue)
+            }
+            _ => None,
+        };
+        let browse = GetOptions::BROWSE_FIRST | GetOptions::BROWSE_NEXT | GetOptions::BROWSE_MSG_UNDER_CURSOR;
         let object_type = |handle: &i32| {
             let handle = self.connections.get(&conn).and_then(|connection| connection.handles.get(handle));
             // Map the handle to its MQOT value.
@@ -100,7 +120,7 @@ impl QueueManager {
                 Target::QueueManager => 5,
             })
         };
-        match verb {
+        let kind = match verb {
             Verb::Connect(_) => CallKind::Connect,
             Verb::Open(open) => CallKind::Open(open.od.object_type.0.try_into().unwrap_or_default()),
             Verb::Close { handle, .. } => CallKind::Close(object_type(handle)),
@@ -108,25 +128,27 @@ impl QueueManager {
             Verb::Set(set) => CallKind::Set(object_type(&set.handle)),
             Verb::Put(_) | Verb::PutFile(..) => CallKind::Put,
             Verb::Put1(_) | Verb::Put1File(..) => CallKind::Put1,
+            Verb::Get(get) if get.gmo.options.intersects(browse) => CallKind::Browse,
             Verb::Get(_) => CallKind::Get,
             Verb::Commit => CallKind::Commit,
             Verb::Back => CallKind::Back,
             Verb::Reserve | Verb::Disconnect => CallKind::NotCounted,
-        }
+        };
+        CountedCall { kind, queue }
     }
 
     /// Counts a completed or failed call. Successful puts and gets are counted elsewhere, where the message
     /// is known.
-    pub(crate) fn count_call(&mut self, conn: ConnId, call: CallKind, reply: Result<&Reply, Reason>) {
+    pub(crate) fn count_call(&mut self, conn: ConnId, call: CountedCall, reply: Result<&Reply, Reason>) {
         let succeeded = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
         let queue = match reply {
             Ok(Reply::Opened(opened)) => self.queue_for_handle(conn, opened.handle),
-            _ => None,
+            _ => call.queue,
         };
         let by_type = |pick: fn(&mut CallCounters) -> &mut ObjectCounts, object_type: usize| {
             move |counters: &mut CallCounters| pick(counters).count(object_type, succeeded)
         };
-        match call {
+        match call.kind {
             CallKind::NotCounted => {}
             CallKind::Connect if succeeded => {
                 self.statistics.connects = self.statistics.connects.saturating_add(1);
@@ -139,7 +161,7 @@ impl QueueManager {
                 self.count(conn, queue, by_type(|counters| &mut counters.opens, object_type));
             }
             CallKind::Close(object_type) => {
-                self.count(conn, None, by_type(|counters| &mut counters.closes, object_type));
+                self.count(conn, queue, by_type(|counters| &mut counters.closes, object_type));
             }
             CallKind::Inquire(object_type) => {
                 self.count(conn, None, by_type(|counters| &mut counters.inquires, object_type));
@@ -147,10 +169,11 @@ impl QueueManager {
             CallKind::Set(object_type) => {
                 self.count(conn, None, by_type(|counters| &mut counters.sets, object_type));
             }
-            CallKind::Put if !succeeded => self.count(conn, None, |counters| counters.puts.fail()),
-            CallKind::Put1 if !succeeded => self.count(conn, None, |counters| counters.put1s.fail()),
-            CallKind::Get if !succeeded => self.count(conn, None, |counters| counters.gets.fail()),
-            CallKind::Put | CallKind::Put1 | CallKind::Get => {}
+            CallKind::Put if !succeeded => self.count(conn, queue, |counters| counters.puts.fail()),
+            CallKind::Put1 if !succeeded => self.count(conn, queue, |counters| counters.put1s.fail()),
+            CallKind::Get if !succeeded => self.count(conn, queue, |counters| counters.gets.fail()),
+            CallKind::Browse if !succeeded => self.count(conn, queue, |counters| counters.browses.fail()),
+            CallKind::Put | CallKind::Put1 | CallKind::Get | CallKind::Browse => {}
             CallKind::Commit => self.count(conn, None, |counters| counters.commits += 1),
             CallKind::Back => self.count(conn, None, |counters| counters.back_outs += 1),
         }

@@ -179,7 +179,19 @@ fn cmdev_enables_command_events() {
 #[test]
 fn configev_enables_configuration_events() {
     let mut qm = Qm::new();
-    qm.script("ALTER QMGR CONFIGEV(ENABLED)\nDEFINE NAMELIST(N) DESCR('one')");
+    // The value of CONFIGEV in each event of the command.
+    let mut check = |command: &str, expected: &[&str]| {
+        qm.script(command);
+        let events = drain_events(&mut qm, "CONFIG");
+        let values =
+            events.iter().filter_map(|event| event.split(' ').find_map(|piece| piece.strip_prefix("51=")));
+        assert_eq!(Vec::from_iter(values), expected, "{command}");
+    };
+    check("ALTER QMGR CONFIGEV(ENABLED)", &["0", "1"]);
+    check("ALTER QMGR CONFIGEV(DISABLED)", &["1", "0"]);
+    check("ALTER QMGR CONFIGEV(DISABLED)", &[]);
+    check("ALTER QMGR CONFIGEV(ENABLED)", &["0", "1"]);
+    qm.script("DEFINE NAMELIST(N) DESCR('one')");
     qm.script("ALTER NAMELIST(N) DESCR('two')\nDELETE NAMELIST(N)\nCLEAR QLOCAL(DEV.QUEUE.1)");
     let all = drain_events(&mut qm, "CONFIG");
     let brief: Vec<String> = all
@@ -201,6 +213,7 @@ fn refresh_reports_selected_objects() {
     qm.script("SET CHLAUTH('APP.*') TYPE(BLOCKUSER) USERLIST('eve')");
     qm.advance(120_000);
     qm.script("DEFINE QALIAS(APP.NEW)\nALTER QMGR CONFIGEV(ENABLED)");
+    drain_events(&mut qm, "CONFIG");
     // Each event begins with the object's type and name.
     let mut check = |selection: &str, expected: &[&str]| {
         qm.script(&format!("REFRESH QMGR TYPE(CONFIGEV) {selection}"));

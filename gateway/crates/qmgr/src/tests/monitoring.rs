@@ -224,6 +224,33 @@ fn statistics_are_written_every_statint_seconds() {
 }
 
 #[test]
+fn queue_statistics_count_closes_and_failures() {
+    let mut qm = Qm::new();
+    qm.script("DEFINE QLOCAL(Q) STATQ(ON) MAXDEPTH(0)");
+    let conn = qm.connect();
+    let handle = qm.open_all(conn, "Q");
+    qm.put_md(conn, handle, persistent(), PutOptions::empty(), "x");
+    assert!(qm.put1(conn, "", "Q", PutOptions::empty(), Mqmd::default()).is_err());
+    assert!(qm.get(conn, handle, GetOptions::BROWSE_FIRST).is_err());
+    assert!(qm.get(conn, handle, GetOptions::empty()).is_err());
+    qm.call(conn, Verb::Close { handle, options: CloseOptions::empty() });
+    qm.script("RESET QMGR TYPE(STATISTICS)");
+    let records = drain_records(&mut qm, "SYSTEM.ADMIN.STATISTICS.QUEUE");
+    let Some(ParameterValue::Group(queue)) = records[0].value(ParameterId::GACF_Q_STATISTICS_DATA) else {
+        panic!()
+    };
+    for id in [
+        ParameterId::IAMO_CLOSES,
+        ParameterId::IAMO_PUTS_FAILED,
+        ParameterId::IAMO_PUT1S_FAILED,
+        ParameterId::IAMO_GETS_FAILED,
+        ParameterId::IAMO_BROWSES_FAILED,
+    ] {
+        assert_eq!(int_values(queue, id), [1], "{id:?}");
+    }
+}
+
+#[test]
 fn accounting_is_written_on_disconnect_and_interval() {
     const QUEUE: &str = "SYSTEM.ADMIN.ACCOUNTING.QUEUE";
     let mut qm = Qm::new();

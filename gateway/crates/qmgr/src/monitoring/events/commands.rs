@@ -20,6 +20,8 @@ pub(crate) struct ObjectSnapshot {
     kind: ObjectKind,
     name: Name,
     object: Option<DisplayedObject>,
+    /// Whether configuration events were enabled before the command.
+    had_events: bool,
 }
 
 /// The origin of a command (MQEVO).
@@ -27,7 +29,7 @@ const CONSOLE: i32 = 1;
 const MESSAGE: i32 = 3;
 
 impl QueueManager {
-    /// Captures the object that a command may change, if configuration events are enabled.
+    /// Captures the object that a command may change, if configuration events are enabled or it may enable them.
     pub(crate) fn snapshot_before_command(&self, command: &Command) -> Option<ObjectSnapshot> {
         let (kind, name) = match command {
             Command::Define(define) => (define.kind, define.name),
@@ -41,11 +43,11 @@ impl QueueManager {
             _ => return None,
         };
         let name = if kind == ObjectKind::QueueManager { Name::from(self.settings.name) } else { name };
-        self.is_event_enabled(Attribute::CONFIGEV).then(|| ObjectSnapshot {
-            kind,
-            name,
-            object: self.masked_object(kind, name),
-        })
+        let had_events = self.is_event_enabled(Attribute::CONFIGEV);
+        if !had_events && kind != ObjectKind::QueueManager {
+            return None;
+        }
+        Some(ObjectSnapshot { kind, name, object: self.masked_object(kind, name), had_events })
     }
 
     /// Raises the configuration and command events for a successful command.
@@ -59,7 +61,10 @@ impl QueueManager {
         if matches!(outcome, Outcome::Failed(_)) {
             return;
         }
-        if let Some(ObjectSnapshot { kind, name, object }) = before {
+        // The commands that enable and disable configuration events have events too.
+        if let Some(ObjectSnapshot { kind, name, object, had_events }) = before
+            && (had_events || self.is_event_enabled(Attribute::CONFIGEV))
+        {
             let after = self.masked_object(kind, name);
             let (reason, objects) = match (object, after) {
                 (None, Some(after)) => (Reason::CONFIG_CREATE_OBJECT, vec![after]),
@@ -68,7 +73,8 @@ impl QueueManager {
                 (None, None) => return,
             };
             for object in objects {
-                self.raise_event(self.configuration_event(reason, user, &object));
+                let event = self.event_message(self.configuration_event(reason, user, &object));
+                self.pending_events.push(event);
             }
         }
         let omits_display = self.qmgr_definition.attributes.is(Attribute::CMDEV, Keyword::NODISPLAY);
