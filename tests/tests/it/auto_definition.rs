@@ -51,6 +51,15 @@ fn auto_defined_receiver_dead_letter_is_forwarded() {
 }
 
 #[test]
+fn address_without_access_gets_no_channel() {
+    let service = Service::start(GATEWAY);
+    service.mqsc("ALTER QMGR CHAD(ENABLED)");
+    service.mqsc("SET CHLAUTH('NEW') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS)");
+    Mq::connect(&service.connect_options("NEW")).unwrap_err();
+    assert!(service.try_mqsc("DISPLAY CHANNEL(NEW)").1);
+}
+
+#[test]
 fn exit_modifies_or_refuses_auto_definition() {
     let service = Service::start(GATEWAY);
     let connect = |channel| Mq::connect(&service.connect_options(channel)).map(drop);

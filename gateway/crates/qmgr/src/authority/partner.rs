@@ -77,7 +77,7 @@ impl QueueManager {
             &PeerInfo { channel, address, user: "", q_mgr: None, tls: None },
             &origin,
         );
-        self.is_partner_trusted(&origin, mapping.unwrap_or_default())
+        mapping.is_ok_and(|mapping| self.is_partner_trusted(&origin, mapping))
     }
 
     /// Returns whether the partner is admitted without a certificate (step 3 in the module documentation).

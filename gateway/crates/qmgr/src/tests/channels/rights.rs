@@ -49,9 +49,12 @@ fn no_auto_definition_for_unauthorized_client() {
     qm.script(
         "ALTER QMGR CHAD(ENABLED)
          SET CHLAUTH('*') TYPE(ADDRESSMAP) ADDRESS('10.0.0.1') USERSRC(CHANNEL)
-         SET CHLAUTH('*') TYPE(BLOCKADDR) ADDRLIST('10.0.0.3')",
+         SET CHLAUTH('*') TYPE(BLOCKADDR) ADDRLIST('10.0.0.3')
+         SET CHLAUTH('*') TYPE(ADDRESSMAP) ADDRESS('10.0.0.4') USERSRC(NOACCESS)",
     );
-    for (host, exposed, defined) in [(1, true, true), (2, true, false), (2, false, true), (3, false, false)] {
+    for (host, exposed, defined) in
+        [(1, true, true), (2, true, false), (2, false, true), (3, false, false), (4, false, false)]
+    {
         let found = qm.qm.auto_definition_for_client(name("NEW").channel(), [10, 0, 0, host].into(), exposed);
         assert_eq!(found.is_some(), defined, "{host} {exposed}");
     }
