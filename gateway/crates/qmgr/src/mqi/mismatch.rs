@@ -13,7 +13,7 @@ use crate::manager::{QueueManager, Response, failure_reply};
 use crate::mqi::get::{GetCall, decode_token};
 use crate::mqi::verb::{CallExtras, CallId, ConnId, Effect, GetRequest, GetResult, Now};
 use crate::queue::held::HeldMessage;
-use crate::queue::index::{Entry, Flags};
+use crate::queue::index::Entry;
 use crate::queue::owner_id;
 
 /// A retrieved message whose ids differ from those requested.
@@ -132,13 +132,12 @@ impl QueueManager {
         if persistent && backouts > 0 {
             commit.set(crate::object::key::backouts(stored.id), backouts.to_le_bytes().to_vec());
         }
-        let flags = got.extra_attributes.as_ref().map_or(Flags::default(), |special| special.flags());
+        let flags = self.flags_of_new_message(queue, persistent, got.extra_attributes.as_deref());
         if let Some(special) = got.extra_attributes.as_deref() {
             commit.set(crate::object::key::extra_attributes(stored.id), special.encode());
             self.extra_attributes.add(stored.id, *special);
         }
         batch.commit(commit);
-        let flags = flags.with(Flags::PERSISTENT, persistent);
         let entry = Entry {
             id: stored.id,
             expiry_ms,

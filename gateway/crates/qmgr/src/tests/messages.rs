@@ -528,6 +528,23 @@ fn id_hash_collision_restores_message() {
 }
 
 #[test]
+fn restored_message_keeps_npmclass_high() {
+    let (mut qm, conn, handle) = with_queue("NPMCLASS(HIGH)");
+    let md = Mqmd { msg_id: MsgId(id(1)), ..Mqmd::default() };
+    qm.put_md(conn, handle, md, PutOptions::empty(), "only");
+    let mut get_request = request(handle, GetOptions::NO_SYNCPOINT, 0);
+    get_request.msg_id = MsgId(id(1));
+    let call = qm.send(conn, Verb::Get(Box::new(get_request.clone())));
+    let Reply::Got(got) = qm.take_response(call).reply else { panic!() };
+    let record = store::Store::body(qm.store(), got.id, got.place).read().unwrap();
+    let mismatch = IdMismatch { got: *got, record: (record.envelope, record.body), request: get_request };
+    qm.run_step(|qm, now, batch, out| qm.handle_mismatch(now, conn, call, mismatch, batch, out));
+    let restored = qm.take_response(call).after_durable;
+    let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::NO_SYNCPOINT, 0))));
+    assert!(qm.take_response(call).after_durable > restored, "the get waits for its deletion");
+}
+
+#[test]
 fn direct_put_to_xmitq_adds_no_header() {
     let (mut qm, conn, _) = with_queue("");
     let handle = qm.open_all(conn, "GATE1");

@@ -272,6 +272,19 @@ impl QueueManager {
         self.directory.get(number).is_some_and(|object| object.attrs.npm_class_high)
     }
 
+    /// Returns the flags of a message that is being written to the queue with this number.
+    pub(crate) fn flags_of_new_message(
+        &self,
+        queue: u64,
+        persistent: bool,
+        extra: Option<&ExtraAttributes>,
+    ) -> Flags {
+        extra
+            .map_or(Flags::default(), |extra| extra.flags())
+            .with(Flags::PERSISTENT, persistent)
+            .with(Flags::NPM_HIGH, !persistent && self.is_npm_class_high(queue))
+    }
+
     #[expect(clippy::too_many_arguments, reason = "each argument is a part of the record")]
     pub(crate) fn write_one(
         &mut self,
@@ -319,9 +332,7 @@ impl QueueManager {
         let stored = batch.packed_message(message, header_bytes);
         let (id, location) = (stored.id, stored.place);
         self.highest_id = id;
-        let flags = special.map_or(Flags::default(), |special| special.flags());
-        let flags = flags.with(Flags::PERSISTENT, persistent);
-        let flags = flags.with(Flags::NPM_HIGH, !persistent && self.is_npm_class_high(route.local_queue));
+        let flags = self.flags_of_new_message(route.local_queue, persistent, special.as_ref());
         if let Some(special) = special {
             self.extra_attributes.add(id, special);
         }
