@@ -60,6 +60,9 @@ pub(super) fn parse_locladdr(text: &str, partner: IpAddr) -> Result<Vec<SocketAd
             (port(low)?, port(high)?)
         }
     };
+    if low > high {
+        return Err(invalid());
+    }
     Ok((low..=high).map(|port| SocketAddr::new(ip, port)).collect())
 }
 
@@ -91,6 +94,8 @@ mod tests {
         check("127.0.0.1", &["127.0.0.1:0"]);
         check("127.0.0.1(5000)", &["127.0.0.1:5000"]);
         check("(5000,5002)", &["0.0.0.0:5000", "0.0.0.0:5001", "0.0.0.0:5002"]);
-        assert!(parse_locladdr("mq.example.com", IpAddr::V4(Ipv4Addr::LOCALHOST)).is_err());
+        for invalid in ["mq.example.com", "127.0.0.1(5002,5000)"] {
+            assert!(parse_locladdr(invalid, IpAddr::V4(Ipv4Addr::LOCALHOST)).is_err(), "{invalid}");
+        }
     }
 }
