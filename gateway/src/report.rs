@@ -397,7 +397,10 @@ impl schema::Problem {
 /// Converts between a frozen report and the service's report of the same name, which has the same fields and
 /// defaults for the newer ones.
 pub(crate) fn convert<T: DeserializeOwned + Default>(report: &impl Serialize) -> T {
-    serde_json::to_value(report).and_then(serde_json::from_value).unwrap_or_default()
+    serde_json::to_value(report).and_then(serde_json::from_value).unwrap_or_else(|error| {
+        tracing::error!(report = std::any::type_name::<T>(), %error, "cannot convert a report; using an empty one");
+        T::default()
+    })
 }
 
 #[cfg(test)]

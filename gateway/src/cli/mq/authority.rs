@@ -164,7 +164,7 @@ impl Entity {
     }
 }
 
-/// Runs `commands` and returns the output of the last one. Runs none if any has a syntax error.
+/// Runs `commands` and returns their output. Runs none if any has a syntax error.
 fn run(mut target: Target, commands: &[String]) -> anyhow::Result<String> {
     let mut output = Vec::new();
     let mut run_all = || {
@@ -175,8 +175,9 @@ fn run(mut target: Target, commands: &[String]) -> anyhow::Result<String> {
             );
         }
         for command in commands {
-            output.clear();
-            anyhow::ensure!(!target.run(command, &mut output)?, "{}", String::from_utf8_lossy(&output));
+            let mut response = Vec::new();
+            anyhow::ensure!(!target.run(command, &mut response)?, "{}", String::from_utf8_lossy(&response));
+            output.extend(response);
         }
         Ok(())
     };
@@ -204,7 +205,11 @@ pub(in crate::cli) fn set(args: &SetArgs) -> anyhow::Result<()> {
         }
     }
     let output = run(args.target.open("setmqaut", Offline::open)?.0, &commands)?;
-    output.lines().filter(|line| !line.starts_with("AMQ")).for_each(|remark| eprintln!("{remark}"));
+    // Several commands can have the same remark.
+    let mut printed = std::collections::BTreeSet::new();
+    for remark in output.lines().filter(|line| !line.starts_with("AMQ") && printed.insert(*line)) {
+        eprintln!("{remark}");
+    }
     Ok(writeln!(io::stdout(), "The setmqaut command completed successfully.")?)
 }
 
