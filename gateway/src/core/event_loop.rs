@@ -113,6 +113,7 @@ pub(crate) struct Core {
     /// Closes when the last message to be dead-lettered or retried has been read and queued for the core.
     pub(super) last_returned_read: Option<oneshot::Receiver<()>>,
     pub(super) copy_exits: super::delivery::copies::CopyExits,
+    pub(super) summary_scan: Option<super::delivery::control::SummaryScan>,
     /// The last summary that could not be put, and the reason.
     pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
     /// The message channels that are waiting for messages.
@@ -260,6 +261,7 @@ impl Core {
             cached_original: None,
             last_returned_read: None,
             copy_exits: Default::default(),
+            summary_scan: None,
             last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),
             links: PeerLinks::default(),
@@ -294,7 +296,7 @@ impl Core {
                 biased;
                 () = &mut notified => notified.set(notifier.notified()),
                 ready = lanes.ready(), if !full => if !ready { break },
-                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || (self.area.may_have_summary() && !full) => {}
+                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || (self.has_summary_work() && !full) => {}
                 () = alarm.sleep_until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {

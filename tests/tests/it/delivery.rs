@@ -205,6 +205,41 @@ fn remote_application_replaces_cancels_and_gets_replies() {
 }
 
 #[test]
+fn lists_of_devices_can_be_piped_after_a_removal() {
+    let gateway = start(&[DEVICES, NORTH]);
+    let id = send(&gateway, "/north", "list", "");
+    Client::connect_and_subscribe(&gateway, "SHOPN1", QoS::AtLeastOnce).expect_message("list");
+    succeeds(&gateway, "devices remove SHOPN2 --mode purge", "");
+    for (number, list) in [
+        &format!("deliveries show {id} --missing"),
+        &format!("deliveries show {id}"),
+        &format!("deliveries cancel {id}"),
+        "groups show north",
+        "devices list 'SHOPN*'",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        succeeds(&gateway, &format!("{list} --json | gw groups add late{number} --file -"), "1 device added");
+    }
+}
+
+/// The gateway examines 4,096 copies in one step, and lists 2,000.
+#[test]
+fn summary_of_many_copies_counts_each_once() {
+    let gateway = start(&[]);
+    assert_shell(&gateway, "seq -f D%g 4200 | gw devices add --file -", true, "");
+    let id = send(&gateway, "/all", "list", SUMMARY);
+    pull(&gateway, "D999", 1);
+    succeeds(&gateway, &format!("cancel {id}"), "");
+    let summary = &replies(&gateway, 1)[0];
+    let counts =
+        [&summary["counts"]["delivered"], &summary["counts"]["cancelled"], &summary["devices_omitted"]];
+    assert_eq!(counts, [1, 4_199, 2_199]);
+    assert_eq!(summary["missing"].as_array().unwrap().len(), 2_000);
+}
+
+#[test]
 fn blocked_remote_summary_holds_back_no_other_queue() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();

@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use mq_wire::{Ccsid, DataDescription, Encoding, Feedback, FormatName, Mqmd, QName, Reason, ReportOptions};
 use mqe::DeviceMessage;
-use mqe::area::{CopyCounts, CopyRef, DueSummary};
+use mqe::area::{CopyCounts, CopyRef, CopyState, DueSummary};
 use qmgr::ReportKind;
 use serde_json::json;
 use store::{Commit, DiskSpace, UnitId};
 
 use super::transfer::{Refusal, RequestedReport, requested_report};
 use crate::audit::{Actor, Entry};
+use crate::core::CopyScan;
 use crate::core::event_loop::{Core, Turn};
 use crate::message_dump::as_text;
 use crate::refusal::RefusedBy;
@@ -27,6 +28,13 @@ const CANCELLED: Feedback = Feedback(70_002);
 const LISTED_MAX: usize = 2_000;
 /// The maximum number of requests that one step checks.
 const STEP_MAX: usize = 16;
+
+/// A summary whose copies are being counted. Its counts and its list come from the same visit of each copy.
+#[derive(Debug)]
+pub(in crate::core) struct SummaryScan {
+    summary: DueSummary,
+    scan: CopyScan,
+}
 
 pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
     queue.trimmed() == CANCEL_QUEUE.as_bytes()
@@ -77,16 +85,33 @@ impl Core {
         Ok(kinds.into_iter().filter_map(|kind| requested_report(kind, request, turn)).collect())
     }
 
-    /// Puts the summaries that are due, each in the unit that completes its request.
+    /// Returns whether [`Self::step_summaries`] has work to do.
+    pub(in crate::core) fn has_summary_work(&self) -> bool {
+        self.summary_scan.is_some() || self.area.may_have_summary()
+    }
+
+    /// Puts the summaries that are due, each in the unit that completes its request. One with many copies takes
+    /// several steps.
     pub(in crate::core) fn step_summaries(&mut self, turn: &mut Turn) {
         for _ in 0..STEP_MAX {
-            if !self.area.may_have_summary() {
+            if !self.has_summary_work() {
                 return;
             }
-            let Some(summary) = self.area.next_summary() else { continue };
+            let next = self.summary_scan.take().or_else(|| self.area.next_summary().map(SummaryScan::new));
+            let Some(SummaryScan { summary, mut scan }) = next else { continue };
+            scan.count_beyond_list();
+            let scan = self.scan_copies(scan);
+            if scan.next.is_some() {
+                self.summary_scan = Some(SummaryScan { summary, scan });
+                return;
+            }
+            if self.is_outdated(&summary, scan.counts) {
+                self.area.summary_failed(&summary);
+                continue;
+            }
             let unit = turn.batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            if let Err(reason) = self.put_summary(&summary, &mut commit, turn) {
+            if let Err(reason) = self.put_summary(&summary, &scan, &mut commit, turn) {
                 self.back_out_unit(unit, turn);
                 self.area.summary_failed(&summary);
                 self.last_summary_refusal = Some((summary.msg_id, reason));
@@ -98,9 +123,22 @@ impl Core {
         }
     }
 
+    /// Returns whether the message has changed during a scan with these counts, so that its summary must wait.
+    fn is_outdated(&self, summary: &DueSummary, counts: CopyCounts) -> bool {
+        let Ok(now) = self.area.delivery(summary.msg_id) else { return false };
+        if summary.is_cancellation {
+            now.is_copying
+                || now.is_cancelling
+                || count_copies(now.counts, CopyFilter::All) != count_copies(counts, CopyFilter::All)
+        } else {
+            now.is_copying || now.counts != counts || counts[CopyState::Waiting] > 0
+        }
+    }
+
     fn put_summary(
         &mut self,
         summary: &DueSummary,
+        scan: &CopyScan,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
@@ -108,7 +146,7 @@ impl Core {
             return Err(Reason::STORAGE_MEDIUM_FULL);
         }
         let request = DeviceMessage::from_envelope(&summary.envelope, Bytes::new());
-        let (Ok(request), Some(body)) = (request, self.summary_body(summary)) else {
+        let (Ok(request), Some(body)) = (request, self.summary_body(summary, scan)) else {
             tracing::warn!(message = %summary.msg_id, "dropping a summary whose record is lost");
             return Ok(());
         };
@@ -131,24 +169,30 @@ impl Core {
         dropped.filter(|reason| RefusedBy::Gateway(*reason).is_temporary()).map_or(Ok(()), Err)
     }
 
-    /// Builds the JSON of a summary. It visits every copy, so that the counts and the list agree.
-    fn summary_body(&self, &DueSummary { msg_id, is_cancellation, .. }: &DueSummary) -> Option<Bytes> {
-        let (name, filter) = if is_cancellation {
-            ("too_late", CopyFilter::TooLate)
-        } else {
-            ("missing", CopyFilter::Missing)
-        };
-        let (mut counts, mut listed, mut omitted) = (CopyCounts::default(), Vec::new(), 0);
-        for copy in self.area.copies(msg_id, CopyRef::MIN) {
-            counts[copy.state] += 1;
-            match filter.matches(copy.state) {
-                true if listed.len() < LISTED_MAX => listed.push(self.copy_report(copy)),
-                is_omitted => omitted += u64::from(is_omitted),
-            }
-        }
-        let mut body = json!(DeliveryReport::new(&self.area.delivery(msg_id).ok()?, counts));
+    /// Builds the JSON of a summary.
+    fn summary_body(&self, summary: &DueSummary, scan: &CopyScan) -> Option<Bytes> {
+        let (key, filter) = listed_copies(summary);
+        let mut body = json!(DeliveryReport::new(&self.area.delivery(summary.msg_id).ok()?, scan.counts));
         body["gateway"] = self.context.primary_name().to_string().into();
-        (body[name], body["devices_omitted"]) = (json!(listed), omitted.into());
+        body[key] = json!(scan.listed);
+        body["devices_omitted"] = (count_copies(scan.counts, filter) - scan.listed.len() as u64).into();
         Some(body.to_string().into())
     }
+}
+
+impl SummaryScan {
+    fn new(summary: DueSummary) -> Self {
+        let (_, filter) = listed_copies(&summary);
+        Self { scan: CopyScan::new(summary.msg_id, CopyRef::MIN, Some((filter, LISTED_MAX))), summary }
+    }
+}
+
+/// Returns the JSON key of a summary's list, and the copies that belong in it.
+fn listed_copies(summary: &DueSummary) -> (&'static str, CopyFilter) {
+    if summary.is_cancellation { ("too_late", CopyFilter::TooLate) } else { ("missing", CopyFilter::Missing) }
+}
+
+fn count_copies(counts: CopyCounts, filter: CopyFilter) -> u64 {
+    let states = CopyState::ALL.into_iter().map(|(state, _)| state);
+    states.filter(|state| filter.matches(*state)).map(|state| counts[state]).sum()
 }

@@ -33,6 +33,13 @@ impl CopyScan {
         self.next.is_none() || self.is_full()
     }
 
+    /// Lets a scan whose list is full count the remaining copies.
+    pub(in crate::core) fn count_beyond_list(&mut self) {
+        if self.is_full() {
+            self.selection = None;
+        }
+    }
+
     fn is_full(&self) -> bool {
         self.selection.is_some_and(|(_, max)| self.listed.len() >= max)
     }
@@ -63,7 +70,7 @@ impl Core {
         scan
     }
 
-    pub(in crate::core) fn copy_report(&self, CopyView { number, state, .. }: CopyView) -> CopyReport {
+    fn copy_report(&self, CopyView { number, state, .. }: CopyView) -> CopyReport {
         CopyReport {
             name: self.area.name_of(number).map(|name| name.to_string()),
             state: state.name().to_owned(),
