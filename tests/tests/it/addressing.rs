@@ -80,20 +80,16 @@ const SCHEMES: [Scheme; 5] = [
         define_device: |_, _| {},
         shared_definitions: "DEFINE QREMOTE(GATE9) RQMNAME(GATE9) XMITQ(FLEET)\nDEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
         address: |device, queue| (format!("{queue}%DEV{device:05}"), "GATE9".to_owned()),
-        count: 1,
+        count: 2,
         config: FLEET,
     },
 ];
 
-/// Returns a scheme's MQSC script and its number of definitions. A scheme without definitions per device
-/// counts as one.
+/// Returns a scheme's MQSC script and its number of definitions.
 fn definitions(scheme: &Scheme, devices: usize) -> (String, usize) {
     let mut script = String::from(scheme.shared_definitions);
     (0..devices).for_each(|device| (scheme.define_device)(device, &mut script));
-    let count = match scheme.count {
-        1 => 1,
-        _ => script.lines().filter(|line| line.starts_with("DEFINE")).count(),
-    };
+    let count = script.lines().filter(|line| line.starts_with("DEFINE")).count();
     (script, count)
 }
 

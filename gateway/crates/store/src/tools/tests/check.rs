@@ -145,7 +145,8 @@ fn rejects_missing_locked_or_newer_store() {
     let report = check(folder.path()).unwrap();
     assert!(report.is_damaged() && report.findings[0].what.contains("not a data directory"));
     assert!(stat(folder.path()).is_err());
-    assert!(check(&folder.path().join("nowhere")).is_err() || report.is_damaged());
+    let error = check(&folder.path().join("nowhere")).unwrap_err();
+    assert!(error.to_string().contains("nowhere"), "{error}");
     let mut rig = Rig::new();
     assert!(matches!(check(&rig.data_directory()), Err(StoreError::InUse { .. })));
     rig.close();
