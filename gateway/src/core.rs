@@ -56,6 +56,7 @@ pub(crate) use delivery::transfer::{
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::moving::PeerCommand;
 pub(crate) use devices::permissions::{DeviceRights, TopicRules};
+pub(crate) use devices::{DESTINATION_PROPERTY, SENDER_PROPERTY};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};

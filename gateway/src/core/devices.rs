@@ -28,9 +28,9 @@ use crate::refusal::RefusedBy;
 use crate::settings::QueueAddress;
 
 /// The property with the authenticated id of the device that put a message.
-const SENDER_PROPERTY: &str = "_device_id";
+pub(crate) const SENDER_PROPERTY: &str = "_device_id";
 /// The property with the destination of a dead letter whose device was not permitted to put there.
-const DESTINATION_PROPERTY: &str = "_mqtt_destination";
+pub(crate) const DESTINATION_PROPERTY: &str = "_mqtt_destination";
 
 /// A put, or its dead letter, in a unit that is not committed yet.
 struct UncommittedPut {
@@ -280,9 +280,10 @@ impl Core {
     /// Adds the device's id to its message if its class asks for that, replacing any value that the device
     /// has set.
     fn add_sender_property(&self, device: DeviceName, message: &mut DeviceMessage) -> Result<(), Reason> {
-        if !self.rules(&device).sender_property {
-            return Ok(());
-        }
+        if self.rules(&device).sender_property { self.set_sender_property(device, message) } else { Ok(()) }
+    }
+
+    fn set_sender_property(&self, device: DeviceName, message: &mut DeviceMessage) -> Result<(), Reason> {
         let id = self.area.id_of(&device).unwrap_or(device.into());
         // Clear the original headers, which would be forwarded instead of the updated properties.
         message.headers = None;
@@ -301,8 +302,9 @@ impl Core {
         options: &DevicePutOptions,
         turn: &Turn,
     ) -> Result<DeadLetter, Reason> {
-        let is_forbidden = reason == Reason::NOT_AUTHORIZED
-            || (!body.queue.is_blank() && self.authorise_put(device, &body).is_err());
+        let forbidden_action =
+            if body.queue.is_blank() { None } else { self.forbidden_action(device, &body) };
+        let is_forbidden = reason == Reason::NOT_AUTHORIZED || forbidden_action.is_some();
         if is_forbidden && options.no_dead_letter_if_forbidden {
             return Err(Reason::NOT_AUTHORIZED);
         }
@@ -321,7 +323,13 @@ impl Core {
         if options.is_set_aside {
             message.descriptor.report.remove(ReportOptions::DISCARD_MSG);
         }
-        self.add_sender_property(device, &mut message)?;
+        // Nothing else in a letter without a destination identifies the device.
+        if queue.is_blank() {
+            self.set_sender_property(device, &mut message)?;
+        } else {
+            self.add_sender_property(device, &mut message)?;
+        }
+        let explanation = forbidden_action.map(|action| format!("device {device} may not {action}"));
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
         let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         Ok(DeadLetter {
@@ -331,7 +339,7 @@ impl Core {
             md,
             body,
             file: message.file,
-            explanation: options.exits.explanation.clone(),
+            explanation: options.exits.explanation.clone().or(explanation),
         })
     }
 

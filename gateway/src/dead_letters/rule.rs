@@ -42,6 +42,13 @@ impl ParsedDeadLetter {
         Some(Self { md, header, data, header_end, explanation })
     }
 
+    /// Returns the text of one of the message's properties.
+    pub(crate) fn property(&self, name: &str) -> Option<String> {
+        parse_properties(described_by(&self.header), &self.data[self.header_end..])
+            .get(name)
+            .map(ToString::to_string)
+    }
+
     /// Returns the message as it was before it was dead-lettered.
     pub(crate) fn original(&self) -> (Mqmd, Bytes) {
         let (mut description, mut data) = (described_by(&self.header), self.data.slice(self.header_end..));

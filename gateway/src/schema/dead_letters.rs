@@ -42,7 +42,7 @@ pub(crate) struct DeadLetter {
     pub(crate) reason_name: Cow<'static, str>,
     /// The meaning of the code.
     pub(crate) meaning: Cow<'static, str>,
-    /// The explanation of the exit that refused the message.
+    /// The explanation of the exit or permission that refused the message.
     pub(crate) explanation: Option<String>,
     /// The suggested fix to apply before a re-drive.
     pub(crate) remedy: Cow<'static, str>,
@@ -58,6 +58,10 @@ pub(crate) struct DeadLetter {
     pub(crate) entry: String,
     /// The device or /group that its address names.
     pub(crate) device: Option<String>,
+    /// For a device's put that is kept without a destination, the device's id.
+    pub(crate) sender: Option<String>,
+    /// The queue or topic to which that device sent it.
+    pub(crate) sent_to: Option<String>,
     /// Bytes of data.
     pub(crate) payload_bytes: usize,
 }
@@ -66,7 +70,11 @@ impl DeadLetter {
     /// Returns the address that the message was put to.
     pub(crate) fn destination(&self) -> String {
         match (&*self.queue, &*self.q_mgr) {
-            ("", _) => "an unknown destination".to_owned(),
+            ("", _) => match (&self.sent_to, &self.sender) {
+                (Some(address), Some(sender)) => format!("{address} from device {sender}"),
+                (Some(address), None) => address.clone(),
+                _ => "an unknown destination".to_owned(),
+            },
             (queue, "") => queue.to_owned(),
             (queue, q_mgr) => format!("{queue} at {q_mgr}"),
         }

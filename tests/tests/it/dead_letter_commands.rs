@@ -135,6 +135,26 @@ fn redirect_uses_rewrite_options() {
 }
 
 #[test]
+fn refused_publication_names_its_device_and_rule() {
+    use integration_tests::mqtt::{Client, Packet, QoS, connect, publish};
+    let gateway = crate::groups::start(&["[devices]\nmay_put = ['DEV.*']"]);
+    let mut client = Client::connect(&gateway, connect("DEV-7", true), false);
+    for topic in ["devices/DEV-7/out/SALES", "no/route"] {
+        client.send(Packet::Publish(publish(topic, QoS::AtMostOnce, 0, "sale")));
+    }
+    let has_both = || (gateway.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(());
+    wait::until("the letters", Duration::from_secs(60), has_both);
+    for (options, part) in [
+        ("", "SALES from device DEV-7"),
+        ("", "no/route from device DEV-7"),
+        ("--causes", "may not put to SALES: no pattern in may_put matches"),
+        ("--causes", "add it to the routes of its class"),
+    ] {
+        succeeds(&gateway, &format!("gw dead-letters list {options}"), part);
+    }
+}
+
+#[test]
 fn letter_without_destination_needs_redirect() {
     let service = start("");
     put_dead_letter(&service, "", "QM1");

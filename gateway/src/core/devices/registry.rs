@@ -160,20 +160,29 @@ impl Core {
         device: DeviceName,
         body: &DevicePutBody,
     ) -> Result<UserId, Reason> {
+        match self.forbidden_action(device, body) {
+            Some(action) => Err(self.not_authorized(device, action)),
+            None => Ok(self.rules(&device).user),
+        }
+    }
+
+    /// Describes what a put would do that its device may not, as in "put to QUEUE: the rule that forbids it".
+    pub(in crate::core) fn forbidden_action(
+        &self,
+        device: DeviceName,
+        body: &DevicePutBody,
+    ) -> Option<String> {
         let rules = self.rules(&device);
         let md = &body.message.descriptor;
-        let refuse = |action: &str, detail: ForbiddenDestination| {
-            self.not_authorized(device, format!("{action} {detail}"))
-        };
-        rules
-            .may_put(&body.queue, self.classify_queue_manager(body.q_mgr))
-            .map_err(|detail| refuse("put to", detail))?;
-        if body.token.is_none_or(|(token, _)| token != md.reply_to_q) {
-            let allowed =
-                rules.may_reply_to(&device, &md.reply_to_q, self.classify_queue_manager(md.reply_to_q_mgr));
-            allowed.map_err(|detail| refuse("reply to", detail))?;
+        if let Err(forbidden) = rules.may_put(&body.queue, self.classify_queue_manager(body.q_mgr)) {
+            return Some(format!("put to {forbidden}"));
         }
-        Ok(rules.user)
+        if body.token.is_some_and(|(token, _)| token == md.reply_to_q) {
+            return None;
+        }
+        let allowed =
+            rules.may_reply_to(&device, &md.reply_to_q, self.classify_queue_manager(md.reply_to_q_mgr));
+        allowed.err().map(|forbidden| format!("reply to {forbidden}"))
     }
 
     pub(in crate::core) fn not_authorized(&self, device: DeviceName, text: String) -> Reason {

@@ -11,7 +11,7 @@ use mqe_exits::{DestinationRewrite, RewriteOptions};
 use qmgr::RouteOutcome;
 use store::Id;
 
-use crate::core::RetryRoute;
+use crate::core::{DESTINATION_PROPERTY, RetryRoute, SENDER_PROPERTY};
 use crate::dead_letters::{ParsedDeadLetter, describe_reason, format_put_time, suggested_fix};
 use crate::message_dump::Message;
 use crate::schema::{DeadLetter, DeadLetterQuery, Problem};
@@ -146,7 +146,8 @@ impl<'a> Selection<'a> {
         };
         letter.message_id = md.msg_id.to_string();
         letter.payload_bytes = Message::from_stored(&md, &bytes, 0).data_length();
-        if let Some(ParsedDeadLetter { header, explanation, .. }) = ParsedDeadLetter::parse(md, bytes) {
+        if let Some(parsed) = ParsedDeadLetter::parse(md, bytes) {
+            let header = &parsed.header;
             let ((name, meaning), since) =
                 (describe_reason(header.reason), (header.put_date.text(), header.put_time.text()));
             let destination = self.resolve(header.dest_q_name, header.dest_q_mgr_name).await?;
@@ -154,7 +155,7 @@ impl<'a> Selection<'a> {
                 reason: Some(header.reason.0),
                 reason_name: name.into(),
                 meaning: meaning.into(),
-                explanation,
+                explanation: parsed.explanation.clone(),
                 remedy: suggested_fix(header.reason).into(),
                 queue: header.dest_q_name.to_string(),
                 q_mgr: header.dest_q_mgr_name.to_string(),
@@ -163,6 +164,9 @@ impl<'a> Selection<'a> {
                 device: self.device_address(&destination).map(|(_, device)| device.to_string()),
                 ..letter
             };
+            if header.dest_q_name.is_blank() {
+                describe_refused_put(&parsed, &mut letter);
+            }
         }
         let (letter, mut cache) = (Arc::new(letter), self.backend.dead_letters.lock());
         if cache.len() < CACHED_MAX {
@@ -200,6 +204,25 @@ impl<'a> Selection<'a> {
         let device = Some(header.remote_q_mgr_name).filter(|name| !self.gateway_names.contains(name))?;
         Some((header.remote_q_name, DeviceName::parse_name_or_class(&device.to_string()).ok()?))
     }
+}
+
+/// Adds the sender, address and remedy to the summary of a device's put that is kept without a destination.
+fn describe_refused_put(parsed: &ParsedDeadLetter, letter: &mut DeadLetter) {
+    letter.sent_to = parsed.property(DESTINATION_PROPERTY).or_else(|| parsed.property("_mqtt_topic"));
+    if letter.sent_to.is_none() {
+        return;
+    }
+    letter.sender = parsed.property(SENDER_PROPERTY);
+    letter.remedy = match parsed.header.reason {
+        Reason::NOT_AUTHORIZED => {
+            "correct the device's topic, or permit it with may_put of its class; redirect or discard these letters"
+        }
+        Reason::UNKNOWN_OBJECT_NAME => {
+            "correct the device's topic, or add it to the routes of its class; redirect or discard these letters"
+        }
+        _ => "correct what the device publishes; redirect or discard these letters",
+    }
+    .into();
 }
 
 fn parse_device_pattern(text: &str) -> Result<String, Problem> {
