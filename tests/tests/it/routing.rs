@@ -147,6 +147,25 @@ fn status_lists_undrained_messages() {
 }
 
 #[test]
+fn telemetry_setup_points_to_its_replacement() {
+    let gateway = Service::start(GATEWAY);
+    gateway.mqsc("DEFINE QLOCAL(FIELD.XMITQ) USAGE(XMITQ)");
+    gateway.mqsc("ALTER QMGR DEFXMITQ(FIELD.XMITQ)");
+    for verb in ["DEFINE", "START", "STOP"] {
+        let output = gateway.mqsc(&format!("{verb} CHANNEL(FIELD) CHLTYPE(MQTT)"));
+        assert!(
+            output.contains("[mqtt] listen") && output.contains("further_transmission_queues"),
+            "{output}"
+        );
+    }
+    let mut admin = Mq::connect(&gateway.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
+    admin.put_one("ORDERS", "DEV1", "stranded").unwrap();
+    gateway.wait_until_problem("FIELD.XMITQ, which nothing drains: if they are for devices, list it");
+    gateway.mqsc("DEFINE CHANNEL(OUT) CHLTYPE(SDR) CONNAME('127.0.0.1(1)') XMITQ(FIELD.XMITQ)");
+    assert!(!gateway.problems().contains("nothing drains"));
+}
+
+#[test]
 fn status_lists_remote_dead_letter_problems() {
     let hq = launch(remote::queue_manager(GATEWAY));
     let gateway = launch(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));

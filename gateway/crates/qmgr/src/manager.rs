@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use mq_wire::{Ccsid, ChannelName, CompCode, GetOptions, QMgrName, QName, Reason, UserId};
+use mq_wire::{Ccsid, ChannelName, CompCode, GetOptions, ObjectName, QMgrName, QName, Reason, UserId};
 use mqsc::{Attribute, Name, Namespace, ObjectKind};
 use store::{Batch, Commit, DiskSpace, Id, Position, UnitId};
 
@@ -508,6 +508,15 @@ impl QueueManager {
                 out.push(Effect::Arrived { queue: object.definition.queue_name() });
             }
         }
+    }
+
+    /// Returns the default transmission queue (DEFXMITQ), unless a channel is defined to send its messages.
+    #[doc(hidden)]
+    pub fn default_transmission_queue_without_channel(&self) -> Option<ObjectName> {
+        let queue =
+            self.qmgr_definition.attributes.name(Attribute::DEFXMITQ).filter(|name| !name.is_blank())?;
+        let mut definitions = self.other_definitions.values();
+        definitions.all(|other| other.attributes.name(Attribute::XMITQ) != Some(queue)).then_some(queue)
     }
 
     pub(crate) fn resolver(&self) -> Resolver<'_> {

@@ -16,6 +16,8 @@ pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_
 pub(crate) struct CoreHealth {
     pub(crate) channels: Vec<ChannelHealth>,
     pub(crate) dead_letter_queue: Option<String>,
+    /// The default transmission queue, unless a channel sends its messages.
+    pub(crate) default_queue_without_channel: Option<String>,
     /// The number of entries in each outbox, including the outboxes of sources that were removed from the
     /// configuration.
     pub(crate) outboxes: Vec<(String, u64)>,
@@ -40,6 +42,10 @@ impl Core {
         CoreHealth {
             channels: channels.collect(),
             dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
+            default_queue_without_channel: self
+                .queue_manager
+                .default_transmission_queue_without_channel()
+                .map(|queue| queue.to_string()),
             outboxes: outboxes.collect(),
             index: self.index_report(),
             dropped_reports: self.dropped_reports.clone(),

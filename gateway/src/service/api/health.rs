@@ -20,6 +20,8 @@ const RECENT_WINDOW: Duration = Duration::from_secs(300);
 const CHANNELS_MAX: usize = 200;
 /// The maximum number of listed problems of each kind.
 const LISTED_MAX: usize = 10;
+/// The transmission queue through which IBM MQ Telemetry reaches its clients.
+const TELEMETRY_QUEUE: &str = "SYSTEM.MQTT.TRANSMIT.QUEUE";
 
 #[derive(Debug)]
 pub(in crate::service) struct HealthMonitor {
@@ -58,6 +60,7 @@ impl HealthMonitor {
         let CoreHealth {
             mut channels,
             dead_letter_queue,
+            default_queue_without_channel,
             outboxes,
             index,
             dropped_reports,
@@ -82,7 +85,7 @@ impl HealthMonitor {
                 )],
             );
         }
-        self.check_undrained_queues(&outboxes, status, &mut report);
+        self.check_undrained_queues(default_queue_without_channel.as_deref(), &outboxes, status, &mut report);
         self.check_resources(status, &mut report);
         self.check_certificates(&mut report, &mut status.problems);
         report
@@ -156,6 +159,7 @@ impl HealthMonitor {
 
     fn check_undrained_queues(
         &self,
+        default_queue: Option<&str>,
         outboxes: &[(String, u64)],
         status: &mut StatusReport,
         report: &mut HealthReport,
@@ -171,6 +175,10 @@ impl HealthMonitor {
                 (true, false) => "set [gateway] local = true",
                 (false, _) if self.gateway_queues.contains(&queue.name) => {
                     "list it in [gateway] further_transmission_queues with local = true"
+                }
+                (false, _) if queue.name == TELEMETRY_QUEUE || default_queue == Some(&*queue.name) => {
+                    "if they are for devices, list it in [gateway] further_transmission_queues with local = true; \
+                     otherwise define a channel for it"
                 }
                 _ => continue,
             };

@@ -312,6 +312,11 @@ pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> Str
         }
         Effect::IfAllowed | Effect::Now => None,
     };
+    if is_for_telemetry_channel(command) {
+        return "Accepted, not enforced: MQTT devices connect to [mqtt] listen instead. To deliver the messages on a transmission \
+                queue to them, list it in [gateway] further_transmission_queues.\n"
+            .to_owned();
+    }
     if matches!(command, MqscCommand::NoEffect { .. }) {
         // The command's own response already reports that it has no effect.
         return String::new();
@@ -330,4 +335,14 @@ pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> Str
         }
     }
     text
+}
+
+/// Returns whether a command has CHLTYPE(MQTT), as in a script for IBM MQ Telemetry.
+fn is_for_telemetry_channel(command: &MqscCommand) -> bool {
+    match command {
+        MqscCommand::Define(define) => define.kind == ObjectKind::TelemetryChannel,
+        MqscCommand::Alter(alter) => alter.kind == ObjectKind::TelemetryChannel,
+        MqscCommand::NoEffect { verb: mqsc::Verb::Start | mqsc::Verb::Stop, noun } => *noun == "CHANNEL",
+        _ => false,
+    }
 }

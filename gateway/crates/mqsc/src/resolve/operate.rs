@@ -216,6 +216,7 @@ impl Resolver {
         rest: &[Parameter],
     ) -> Result<Command, ErrorReported> {
         let (target, mut name) = self.parse_target(noun, object, rest)?;
+        let mut is_telemetry = false;
         let mut ignore_state = false;
         for parameter in rest {
             let word = parameter.keyword.value();
@@ -224,8 +225,15 @@ impl Resolver {
                     name = self.initiation_queue(parameter, &word)?;
                 }
                 "IGNSTATE" => ignore_state = self.parse_yes_no(parameter)?,
+                "CHLTYPE" if target == ComponentKind::Channel => {
+                    self.choice(parameter, &["MQTT"])?;
+                    is_telemetry = true;
+                }
                 _ => self.report_unknown(Verb::Start, parameter),
             }
+        }
+        if is_telemetry {
+            return Ok(Command::NoEffect { verb: Verb::Start, noun: noun.word });
         }
         Ok(Command::Start(Start { what: target, name, ignore_state }))
     }
@@ -313,6 +321,7 @@ impl Resolver {
     ) -> Result<Command, ErrorReported> {
         let name = self.object_name(noun, object, rest)?;
         let mut mode = StopMode::Quiesce;
+        let mut is_telemetry = false;
         let (mut status, mut queue_manager, mut connection, mut ignore_state) = (None, None, None, false);
         for parameter in rest {
             let word = parameter.keyword.value();
@@ -338,9 +347,16 @@ impl Resolver {
                     self.check_duplicate(&parameter.keyword, &word);
                     connection = Some(self.single_word(parameter)?);
                 }
+                "CHLTYPE" => {
+                    self.choice(parameter, &["MQTT"])?;
+                    is_telemetry = true;
+                }
                 "IGNSTATE" => ignore_state = self.parse_yes_no(parameter)?,
                 _ => self.report_unknown(Verb::Stop, parameter),
             }
+        }
+        if is_telemetry {
+            return Ok(Command::NoEffect { verb: Verb::Stop, noun: noun.word });
         }
         // By default a channel stays stopped, but a selected instance may restart automatically.
         let all = queue_manager.is_none() && connection.is_none();
