@@ -20,6 +20,7 @@ mod index;
 mod messages;
 mod operation;
 pub(crate) mod pattern;
+pub(crate) mod policy;
 pub(crate) mod problem;
 mod queues;
 mod registry;

@@ -1,14 +1,19 @@
 //! Dry-run and confirmation support shared by destructive commands.
+//!
+//! A command asks if its standard input is a terminal. With `[admin] require_confirmation`, a destructive bulk command
+//! always asks, and fails if it has no terminal.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 
 use anyhow::Context;
 use clap::Args;
 
 use super::http::{OperationError, ServiceArgs};
 use super::response::{self, ResultArgs};
+use crate::schema::policy::CommandPolicy;
 use crate::schema::{Operation, OperationReport};
+use crate::settings::Config;
 
 /// The maximum number of predicted effects shown in a confirmation prompt.
 const SHOWN_LINES_MAX: usize = 20;
@@ -34,7 +39,7 @@ pub(super) struct DryRun {
 /// The `--yes` option of a command that asks for confirmation before a bulk or destructive change.
 #[derive(Debug, Args)]
 pub(super) struct ConfirmArgs {
-    /// Do not ask for confirmation on a terminal
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
 }
@@ -52,25 +57,46 @@ impl DryRunArgs {
 }
 
 impl ConfirmArgs {
-    /// Returns `true` if confirmation is needed: standard input is a terminal and `--yes` was not given.
-    /// Scripts are never prompted.
-    pub(super) fn needs_confirmation(&self) -> bool {
+    /// Returns `true` if standard input is a terminal and `--yes` was not given.
+    pub(super) fn is_interactive(&self) -> bool {
         !self.yes && io::stdin().is_terminal()
+    }
+
+    /// Returns `true` if the service requires confirmation and `--yes` was not given.
+    pub(super) fn is_required_by(&self, service: &ServiceArgs) -> anyhow::Result<bool> {
+        if self.yes {
+            return Ok(false);
+        }
+        let reply = service.get("/policy")?;
+        // An older service has neither the route nor the setting.
+        if reply.status == 404 {
+            return Ok(false);
+        }
+        Ok(response::parse::<CommandPolicy>(&reply.into_success_body()?)?.require_confirmation)
+    }
+
+    /// Returns `true` if a destructive bulk command must ask before it changes a running service.
+    pub(super) fn needs_confirmation(&self, service: &ServiceArgs) -> anyhow::Result<bool> {
+        Ok(self.is_interactive() || self.is_required_by(service)?)
+    }
+
+    /// Like [`Self::needs_confirmation`], for a command that works without the service.
+    pub(super) fn needs_confirmation_offline(&self, config: &Config) -> bool {
+        self.is_interactive() || (!self.yes && config.admin.require_confirmation)
     }
 
     /// Shows what an operation would do, and fails unless the operator agrees.
     pub(super) fn confirm(&self, service: &ServiceArgs, operation: &Operation) -> anyhow::Result<()> {
-        if !self.needs_confirmation() {
-            return Ok(());
-        }
-        match predict(service, operation) {
-            Ok(report) if report.done.is_empty() => Ok(()),
-            Ok(report) => prompt_to_continue(&report.done),
-            Err(error) if error.is::<PredictionUnsupported>() => {
-                prompt_to_continue(&["no name limits this command".to_owned()])
-            }
-            Err(error) => Err(error),
-        }
+        if self.needs_confirmation(service)? { prompt_with_prediction(service, operation) } else { Ok(()) }
+    }
+
+    /// Like [`Self::confirm`], but asks only if the service requires it.
+    pub(super) fn confirm_if_required(
+        &self,
+        service: &ServiceArgs,
+        operation: &Operation,
+    ) -> anyhow::Result<()> {
+        if self.is_required_by(service)? { prompt_with_prediction(service, operation) } else { Ok(()) }
     }
 }
 
@@ -101,20 +127,37 @@ pub(super) fn print_effects(effects: &[String]) -> anyhow::Result<()> {
 
 /// Shows the effects of a command on the terminal, and fails unless the operator agrees.
 pub(super) fn prompt_to_continue(effects: &[String]) -> anyhow::Result<()> {
-    // Prefer the terminal, because standard error may be redirected to a log.
-    let mut terminal: Box<dyn Write> = match File::options().write(true).open("/dev/tty") {
-        Ok(terminal) => Box::new(terminal),
-        Err(_) => Box::new(io::stderr()),
-    };
-    for line in effects.iter().take(SHOWN_LINES_MAX) {
-        writeln!(terminal, "{}", user_input::escape(line))?;
-    }
+    let mut lines = Vec::from_iter(effects.iter().take(SHOWN_LINES_MAX).map(|line| user_input::escape(line)));
     if let Some(more @ 1..) = effects.len().checked_sub(SHOWN_LINES_MAX) {
-        writeln!(terminal, "... and {more} more; --dry-run lists all")?;
+        lines.push(format!("... and {more} more; --dry-run lists all").into());
     }
-    write!(terminal, "Continue? [y/N] ")?;
+    let question = lines.join("\n") + "\nContinue? [y/N] ";
     let mut reply = String::new();
-    io::stdin().read_line(&mut reply).context("cannot read the answer")?;
+    // Prefer the controlling terminal, because standard input may be a pipe and standard error a log.
+    if let Ok(mut terminal) = File::options().read(true).write(true).open("/dev/tty") {
+        terminal.write_all(question.as_bytes())?;
+        BufReader::new(terminal).read_line(&mut reply).context("cannot read the answer")?;
+    } else if io::stdin().is_terminal() {
+        io::stderr().write_all(question.as_bytes())?;
+        io::stdin().read_line(&mut reply).context("cannot read the answer")?;
+    } else {
+        _ = writeln!(io::stderr(), "{}", lines.join("\n"));
+        anyhow::bail!(
+            "nothing was changed: this gateway has [admin] require_confirmation, and there is no terminal to ask on; \
+             add --yes to proceed"
+        );
+    }
     anyhow::ensure!(["y", "yes"].contains(&&*reply.trim().to_lowercase()), "cancelled; nothing was changed");
     Ok(())
+}
+
+fn prompt_with_prediction(service: &ServiceArgs, operation: &Operation) -> anyhow::Result<()> {
+    match predict(service, operation) {
+        Ok(report) if report.done.is_empty() => Ok(()),
+        Ok(report) => prompt_to_continue(&report.done),
+        Err(error) if error.is::<PredictionUnsupported>() => {
+            prompt_to_continue(&["no name limits this command".to_owned()])
+        }
+        Err(error) => Err(error),
+    }
 }

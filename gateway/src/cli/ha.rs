@@ -152,7 +152,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             if dry_run.is_on {
                 return destructive::print_effects(&[plan.predict()]);
             }
-            if !plan.is_done && confirm.needs_confirmation() {
+            if !plan.is_done && confirm.needs_confirmation_offline(&config) {
                 destructive::prompt_to_continue(&[plan.predict()])?;
                 // An older node may have started while the prompt was waiting.
                 plan = upgrade::Plan::check(&config, &database)?;
@@ -178,7 +178,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             if dry_run.is_on {
                 return destructive::print_effects(&[discard.predict()]);
             }
-            if confirm.needs_confirmation() {
+            if confirm.needs_confirmation_offline(&config) {
                 destructive::prompt_to_continue(&[discard.predict()])?;
             }
             ("ha-discard", discard.run(&config, &database)?)
@@ -195,7 +195,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             return destructive::print_effects(&predict_accept_restore(&config, &database)?);
         }
         HaCommand::Restored { confirm, .. } => {
-            if confirm.needs_confirmation() {
+            if confirm.needs_confirmation_offline(&config) {
                 destructive::prompt_to_continue(&predict_accept_restore(&config, &database)?)?;
             }
             ("ha-restored", accept_restore(&config, &database)?)

@@ -21,6 +21,8 @@ section! {
         client_ca_file: Option<PathBuf> = None;
         /// Whether the listener serves the web console at /console/.
         console: bool = true;
+        /// Whether destructive bulk commands need `--yes` or an answer on the terminal, even in a script.
+        require_confirmation: bool = false;
         /// Address of a second listener that serves only health checks and metrics. If empty, there is none.
         monitoring_listen: Option<SocketAddr> = None;
         /// Maximum number of concurrent connections; further connections wait.

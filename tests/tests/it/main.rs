@@ -26,6 +26,7 @@ mod clusters;
 mod code_pages;
 mod command_line;
 mod configuration;
+mod confirmation;
 mod console;
 mod counters;
 mod damaged;

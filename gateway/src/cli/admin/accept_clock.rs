@@ -32,7 +32,7 @@ pub(in crate::cli) struct AcceptClockArgs {
 }
 
 pub(in crate::cli) fn run(args: &AcceptClockArgs) -> anyhow::Result<()> {
-    if args.dry_run || args.confirm.needs_confirmation() {
+    if args.dry_run || args.confirm.needs_confirmation(&args.service)? {
         let health: HealthReport = response::parse(&args.service.get_json("/health")?)?;
         anyhow::ensure!(
             health.clock_jump_s != 0,

@@ -33,6 +33,29 @@ pub(in crate::cli) struct Selection {
     pub(super) output: ResultArgs,
 }
 
+/// An action on devices.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Action<'a> {
+    /// A past participle, such as "paused".
+    verb: &'a str,
+    /// Whether it can lose or duplicate messages, or stops them from reaching devices.
+    is_destructive: bool,
+}
+
+impl<'a> Action<'a> {
+    pub(super) fn harmless(verb: &'a str) -> Self {
+        Self { verb, is_destructive: false }
+    }
+
+    pub(super) fn destructive(verb: &'a str) -> Self {
+        Self { verb, is_destructive: true }
+    }
+
+    pub(super) fn verb(self) -> &'a str {
+        self.verb
+    }
+}
+
 /// The results of an action on several devices.
 #[derive(Default)]
 pub(super) struct BulkOutcome {
@@ -43,24 +66,23 @@ pub(super) struct BulkOutcome {
 }
 
 impl Selection {
-    /// Applies `operation` to each selected device. A failure for one device does not stop the others. `verb` is a
-    /// past participle, such as "paused".
+    /// Applies `operation` to each selected device. A failure for one device does not stop the others.
     pub(super) fn apply_to_each(
         &self,
-        verb: &str,
+        action: Action<'_>,
         operation: impl Fn(String) -> Operation,
     ) -> anyhow::Result<()> {
-        let Some(DeviceList { devices, .. }) = self.read_devices(verb, ListPurpose::Select, &[])? else {
+        let Some(DeviceList { devices, .. }) = self.read_devices(action, ListPurpose::Select, &[])? else {
             return Ok(());
         };
-        self.finish(verb, self.apply_in_batches(&devices, operation)?)
+        self.finish(action.verb, self.apply_in_batches(&devices, operation)?)
     }
 
     /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
     /// service cannot predict the outcome.
     pub(super) fn read_devices(
         &self,
-        verb: &str,
+        action: Action<'_>,
         purpose: ListPurpose,
         group_columns: &[String],
     ) -> anyhow::Result<Option<DeviceList>> {
@@ -70,7 +92,7 @@ impl Selection {
         let health_check = self.output.service.get("/healthz");
         if !self.dry_run {
             health_check?;
-            return announce(&self.output.service, &self.selector, &list.devices, verb, &self.confirm)
+            return announce(&self.output.service, &self.selector, &list.devices, action, &self.confirm)
                 .map(|()| Some(list));
         }
         let probe = Operation::EnrolDevices { devices: Vec::new() };
@@ -209,27 +231,32 @@ impl Selection {
     }
 }
 
-/// Shows how many devices are selected. On a terminal, asks for confirmation if they were found by a search.
+/// Shows how many devices are selected, and asks for confirmation if that is needed.
 pub(super) fn announce(
     service: &ServiceArgs,
     selector: &DeviceSelector,
     devices: &[ListedDevice],
-    verb: &str,
+    action: Action<'_>,
     confirm: &ConfirmArgs,
 ) -> anyhow::Result<()> {
     let names = match devices {
         [] => return Ok(()),
-        _ if devices.len() <= LISTED_DEVICES_MAX && !selector.is_search() => return Ok(()),
         [(first, _), (second, _), _, .., (last, _)] => format!("{first}, {second}, ... {last}"),
         few => Vec::from_iter(few.iter().map(|(name, _)| name.as_str())).join(", "),
     };
-    let line = format!("{} will be {verb}: {names}", count(devices.len(), "device"));
-    if selector.is_search() && confirm.needs_confirmation() {
+    let line = format!("{} will be {}: {names}", count(devices.len(), "device"), action.verb);
+    // A file counts even if it lists one device, so that a script does not depend on the length of its list.
+    let is_bulk = selector.only_name().is_none();
+    if (selector.is_search() && confirm.is_interactive())
+        || (action.is_destructive && is_bulk && confirm.is_required_by(service)?)
+    {
         let waiting =
             format!("waiting for this selection: {}", count(count_waiting(service, devices)?, "message"));
         return destructive::prompt_to_continue(&[line, waiting]);
     }
-    _ = writeln!(io::stderr(), "{line}");
+    if devices.len() > LISTED_DEVICES_MAX || selector.is_search() {
+        _ = writeln!(io::stderr(), "{line}");
+    }
     Ok(())
 }
 

@@ -220,7 +220,11 @@ impl ActionArgs {
         // The copies of a group message share its MsgId, so one id can select many letters.
         if found.total > self.filter.ids.len() as u64 && !self.output.dry_run {
             let line = format!("{} will be {verb}", count(found.total, "dead letter"));
-            if self.confirm.needs_confirmation() { prompt_to_continue(&[line])? } else { eprintln!("{line}") }
+            if self.confirm.needs_confirmation(service)? {
+                prompt_to_continue(&[line])?
+            } else {
+                eprintln!("{line}")
+            }
         }
         note_remote_letters(&found);
         Ok(found)

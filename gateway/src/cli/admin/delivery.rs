@@ -7,7 +7,7 @@ use mq_wire::MsgId;
 use mqe::area::CopyState;
 
 use super::pages::PagedList;
-use crate::cli::destructive::DryRunArgs;
+use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::http::ServiceArgs;
 use crate::cli::response::{self, ListFormat, ListingArgs};
 use crate::cli::table::{format_pairs, time_and_age};
@@ -65,6 +65,8 @@ pub(in crate::cli) struct CancelArgs {
     #[arg(value_name = "MSGID", value_parser = parse_msg_id)]
     msg_id: MsgId,
     #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
     output: DryRunArgs,
 }
 
@@ -99,10 +101,16 @@ pub(in crate::cli) fn show(
     devices.print(output.format)
 }
 
-pub(in crate::cli) fn cancel(CancelArgs { msg_id, output }: &CancelArgs) -> anyhow::Result<()> {
+pub(in crate::cli) fn cancel(CancelArgs { msg_id, confirm, output }: &CancelArgs) -> anyhow::Result<()> {
     let (operation, service) =
         (Operation::CancelMessage { message_id: msg_id.to_string() }, &output.result.service);
     let too_late = DeviceList { service, msg_id: *msg_id, state: Some("too_late"), limit: None };
+    if !output.dry_run && confirm.is_required_by(service)? {
+        let report: DeliveryReport = response::parse(&service.get_json(&too_late.report_path())?)?;
+        if report.copies > 1 || report.state == "copying" {
+            confirm.confirm(service, &operation)?;
+        }
+    }
     if output.result.json && !output.dry_run {
         service.post_operation(&operation)?;
         return too_late.print_with_report("too_late");

@@ -5,7 +5,7 @@ mod show;
 
 use clap::{Args, Subcommand};
 
-use super::bulk::Selection;
+use super::bulk::{Action, Selection};
 use crate::cli::response::ResultArgs;
 use crate::schema::Operation;
 pub(super) use list::parse_seconds;
@@ -50,12 +50,12 @@ pub(in crate::cli) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
         DevicesCommand::List(args) => list::run(args),
         DevicesCommand::Show(args) => show::run(args),
         DevicesCommand::Purge(devices) => {
-            devices.apply_to_each("purged", |device| Operation::PurgeDevice { device })
+            devices.apply_to_each(Action::destructive("purged"), |device| Operation::PurgeDevice { device })
         }
         DevicesCommand::Registry(command) => super::registry::run(command),
         DevicesCommand::Move(args) => super::move_device::run(args),
         DevicesCommand::Add(devices) => {
-            devices.apply_to_each("added", |device| Operation::AddDevice { device })
+            devices.apply_to_each(Action::harmless("added"), |device| Operation::AddDevice { device })
         }
     }
 }

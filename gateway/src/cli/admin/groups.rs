@@ -8,8 +8,8 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use mqe::DeviceName;
 
-use super::bulk::announce;
-use super::device_list::{self, GroupLists, ListPurpose};
+use super::bulk::{Action, announce};
+use super::device_list::{ColumnArgs, GroupLists, ListPurpose};
 use super::pages::PagedList;
 use super::selector::DeviceSelector;
 use crate::cli::destructive::{self, ConfirmArgs, DryRunArgs};
@@ -120,16 +120,17 @@ pub(super) fn perform(service: &ServiceArgs, operations: &[Operation]) -> anyhow
 }
 
 impl ChangeArgs {
-    fn read(&self, verb: &str) -> anyhow::Result<GroupLists> {
-        let devices = self.selector.select(&self.output.result.service, ListPurpose::Select, &[])?.devices;
+    fn read(&self, is_member: bool) -> anyhow::Result<GroupLists> {
+        let service = &self.output.result.service;
+        let devices = self.selector.select(service, ListPurpose::Select, &[])?.devices;
         if !self.output.dry_run {
-            announce(
-                &self.output.result.service,
-                &self.selector,
-                &devices,
-                &format!("{verb} group {}", self.group.group_name()),
-                &self.confirm,
-            )?;
+            let verb = format!(
+                "{} group {}",
+                if is_member { "added to" } else { "removed from" },
+                self.group.group_name()
+            );
+            let action = if is_member { Action::harmless(&verb) } else { Action::destructive(&verb) };
+            announce(service, &self.selector, &devices, action, &self.confirm)?;
         }
         Ok(BTreeMap::from([(self.group, devices.into_iter().map(|(name, _)| name).collect())]))
     }

@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::Args;
 use mqe::area::Role;
 
-use super::bulk::{BulkOutcome, Selection};
+use super::bulk::{Action, BulkOutcome, Selection};
 use super::device_list::ListPurpose;
 use super::selector::{find_names, mq_name};
 use crate::cli::destructive;
@@ -81,7 +81,9 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
         None if args.wait == 0 => "told to stay at this gateway".to_owned(),
         None => "kept at this gateway".to_owned(),
     };
-    let Some(list) = selection.read_devices(&verb, ListPurpose::Select, &[])? else { return Ok(()) };
+    let Some(list) = selection.read_devices(Action::destructive(&verb), ListPurpose::Select, &[])? else {
+        return Ok(());
+    };
     let mut outcome = selection.apply_in_batches(&list.devices, operation)?;
     if waits {
         wait_for_all(args, &mut outcome)

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use super::bulk::{self, LISTED_DEVICES_MAX, Selection};
+use super::bulk::{self, Action, LISTED_DEVICES_MAX, Selection};
 use super::device_list::{DeviceList, GroupLists, ListPurpose};
 use super::groups;
 use crate::cli::destructive;
@@ -114,33 +114,44 @@ pub(in crate::cli) struct TokenArgs {
 pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
     match *command {
         RegistryCommand::Enrol { ref tokens, ref group_column } => {
-            tokens.issue("enrolled", group_column, |devices| Operation::EnrolDevices { devices })
+            tokens.issue(Action::harmless("enrolled"), group_column, |devices| Operation::EnrolDevices {
+                devices,
+            })
         }
         RegistryCommand::ImportPasswords(ref import) => import.run(),
         RegistryCommand::Rotate { ref tokens, at_once } => {
-            tokens.issue("given new tokens", &[], |devices| Operation::RotateTokens { devices, at_once })
+            let verb = "given new tokens";
+            let action = if at_once { Action::destructive(verb) } else { Action::harmless(verb) };
+            tokens.issue(action, &[], |devices| Operation::RotateTokens { devices, at_once })
         }
         RegistryCommand::Revoke(ref devices) => {
-            devices.apply_to_each("revoked", |device| Operation::RevokeDevice { device })
+            devices.apply_to_each(Action::destructive("revoked"), |device| Operation::RevokeDevice { device })
         }
         RegistryCommand::Disable { ref devices, intake } => {
-            devices.apply_to_each("disabled", |device| Operation::DisableDevice { device, intake })
+            devices.apply_to_each(Action::destructive("disabled"), |device| Operation::DisableDevice {
+                device,
+                intake,
+            })
         }
         RegistryCommand::Enable(ref devices) => {
-            devices.apply_to_each("enabled", |device| Operation::EnableDevice { device })
+            devices.apply_to_each(Action::harmless("enabled"), |device| Operation::EnableDevice { device })
         }
         RegistryCommand::Pause(ref devices) => {
-            devices.apply_to_each("paused", |device| Operation::PauseDevice { device })
+            devices.apply_to_each(Action::destructive("paused"), |device| Operation::PauseDevice { device })
         }
         RegistryCommand::Resume(ref devices) => {
-            devices.apply_to_each("resumed", |device| Operation::ResumeDevice { device })
+            devices.apply_to_each(Action::harmless("resumed"), |device| Operation::ResumeDevice { device })
         }
         RegistryCommand::Reset(ref devices) => {
-            devices.apply_to_each("reset", |device| Operation::ResetDevice { device })
+            devices.apply_to_each(Action::destructive("reset"), |device| Operation::ResetDevice { device })
         }
         RegistryCommand::Remove { ref devices, mode, force } => {
             let verb = if mode == RemoveMode::Drain { "set to drain and be removed" } else { "removed" };
-            devices.apply_to_each(verb, |device| Operation::RemoveDevice { device, mode, force })
+            devices.apply_to_each(Action::destructive(verb), |device| Operation::RemoveDevice {
+                device,
+                mode,
+                force,
+            })
         }
     }
 }
@@ -148,11 +159,11 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 impl TokenArgs {
     fn issue(
         &self,
-        verb: &str,
+        action: Action<'_>,
         group_columns: &[String],
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
-        let Some(list) = self.devices.read_devices(verb, ListPurpose::SetTokens, group_columns)? else {
+        let Some(list) = self.devices.read_devices(action, ListPurpose::SetTokens, group_columns)? else {
             return Ok(());
         };
         let (DeviceList { devices: lines, groups }, service) = (list, &self.devices.output.service);
@@ -221,7 +232,7 @@ impl TokenArgs {
         }
         if !self.devices.output.json && applied > LISTED_DEVICES_MAX {
             let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
-            eprintln!("{applied} devices are {verb}{}", file.unwrap_or_default());
+            eprintln!("{applied} devices are {}{}", action.verb(), file.unwrap_or_default());
             let mut warnings =
                 devices.iter().filter_map(|token| Some((&token.device, long_name_warning(&token.device)?)));
             if let Some((device, warning)) = warnings.next() {

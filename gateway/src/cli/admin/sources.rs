@@ -106,8 +106,13 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
     };
     let SourceSelection { name, confirm, output, .. } = selection;
     let operation = Operation::Source { name: name.clone(), act, new_queue_manager, outbox };
-    if name.is_none() && !output.dry_run && matches!(act, SourceAct::Stop | SourceAct::Pause) {
-        confirm.confirm(&output.result.service, &operation)?;
+    if name.is_none() && !output.dry_run {
+        if matches!(act, SourceAct::Stop | SourceAct::Pause) {
+            confirm.confirm(&output.result.service, &operation)?;
+        } else if new_queue_manager || outbox.is_some() {
+            // These options decide about the messages in doubt of every source.
+            confirm.confirm_if_required(&output.result.service, &operation)?;
+        }
     }
     output.operate(&operation)
 }

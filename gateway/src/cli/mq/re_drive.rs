@@ -6,6 +6,7 @@ use mq_wire::{MsgId, QMgrName, QName};
 
 use super::connect::{ADMIN_CHANNEL, ToolConnectArgs};
 use crate::cli::block_on;
+use crate::cli::destructive::{ConfirmArgs, prompt_to_continue};
 use crate::dead_letters::{Settings, Table, run_handler};
 
 #[derive(Debug, Args)]
@@ -39,12 +40,25 @@ pub(in crate::cli) struct ReDriveArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
     connect: ToolConnectArgs,
 }
 
 pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
     let table = Table::for_re_drive(&args.patterns)
         .map_err(|error| anyhow::anyhow!("--where {:?}: {error}", args.patterns))?;
+    // A queue manager that is reached through a channel has no policy, and neither has a service that is not running.
+    if !args.dry_run
+        && args.id.is_none()
+        && let Some(service) =
+            args.connect.preferred_service().filter(|service| service.get("/healthz").is_ok())
+        && args.confirm.is_required_by(service)?
+    {
+        prompt_to_continue(&[
+            "every dead letter that matches will be retried; --dry-run counts them".to_owned()
+        ])?;
+    }
     let settings = Settings {
         table,
         dry_run: args.dry_run,

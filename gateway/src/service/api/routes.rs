@@ -18,6 +18,7 @@ use crate::admin::{AdminService, ApiBuilder, RequestContext};
 use crate::audit::action_and_details;
 use crate::clock;
 use crate::core::{Core, MessageOwner};
+use crate::schema::policy::CommandPolicy;
 use crate::schema::{
     BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DevicePage, DeviceQuery, HaReport,
     HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest,
@@ -37,6 +38,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
     api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha);
     api.get("/peers", "peers", "List the gateways to which devices can move", peers);
+    api.get("/policy", "policy", "Get the rules that commands follow for this gateway", policy);
     api.get("/sources", "sources", "List sources and outboxes", sources);
     super::exits::routes(api);
     super::connection::routes(api);
@@ -113,6 +115,10 @@ async fn ha(context: Context, _: NoParams, _: NoParams) -> Response<HaReport> {
 
 async fn peers(context: Context, _: NoParams, _: NoParams) -> Response<Vec<String>> {
     Ok(context.backend.config().await.peers.iter().map(|peer| peer.name.to_string()).collect())
+}
+
+async fn policy(context: Context, _: NoParams, _: NoParams) -> Response<CommandPolicy> {
+    Ok(CommandPolicy { require_confirmation: context.backend.config().await.admin.require_confirmation })
 }
 
 async fn sources(context: Context, _: NoParams, _: NoParams) -> Response<Vec<SourceReport>> {
