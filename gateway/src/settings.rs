@@ -40,7 +40,7 @@ use toml::de::{DeTable, DeValue};
 
 pub use admin::Admin;
 pub use class::{Destinations, DeviceClass};
-pub(crate) use group::{GroupSection, InvalidGroupName, group_address};
+pub(crate) use group::{GroupSection, InvalidGroupName, group_address, group_or_class_address};
 pub use ha::Ha;
 pub use listener::DeviceListener;
 pub use nearest::{nearest, suggestion};

@@ -24,7 +24,7 @@ section! {
 /// The error for an invalid group name. It omits the text, which may be a cell with a secret.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a group name has 1 to {NAME_BYTES_MAX} of the characters A-Z a-z 0-9 . _ and starts with a letter or digit"
+    "a group name has 1 to {NAME_BYTES_MAX} of the characters A-Z a-z 0-9 . _ - : and starts with a letter or digit"
 )]
 pub(crate) struct InvalidGroupName;
 
@@ -37,7 +37,14 @@ pub(crate) fn group_address(name: &str) -> Result<DeviceName, InvalidGroupName> 
     let is_valid = name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && !name.contains(['%', ' ']);
-    DeviceName::of_class(name).ok().filter(|_| is_valid).ok_or(InvalidGroupName)
+    if is_valid { group_or_class_address(name) } else { Err(InvalidGroupName) }
+}
+
+/// Like [`group_address`], but by the rules for classes, which allow more. As in a device's id, each `-` and `:`
+/// stands for `_`, because MQ names have neither.
+pub(crate) fn group_or_class_address(name: &str) -> Result<DeviceName, InvalidGroupName> {
+    let name = name.strip_prefix('/').unwrap_or(name);
+    DeviceName::of_class(&name.replace(['-', ':'], "_")).map_err(|_| InvalidGroupName)
 }
 
 impl Setting for Option<DevicePattern> {
@@ -55,7 +62,8 @@ impl Config {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
             let defaults =
                 GroupSection { senders: self.devices.group_senders.clone(), ..GroupSection::default() };
-            let group = read_with_defaults(defaults, keys, source);
+            let mut group = read_with_defaults(defaults, keys, source);
+            group.name = group.name.replace(['-', ':'], "_");
             match self.group_problem(&group) {
                 Some(problem) => source.problem(table.span(), problem),
                 None => self.groups.push(group),

@@ -75,6 +75,26 @@ fn overlapping_groups_reach_every_protocol() {
 }
 
 #[test]
+fn inventory_is_read_without_editing() {
+    let gateway = start(&[DEVICES, "[[group]]\nname = 'north-east'\npattern = 'VAN*'\n"]);
+    let write = |name, text| fs::write(gateway.folder().join(name), text).unwrap();
+    write("list.csv", "device_id,device_name,model\nt-1,Front,TX-300\nt-2,Back,TX-300\n");
+    write("list.json", r#"[{"deviceId": "t-3", "name": "Yard", "model": "TX-300"}]"#);
+    fails(&gateway, "devices add --file list.csv", "choose one with --name-column");
+    for (file, heading) in [("list.csv", "device_id"), ("list.json", "deviceId")] {
+        fails(&gateway, &format!("devices add --file {file} --name-column serial"), "`serial`");
+        let options = format!("--file {file} --name-column {heading}");
+        fails(&gateway, &format!("devices enrol {options} --token-column key"), "`key`");
+        succeeds(&gateway, &format!("devices add {options}"), "");
+        succeeds(&gateway, &format!("groups import {options} --group-column model"), "group TX_300");
+    }
+    assert_eq!(members(&gateway, "TX-300"), ["t_1", "t_2", "t_3"]);
+    succeeds(&gateway, "devices pause --group TX-300", "3 devices paused");
+    succeeds(&gateway, "send /north-east PRICES --empty", "at /north_east");
+    assert_eq!(members(&gateway, "north_east"), ["VAN1"]);
+}
+
+#[test]
 fn bad_changes_are_refused_whole() {
     let gateway = start(&[DEVICES, NORTH, SHOPS]);
     for (command, error) in [
@@ -83,7 +103,7 @@ fn bad_changes_are_refused_whole() {
         ("add all VAN1", "always has every device"),
         ("add North VAN1", "only in case from /north"),
         ("add north van1", "did you mean VAN1?"),
-        ("add north-east VAN1", "a group name has"),
+        ("add north+east VAN1", "a group name has"),
         ("remove north SHOPN1", "because it matches SHOPN*"),
         ("remove nroth VAN1", "north"),
         ("show south", "does not match any class or group"),

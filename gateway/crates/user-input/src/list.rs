@@ -53,6 +53,47 @@ pub struct List {
     pub note: Option<String>,
 }
 
+/// The headings that the user has chosen with `--name-column` and `--token-column`. They replace the usual ones.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Headings<'a> {
+    name: Option<&'a str>,
+    token: Option<&'a str>,
+    /// Whether the command has those options.
+    can_choose: bool,
+}
+
+impl<'a> Headings<'a> {
+    /// Creates the headings for a command that has the options.
+    pub fn chosen(name: Option<&'a str>, token: Option<&'a str>) -> Self {
+        Self { name, token, can_choose: true }
+    }
+
+    /// Returns the indexes of the headings that could label the device name column.
+    pub fn name_columns(self, headings: &[impl AsRef<str>]) -> Vec<usize> {
+        let Some(name) = self.name else { return name_columns(headings) };
+        (0..headings.len()).filter(|at| is_same_heading(name, headings[*at].as_ref())).collect()
+    }
+
+    /// Returns `true` if a heading labels the token column.
+    pub fn is_token(self, heading: &str) -> bool {
+        self.token.map_or_else(|| is_token_heading(heading), |token| is_same_heading(token, heading))
+    }
+
+    /// Returns a chosen heading that is not among `headings`.
+    pub fn missing(self, headings: &[impl AsRef<str>]) -> Option<&'a str> {
+        let is_missing =
+            |chosen: &&str| !headings.iter().any(|heading| is_same_heading(chosen, heading.as_ref()));
+        [self.name, self.token].into_iter().flatten().find(is_missing)
+    }
+
+    /// Returns the end of the remedy for two columns that `option` could choose between.
+    pub fn advice(self, option: &str) -> String {
+        if self.can_choose { format!(", or choose one with {option}") } else { String::new() }
+    }
+}
+
 struct Row {
     line: usize,
     cells: Vec<String>,
@@ -73,7 +114,7 @@ pub fn parse<D: Hash + Eq>(
     device: impl Fn(&str) -> Option<D>,
     check_token: impl Fn(&str) -> Result<(), String>,
 ) -> Result<List, CappedErrors> {
-    parse_with_columns(file, text, device, check_token, |_, _| {})
+    parse_with_columns(file, text, Headings::default(), device, check_token, |_, _| {})
 }
 
 /// Like [`parse`], but also calls `on_row` for each device of a list with a header. It gets the heading and the
@@ -82,6 +123,7 @@ pub fn parse<D: Hash + Eq>(
 pub fn parse_with_columns<D: Hash + Eq>(
     file: impl Display,
     text: &str,
+    headings: Headings<'_>,
     device: impl Fn(&str) -> Option<D>,
     check_token: impl Fn(&str) -> Result<(), String>,
     mut on_row: impl FnMut(&Entry, Vec<(&str, &str)>),
@@ -90,7 +132,12 @@ pub fn parse_with_columns<D: Hash + Eq>(
     let fail =
         |(line, problem): (usize, ListError)| CappedErrors::from_iter([at(line, &problem.to_string())]);
     let (text, declared) = without_comments(text).map_err(fail)?;
-    let header = find_header(&text, declared, &device).map_err(fail)?;
+    let header = find_header(&text, declared, headings, &device).map_err(fail)?;
+    if let Some(heading) = headings.missing(header.as_ref().map_or(&[][..], |header| &header.row.cells)) {
+        return Err(CappedErrors::from_iter([format!(
+            "{file} has no header row with the column `{heading}`"
+        )]));
+    }
     let separator =
         header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess_separator(&text));
     let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
@@ -180,8 +227,8 @@ enum ListError {
     LineTooLong,
     #[error("a list can have at most {DEVICES_MAX} devices")]
     TooManyDevices,
-    #[error("columns {one} and {other} could both be the {column_kind}; rename one")]
-    AmbiguousColumns { one: usize, other: usize, column_kind: &'static str },
+    #[error("columns {one} and {other} could both be the {column_kind}; rename one{advice}")]
+    AmbiguousColumns { one: usize, other: usize, column_kind: &'static str, advice: String },
     #[error("not a valid device name{reason}")]
     InvalidName { reason: String },
     #[error("not a valid device name{reason}; if this is a title or heading, {ADD_HEADER}")]
@@ -270,6 +317,10 @@ fn normalize_heading(cell: &str) -> String {
     cell.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
+fn is_same_heading(one: &str, other: &str) -> bool {
+    normalize_heading(one) == normalize_heading(other)
+}
+
 fn has_digit(cell: &str) -> bool {
     cell.bytes().any(|byte| byte.is_ascii_digit())
 }
@@ -319,12 +370,8 @@ fn have_same_pattern(name: &str, token: &str) -> bool {
 }
 
 impl Row {
-    fn name_columns(&self) -> Vec<usize> {
-        name_columns(&self.cells)
-    }
-
-    fn token_columns(&self) -> Vec<usize> {
-        (0..self.cells.len()).filter(|at| is_token_heading(&self.cells[*at])).collect()
+    fn token_columns(&self, headings: Headings<'_>) -> Vec<usize> {
+        (0..self.cells.len()).filter(|at| headings.is_token(&self.cells[*at])).collect()
     }
 
     fn cell(&self, column: usize) -> Option<&str> {
@@ -337,6 +384,7 @@ impl Row {
 fn find_header<D: Eq>(
     text: &str,
     declared: Option<char>,
+    headings: Headings<'_>,
     device: impl Fn(&str) -> Option<D>,
 ) -> Result<Option<Header>, (usize, ListError)> {
     let is_name = |cell: &str| device(without_text_mark(cell)).is_some();
@@ -353,18 +401,24 @@ fn find_header<D: Eq>(
         let is_header = move |row: &Row| {
             // Blanks also separate the words of a title, so a blank-separated header needs more evidence.
             let is_plausible = separator != ' '
-                || (row.cells.len() == 2 && row.token_columns().len() == 1)
+                || (row.cells.len() == 2 && row.token_columns(headings).len() == 1)
                 || is_aligned(row);
-            is_plausible && !has_digit(&row.cells[0]) && !row.name_columns().is_empty()
+            let may_be_data = has_digit(&row.cells[0]) && headings.name.is_none();
+            is_plausible && !may_be_data && !headings.name_columns(&row.cells).is_empty()
         };
         rows(text, separator).take(HEADER_SEARCH_ROWS_MAX).filter(is_header).map(move |row| (row, separator))
     });
     let best = candidates.max_by_key(|(row, _)| (row.cells.len(), std::cmp::Reverse(row.line)));
     let Some((row, separator)) = best else { return Ok(None) };
-    let (mut names, tokens) = (row.name_columns(), row.token_columns());
+    let mut names = headings.name_columns(&row.cells);
+    let tokens = row.token_columns(headings);
     let first = rows(text, separator).find(|other| other.line > row.line);
     // If the name column seems to hold row numbers, also consider the fallback headings.
-    if first.as_ref().is_some_and(|first| names.iter().all(|at| matches!(first.cell(*at), Some("0" | "1")))) {
+    if headings.name.is_none()
+        && first
+            .as_ref()
+            .is_some_and(|first| names.iter().all(|at| matches!(first.cell(*at), Some("0" | "1"))))
+    {
         let others = (0..row.cells.len())
             .filter(|at| !names.contains(at) && is_one_of(OTHER_NAME_HEADINGS, &row.cells[*at]));
         names.extend(others.collect::<Vec<_>>());
@@ -385,10 +439,15 @@ fn find_header<D: Eq>(
             names = vec![if is_one_of("id", &row.cells[other]) { other } else { one }];
         }
     }
-    for (columns, label) in [(&names, "device name"), (&tokens, "token")] {
+    for (columns, column_kind, option) in
+        [(&names, "device name", "--name-column"), (&tokens, "token", "--token-column")]
+    {
         if let [one, other, ..] = columns[..] {
             let (one, other) = (one + 1, other + 1);
-            return Err((row.line, ListError::AmbiguousColumns { one, other, column_kind: label }));
+            return Err((
+                row.line,
+                ListError::AmbiguousColumns { one, other, column_kind, advice: headings.advice(option) },
+            ));
         }
     }
     let is_data = |title: &Row| {

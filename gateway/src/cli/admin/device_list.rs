@@ -3,15 +3,16 @@
 
 mod group_columns;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Display;
 use std::path::Path;
 
 use anyhow::Context;
+use clap::Args;
 use mqe::DeviceId;
 use serde_json::Value;
 use user_input::CappedErrors;
-use user_input::list::{self, Entry};
+use user_input::list::{self, Entry, Headings};
 
 use crate::device::token_digest;
 use crate::schema::human;
@@ -39,16 +40,50 @@ pub(super) struct DeviceList {
     pub(super) groups: GroupLists,
 }
 
+/// The options that choose the columns of a device list.
+#[derive(Debug, Args)]
+pub(super) struct ColumnArgs {
+    /// Heading or JSON key of the file's device names [default: a usual one, such as name or id]
+    #[arg(long, value_name = "HEADING", requires = "file")]
+    name_column: Option<String>,
+    /// Heading or JSON key of the file's tokens [default: a usual one, such as token]
+    #[arg(long, value_name = "HEADING", requires = "file")]
+    token_column: Option<String>,
+}
+
+impl ColumnArgs {
+    /// Like [`read`], with the chosen columns.
+    pub(super) fn read(
+        &self,
+        file: &Path,
+        purpose: ListPurpose,
+        group_columns: &[String],
+    ) -> anyhow::Result<DeviceList> {
+        let headings = Headings::chosen(self.name_column.as_deref(), self.token_column.as_deref());
+        read_with_headings(file, purpose, headings, group_columns)
+    }
+}
+
 /// Reads a device list, with the groups in the columns that have these headings.
 pub(super) fn read(
     file: &Path,
     purpose: ListPurpose,
     group_columns: &[String],
 ) -> anyhow::Result<DeviceList> {
+    read_with_headings(file, purpose, Headings::default(), group_columns)
+}
+
+fn read_with_headings(
+    file: &Path,
+    purpose: ListPurpose,
+    headings: Headings<'_>,
+    group_columns: &[String],
+) -> anyhow::Result<DeviceList> {
     let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
     let text = text.with_context(|| format!("cannot read {}", file.display()))?;
     let mut columns = GroupColumns::new(group_columns);
-    let devices = parse(file.display(), &text, purpose, &mut columns).context("no changes were made")?;
+    let devices =
+        parse(file.display(), &text, purpose, headings, &mut columns).context("no changes were made")?;
     if let Some(heading) = columns.unused_heading().filter(|_| purpose == ListPurpose::SetTokens) {
         let file = file.display();
         eprintln!(
@@ -63,16 +98,17 @@ fn parse(
     file: impl Display,
     text: &str,
     purpose: ListPurpose,
+    headings: Headings<'_>,
     columns: &mut GroupColumns<'_>,
 ) -> anyhow::Result<Vec<ListedDevice>> {
     let sets_tokens = purpose == ListPurpose::SetTokens;
     let is_json = text.trim_start().starts_with(['[', '{']);
     let entries = if is_json {
-        parse_json(&file, text, columns)?
+        parse_json(&file, text, purpose, headings, columns)?
     } else {
         let check_token = |token: &str| token_digest(token).map(drop).map_err(|error| error.to_string());
         let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
-        let list = list::parse_with_columns(&file, text, device, check_token, |entry, cells| {
+        let list = list::parse_with_columns(&file, text, headings, device, check_token, |entry, cells| {
             columns.add_row(format_args!("{file}:{}", entry.line), &entry.name, cells);
         })?;
         list.note.iter().for_each(|note| eprintln!("{note}"));
@@ -111,7 +147,13 @@ fn parse(
 
 /// Parses one or more JSON documents, each of which is a device, an array of devices, or an object that wraps
 /// such an array. The `line` of an entry is its position in the list.
-fn parse_json(file: impl Display, text: &str, columns: &mut GroupColumns<'_>) -> anyhow::Result<Vec<Entry>> {
+fn parse_json(
+    file: impl Display,
+    text: &str,
+    purpose: ListPurpose,
+    headings: Headings<'_>,
+    columns: &mut GroupColumns<'_>,
+) -> anyhow::Result<Vec<Entry>> {
     let (mut devices, mut has_next_page) = (Vec::new(), false);
     for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
         // Omit the parser's message, because it may quote a value from the file.
@@ -120,19 +162,29 @@ fn parse_json(file: impl Display, text: &str, columns: &mut GroupColumns<'_>) ->
         let is_error = ["error", "message", "errorMessage"].iter().any(|key| document[key].is_string());
         anyhow::ensure!(!is_error, "{file} looks like an error response, not a list of devices");
         has_next_page = NEXT_PAGE_KEYS.iter().any(|key| document[key].is_string() || document[key] == true);
-        devices.extend(extract_devices(document));
+        devices.extend(extract_devices(document, headings));
     }
     if has_next_page {
         eprintln!(
             "warning: {file} ends with a page that is not the last; append the further pages to get all devices"
         );
     }
-    if let Some((key, _)) = devices.first().map(name_keys).unwrap_or_default().first() {
+    let is_removed = |device: &Value| purpose == ListPurpose::Select && is_removed_device(device);
+    if let count @ 1.. = devices.iter().filter(|device| is_removed(device)).count() {
+        eprintln!("{file}: skipped {}", human::count(count, "removed device"));
+    }
+    let keys = BTreeSet::from_iter(devices.iter().flat_map(fields).map(|(key, _)| key));
+    if let Some(key) = headings.missing(&Vec::from_iter(keys)).filter(|_| !devices.is_empty()) {
+        anyhow::bail!("{file} has no key `{key}`");
+    }
+    if let Some((key, _)) =
+        devices.first().map(|first| name_keys(first, headings)).unwrap_or_default().first()
+    {
         eprintln!("{file}: the names are those of the key `{}`", user_input::escape(key));
     }
     let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
-    for (position, device) in (1..).zip(&devices) {
-        let entry = name_and_token(device).and_then(|(name, token)| {
+    for (position, device) in (1..).zip(&devices).filter(|(_, device)| !is_removed(device)) {
+        let entry = name_and_token(device, headings).and_then(|(name, token)| {
             let id = DeviceId::new(name)?;
             token.map(token_digest).transpose()?;
             match *seen.entry(id.name()).or_insert(position) {
@@ -154,15 +206,22 @@ fn parse_json(file: impl Display, text: &str, columns: &mut GroupColumns<'_>) ->
     Ok(entries)
 }
 
-fn extract_devices(mut document: Value) -> Vec<Value> {
+/// Returns whether an entry is a copy in a delivery record whose device no longer exists.
+fn is_removed_device(entry: &Value) -> bool {
+    entry.get("name") == Some(&Value::Null)
+        && entry["state"].is_string()
+        && entry.as_object().is_some_and(|keys| keys.len() == 2)
+}
+
+fn extract_devices(mut document: Value, headings: Headings<'_>) -> Vec<Value> {
     // A device group also has a name, so it is recognized by its array of devices.
     let mut fields = document.as_object().into_iter().flatten();
     let is_group = fields.any(|(key, value)| value.is_array() && !list::name_columns(&[key]).is_empty());
-    let is_device = !is_group && !name_keys(&document).is_empty();
+    let is_device = !is_group && !name_keys(&document, headings).is_empty();
     if let Some(object) = document.as_object_mut().filter(|_| !is_device)
         && let [list] = &mut object.values_mut().filter(|value| value.is_array()).collect::<Vec<_>>()[..]
     {
-        return extract_devices(list.take());
+        return extract_devices(list.take(), headings);
     }
     match document {
         Value::Array(devices) => devices,
@@ -170,53 +229,60 @@ fn extract_devices(mut document: Value) -> Vec<Value> {
     }
 }
 
-/// Returns the non-empty string fields of `device` and of its `ids` object, as key-value pairs.
-fn string_fields(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
+/// Returns the fields of `device` and of its `ids` object, as key-value pairs.
+fn fields(device: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let fields = [device, &device["ids"]].into_iter().filter_map(Value::as_object).flatten();
-    fields.filter_map(|(key, value)| Some((key.as_str(), value.as_str().filter(|text| !text.is_empty())?)))
+    fields.map(|(key, value)| (key.as_str(), value))
 }
 
-fn name_keys(device: &Value) -> Vec<(&str, &str)> {
+/// Returns those of the [`fields`] that are non-empty strings.
+fn string_fields(device: &Value) -> impl Iterator<Item = (&str, &str)> {
+    fields(device).filter_map(|(key, value)| Some((key, value.as_str().filter(|text| !text.is_empty())?)))
+}
+
+fn name_keys<'a>(device: &'a Value, headings: Headings<'_>) -> Vec<(&'a str, &'a str)> {
     let fields: Vec<_> = string_fields(device).collect();
     let keys: Vec<_> = fields.iter().map(|(key, _)| *key).collect();
-    // `devices list` prints each device's MQ name as well as its id.
-    let mq_name = device["id"].as_str().and_then(|id| DeviceId::new(id).ok()).map(|id| id.name().to_string());
-    let names = list::name_columns(&keys).into_iter().map(|at| fields[at]);
-    names.filter(|(key, value)| *key != "name" || mq_name.as_deref() != Some(value)).collect()
+    let mut names = Vec::from_iter(headings.name_columns(&keys).into_iter().map(|at| fields[at]));
+    if names.len() > 1 {
+        // `devices list` prints each device's MQ name as well as its id.
+        let mq_name =
+            device["id"].as_str().and_then(|id| DeviceId::new(id).ok()).map(|id| id.name().to_string());
+        names.retain(|(key, value)| *key != "name" || mq_name.as_deref() != Some(value));
+    }
+    names
 }
 
-fn name_and_token(device: &Value) -> anyhow::Result<(&str, Option<&str>)> {
+fn name_and_token<'a>(
+    device: &'a Value,
+    headings: Headings<'_>,
+) -> anyhow::Result<(&'a str, Option<&'a str>)> {
     if let Some(name) = device.as_str() {
         return Ok((name, None));
     }
-    if device
-        .as_object()
-        .into_iter()
-        .flatten()
-        .any(|(key, value)| list::is_token_heading(key) && value.is_number())
-    {
+    if fields(device).any(|(key, value)| headings.is_token(key) && value.is_number()) {
         anyhow::bail!("the token is a number; put it in quotation marks");
     }
-    let name = unique_value(name_keys(device), "device name")?;
+    let name =
+        unique_value(&name_keys(device, headings), "device name", || headings.advice("--name-column"))?;
     let name = name.context(
         "this JSON has no device name; expected a list of objects with `name`, `id`, `deviceId` or \
          `thingName`",
     )?;
-    Ok((
-        name,
-        unique_value(
-            string_fields(device).filter(|(key, _)| list::is_token_heading(key)).collect(),
-            "token",
-        )?,
-    ))
+    let tokens = Vec::from_iter(string_fields(device).filter(|(key, _)| headings.is_token(key)));
+    Ok((name, unique_value(&tokens, "token", || headings.advice("--token-column"))?))
 }
 
 /// Returns the value that all `fields` share, or an error if they differ.
-fn unique_value<'a>(fields: Vec<(&str, &'a str)>, description: &str) -> anyhow::Result<Option<&'a str>> {
+fn unique_value<'a>(
+    fields: &[(&str, &'a str)],
+    description: &str,
+    advice: impl Fn() -> String,
+) -> anyhow::Result<Option<&'a str>> {
     let Some((key, value)) = fields.first() else { return Ok(None) };
     match fields.iter().find(|(_, other)| other != value) {
         Some((other, _)) => {
-            anyhow::bail!("`{key}` and `{other}` could both be the {description}; remove one")
+            anyhow::bail!("`{key}` and `{other}` could both be the {description}; remove one{}", advice())
         }
         None => Ok(Some(value)),
     }
@@ -227,7 +293,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> anyhow::Result<String> {
-        let lines = parse("f", text, ListPurpose::SetTokens, &mut GroupColumns::new(&[]))?;
+        let lines =
+            parse("f", text, ListPurpose::SetTokens, Headings::default(), &mut GroupColumns::new(&[]))?;
         Ok(lines.into_iter().map(|(name, token)| format!("{name}={} ", token.unwrap_or_default())).collect())
     }
 
@@ -236,8 +303,13 @@ mod tests {
         assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
         let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
         assert!(read(shared).unwrap_err().to_string().starts_with("f:2: the same token"));
-        assert!(parse("f", shared, ListPurpose::Select, &mut GroupColumns::new(&[])).is_ok());
-        assert!(parse("f", "SPARE\nPUMP2", ListPurpose::Select, &mut GroupColumns::new(&[])).is_ok());
+        assert!(
+            parse("f", shared, ListPurpose::Select, Headings::default(), &mut GroupColumns::new(&[])).is_ok()
+        );
+        assert!(
+            parse("f", "SPARE\nPUMP2", ListPurpose::Select, Headings::default(), &mut GroupColumns::new(&[]))
+                .is_ok()
+        );
         let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err().to_string();
         assert_eq!(errors.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!errors.contains("secret"), "{errors}");

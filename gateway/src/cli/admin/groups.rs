@@ -64,6 +64,8 @@ enum GroupsCommand {
         #[arg(long, value_name = "HEADING", default_value = "groups")]
         group_column: Vec<String>,
         #[command(flatten)]
+        columns: ColumnArgs,
+        #[command(flatten)]
         output: DryRunArgs,
     },
 }
@@ -87,16 +89,15 @@ pub(in crate::cli) fn run(args: &GroupsArgs) -> anyhow::Result<()> {
             output.format.print(&output.get::<Vec<_>>("/groups")?, CSV_COLUMNS, format_list)
         }
         GroupsCommand::Show { group, limit, output } => show(group, *limit, output),
-        GroupsCommand::Add(args) => change(&operations(&args.read("added to")?, true), &args.output),
+        GroupsCommand::Add(args) => change(&operations(&args.read(true)?, true), &args.output),
         GroupsCommand::Remove(args) => {
             // The operation accepts an unknown group, so that it can be repeated. Here that is a typing error.
             args.output.result.service.get_json(&group_path(args.group.as_str()))?;
-            change(&operations(&args.read("removed from")?, false), &args.output)
+            change(&operations(&args.read(false)?, false), &args.output)
         }
-        GroupsCommand::Import { file, group_column, output } => change(
-            &operations(&device_list::read(file, ListPurpose::Select, group_column)?.groups, true),
-            output,
-        ),
+        GroupsCommand::Import { file, group_column, columns, output } => {
+            change(&operations(&columns.read(file, ListPurpose::Select, group_column)?.groups, true), output)
+        }
     }
 }
 

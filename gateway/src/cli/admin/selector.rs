@@ -8,7 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use mqe::{DeviceId, DeviceName, InvalidDeviceId};
 
-use super::device_list::{self, DeviceList, GroupLists, ListPurpose, ListedDevice};
+use super::device_list::{ColumnArgs, DeviceList, GroupLists, ListPurpose, ListedDevice};
 use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response;
 use crate::schema::{DeviceQuery, DeviceState, Page, SelectedDevice};
@@ -59,6 +59,8 @@ pub(super) struct DeviceSelector {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
+    columns: ColumnArgs,
+    #[command(flatten)]
     filter: DeviceFilter,
     /// Resume an interrupted command after this device, which its last progress line names
     #[arg(long, value_name = "DEVICE", value_parser = DeviceId::new)]
@@ -84,7 +86,7 @@ impl DeviceSelector {
         group_columns: &[String],
     ) -> anyhow::Result<DeviceList> {
         let mut list = match &self.file {
-            Some(file) => device_list::read(file, purpose, group_columns)?,
+            Some(file) => self.columns.read(file, purpose, group_columns)?,
             None => DeviceList {
                 devices: self.names.iter().map(|name| (name.clone(), None)).collect(),
                 groups: GroupLists::new(),

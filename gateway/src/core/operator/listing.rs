@@ -11,7 +11,7 @@ use crate::core::event_loop::Core;
 use crate::schema::{
     DeviceOrder, DevicePage, DeviceQuery, DeviceState, NEVER_SEEN, Page, Problem, SelectedDevice,
 };
-use crate::settings::InvalidGroupName;
+use crate::settings::group_or_class_address;
 
 const PAGE_DEVICES: usize = 1_000;
 const PAGE_DEVICES_MAX: usize = 10_000;
@@ -93,11 +93,8 @@ impl DeviceListBuilder {
         };
         let invalid = || Problem::malformed("invalid `after`: use the `next` value of the previous page");
         let cursor = query.after.as_deref().map(|text| key(text).ok_or_else(invalid)).transpose()?;
-        let group = query
-            .group
-            .as_deref()
-            .map(|group| DeviceName::of_class(group.strip_prefix('/').unwrap_or(group)));
-        let group = group.transpose().map_err(|_| Problem::invalid("group", InvalidGroupName))?;
+        let group = query.group.as_deref().map(group_or_class_address).transpose();
+        let group = group.map_err(|error| Problem::invalid("group", error))?;
         // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
         query.name = query.name.map(|pattern| pattern.replace(['-', ':'], "_"));
         if let Some(pattern) = query.name.as_mut().filter(|_| query.ignore_case) {

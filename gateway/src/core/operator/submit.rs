@@ -97,13 +97,20 @@ impl Core {
         {
             return Ok(device);
         }
-        Err(match DeviceName::of_class(id).ok().filter(|address| self.area.group(address).is_some()) {
-            Some(address) => Problem::not_found(format!("{id} is a group, not a device; write {address}")),
-            None if let Some((queue, device)) = id.split_once('%') => Problem::not_found(format!(
-                "unknown device {id}; name the device {device} and the queue {queue} separately"
-            )),
-            None => self.unknown_device_error(&device),
-        })
+        Err(
+            match crate::settings::group_or_class_address(id)
+                .ok()
+                .filter(|address| self.area.group(address).is_some())
+            {
+                Some(address) => {
+                    Problem::not_found(format!("{id} is a group, not a device; write {address}"))
+                }
+                None if let Some((queue, device)) = id.split_once('%') => Problem::not_found(format!(
+                    "unknown device {id}; name the device {device} and the queue {queue} separately"
+                )),
+                None => self.unknown_device_error(&device),
+            },
+        )
     }
 
     pub(crate) fn retry_route(&self, queue: QName, q_mgr: QMgrName) -> RetryRoute {

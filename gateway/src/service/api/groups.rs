@@ -9,7 +9,7 @@ use crate::admin::ApiBuilder;
 use crate::admin::params::{GroupPath, NoParams};
 use crate::core::{Core, CoreHandle, GroupSummary};
 use crate::schema::{GroupMember, GroupReport, Page, PageQuery, Problem, human};
-use crate::settings::InvalidGroupName;
+use crate::settings::group_or_class_address;
 
 const PAGE_MEMBERS_MAX: usize = 1_000;
 
@@ -72,10 +72,8 @@ async fn members(context: Context, path: GroupPath, query: PageQuery) -> Result<
     }
 }
 
-/// Parses a name by the rules for classes, which allow more than those for groups.
 fn address(GroupPath { group }: &GroupPath) -> Result<DeviceName, Problem> {
-    DeviceName::of_class(group.strip_prefix('/').unwrap_or(group))
-        .map_err(|_| Problem::malformed(InvalidGroupName))
+    group_or_class_address(group).map_err(Problem::malformed)
 }
 
 async fn with_member_count(core: &CoreHandle, summary: GroupSummary) -> Result<GroupReport, Problem> {

@@ -11,6 +11,7 @@ use store::{BodyFile, SharedBody};
 use crate::clock;
 use crate::core::{CoreHandle, Delivery, MessageKey, Stopped, Transfer};
 use crate::schema::Problem;
+use crate::settings::group_or_class_address;
 use crate::source::{Exits, Interruption, SourceMessage};
 
 /// The time for which a message waits if an exit, such as a rate limit, asks for a retry.
@@ -79,8 +80,8 @@ pub(super) async fn parse_recipient(
     text: &str,
 ) -> Result<DeviceName, Problem> {
     let invalid = move |detail: String| Problem::invalid(field, detail);
-    if let Some(group) = text.strip_prefix('/') {
-        let address = DeviceName::of_class(group)
+    if text.starts_with('/') {
+        let address = group_or_class_address(text)
             .map_err(|error| invalid(format!("invalid group {text:?}: {error}")))?;
         let found = core.query(move |core| core.find_group(&address).map(|group| group.address)).await?;
         return found.map_err(|problem| invalid(problem.detail));

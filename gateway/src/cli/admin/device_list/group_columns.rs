@@ -22,6 +22,8 @@ pub(super) struct GroupColumns<'a> {
     found: BTreeSet<usize>,
     unused_heading: Option<&'static str>,
     groups: GroupLists,
+    /// The names as the list spells them.
+    spellings: BTreeSet<String>,
     problems: CappedErrors,
 }
 
@@ -67,10 +69,11 @@ impl<'a> GroupColumns<'a> {
         for (_, heading) in self.headings.iter().enumerate().filter(|(at, _)| !self.found.contains(at)) {
             self.problems.push(format!("{file} has no column `{heading}` besides the names and tokens"));
         }
-        let mut spellings = BTreeMap::new();
-        for name in self.groups.keys().map(DeviceName::group_name) {
-            if let Some(other) = spellings.insert(name.to_ascii_lowercase(), name) {
-                self.problems.push(format!("{file}: the groups {other} and {name} differ only in case"));
+        let mut similar = BTreeMap::new();
+        for name in &self.spellings {
+            if let Some(other) = similar.insert(name.to_ascii_lowercase().replace(['-', ':'], "_"), name) {
+                self.problems
+                    .push(format!("{file}: the groups {other} and {name} differ only in case or in - : _"));
             }
         }
         if self.problems.count() == 0 { Ok(self.groups) } else { Err(self.problems) }
@@ -92,10 +95,17 @@ impl<'a> GroupColumns<'a> {
 
     fn add_cell(&mut self, place: &impl Display, device: &str, cell: &str) {
         for name in cell.split([';', ',', '|']).map(str::trim).filter(|name| !name.is_empty()) {
-            match group_address(name).map(|group| self.groups.entry(group).or_default()) {
-                Ok(devices) if devices.last().is_some_and(|last| last == device) => {}
-                Ok(devices) => devices.push(device.to_owned()),
-                Err(error) => self.problems.push(format!("{place}: {error}")),
+            let group = match group_address(name) {
+                Ok(group) => group,
+                Err(error) => {
+                    self.problems.push(format!("{place}: {error}"));
+                    continue;
+                }
+            };
+            self.spellings.insert(name.trim_start_matches('/').to_owned());
+            let devices = self.groups.entry(group).or_default();
+            if devices.last().is_none_or(|last| last != device) {
+                devices.push(device.to_owned());
             }
         }
     }
@@ -109,7 +119,7 @@ mod tests {
     fn read(text: &str, heading: &str) -> String {
         let headings = [heading.to_owned()];
         let mut columns = GroupColumns::new(&headings);
-        parse("f", text, ListPurpose::Select, &mut columns).unwrap();
+        parse("f", text, ListPurpose::Select, Default::default(), &mut columns).unwrap();
         match columns.finish("f") {
             Ok(groups) => {
                 groups.iter().map(|(group, devices)| format!("{group}={} ", devices.join("+"))).collect()
@@ -135,6 +145,7 @@ mod tests {
             ("name,region\nS1,north\nS2,North East", "region", "f:3: a group name has"),
             ("name,region\nS1,north", "depot", "f has no column `depot`"),
             ("name,region\nS1,north\nS2,North", "region", "f: the groups North and north"),
+            ("name,model\nS1,TX-3\nS2,TX_3", "model", "f: the groups TX-3 and TX_3"),
             ("S1\nS2", "region", "f has no column"),
             ("name,token\nS1,0123456789abcdef", "token", "f has no column"),
             (r#"[{"id": "S1", "token": "0123456789abcdef"}]"#, "token", "f has no column"),
