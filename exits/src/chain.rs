@@ -17,12 +17,13 @@ mod pool;
 mod progress;
 mod retry;
 mod stages;
+mod temporary;
 #[cfg(test)]
 mod tests;
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use mq_wire::{QMgrName, Reason};
@@ -108,6 +109,8 @@ pub struct Chain {
     /// The lock that keeps batches and reloads apart. Each batch holds it for reading and a reload for
     /// writing, so that a batch finishes with the exits it started with.
     reload_lock: RwLock<()>,
+    /// In a temporary chain, why an exit that a message has reached could not be started.
+    start_failure: Arc<OnceLock<String>>,
 }
 
 /// Configures and starts a [`Chain`].
@@ -278,20 +281,10 @@ impl Chain {
     pub async fn dry_run(&self, message: ExitMessage) -> Result<Verdict, ExitError> {
         let chain = self.start_temporary().await?;
         let verdict = chain.run(vec![message]).await.pop();
+        let started = chain.check_started();
         chain.term().await;
+        started?;
         verdict.ok_or_else(|| ExitError::failed("the exit chain did not respond"))
-    }
-
-    /// Starts a separate chain with one instance of the same exits.
-    #[doc(hidden)]
-    pub async fn start_temporary(&self) -> Result<Self, ExitError> {
-        let stages = self.stages();
-        let copy = |exit: &ExitSpec| {
-            ExitSpec::new(exit.number, exit.section.clone(), Arc::clone(&exit.constructor), Arc::default())
-        };
-        let exits = Vec::from_iter(stages.exits().map(copy));
-        let settings = Settings { instances: Some(NonZeroUsize::MIN), ..stages.settings.clone() };
-        Stages::start(exits, settings).await.map(Self::from_stages)
     }
 
     /// Returns statistics since the chain was started or last reloaded.
@@ -363,6 +356,7 @@ impl Chain {
             retries: Mutex::default(),
             attempts: Mutex::default(),
             reload_lock: RwLock::default(),
+            start_failure: Arc::default(),
         }
     }
 

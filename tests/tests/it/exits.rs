@@ -1,6 +1,7 @@
 //! Custom exits in a running gateway: their outcomes with each kind of source and device, and the tools to try them.
 
 mod cookbook;
+mod dry_runs;
 mod retries;
 pub(crate) mod set_aside;
 

@@ -132,7 +132,9 @@ impl RouteContext {
         let chain = self.chain.start_temporary().await.map_err(Problem::refused)?;
         let mut run = DryRun { context: self, chain, detail, steps };
         let ends = run.route(&message).await;
+        let started = run.chain.check_started();
         run.chain.term().await;
+        started.map_err(Problem::refused)?;
         Ok(RouteReport { steps: run.steps, ends: ends? })
     }
 }
@@ -244,16 +246,19 @@ impl DryRun<'_> {
             Delivery::Device { device, message } if device.is_class() => {
                 let (route, is_delivered) = super::groups::describe_route(core, device).await?;
                 self.steps.extend(route);
+                let mut first_copy = None;
                 if self.chain.receives_copies()
                     && let Some(member) = first_member(core, device).await?
                 {
                     self.steps
                         .push(format!("The exits are called for each copy, for example that for {member}."));
-                    self.run_exits(copy_for_exits(original.origin(), &message, &member)).await;
+                    let outcome = self.run_exits(copy_for_exits(original.origin(), &message, &member)).await;
+                    first_copy = outcome.and_then(|outcome| describe_undelivered_copy(&member, &outcome));
                 }
-                match is_delivered {
-                    true => format!("queue {} at each member of {device}", message.queue),
-                    false => "undelivered: no device would get a copy".to_owned(),
+                match first_copy {
+                    _ if !is_delivered => "undelivered: no device would get a copy".to_owned(),
+                    Some(outcome) => format!("{outcome}; the exits decide for each member of {device}"),
+                    None => format!("queue {} at each member of {device}", message.queue),
                 }
             }
             Delivery::Device { device, message } => {
@@ -278,6 +283,17 @@ impl DryRun<'_> {
             Err(forbidden) => format!("the put is refused: {forbidden}"),
         })
     }
+}
+
+/// Describes what becomes of a member's copy, unless the exits pass it.
+fn describe_undelivered_copy(member: &DeviceName, outcome: &ChainOutcome) -> Option<String> {
+    let end = match outcome {
+        ChainOutcome::Passed { message: None, .. } => "is discarded by an exit".to_owned(),
+        ChainOutcome::Refused { reason, .. } => format!("becomes a dead letter with {reason}"),
+        ChainOutcome::Held { .. } => "waits, and holds up the later copies".to_owned(),
+        _ => return None,
+    };
+    Some(format!("the copy for {member} {end}"))
 }
 
 async fn first_member(core: &CoreHandle, group: DeviceName) -> Result<Option<DeviceName>, Problem> {

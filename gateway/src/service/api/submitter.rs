@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use mq_wire::{Mqxqh, QMgrName, QName};
 use mqe::{DeviceId, DeviceName};
-use mqe_exits::{ExitMessage, Origin};
+use mqe_exits::{ExitMessage, ExitResponse, Origin, Tap};
 use qmgr::TransactionalPut;
 use store::{BodyFile, SharedBody};
 
+use super::exit_calls::{Detail, describe_call};
 use crate::clock;
 use crate::core::{CoreHandle, Delivery, MessageKey, Stopped, Transfer};
 use crate::schema::Problem;
@@ -41,10 +42,15 @@ impl Submitter {
         expiry_ms: u64,
         StoredData { file, shared_body }: StoredData,
     ) -> Result<Vec<Transfer>, Problem> {
+        let msg_id = put.md.msg_id;
+        let is_this_message =
+            move |message: &ExitMessage| message.xqh().is_ok_and(|xqh| xqh.msg_desc.msg_id == msg_id);
         let message =
             SourceMessage { key: MessageKey::new(0), message: self.wrap(put), file, shared_body, expiry_ms };
         let deadline = clock::instant() + RETRY_TIME_MAX;
         loop {
+            // The chain's outcome does not say which exit discarded a message.
+            let mut tap = self.exits.chain.tap(None, 1, is_this_message);
             let resolved = self.exits.run(core, self.q_mgr, vec![message.clone()]).await;
             match resolved.interruption {
                 None if resolved
@@ -52,7 +58,7 @@ impl Submitter {
                     .iter()
                     .all(|transfer| matches!(transfer.delivery, Delivery::DiscardedByExit)) =>
                 {
-                    return Err(Problem::refused("an exit discards the message"));
+                    return Err(Problem::refused(describe_discard(&mut tap)));
                 }
                 None => return Ok(resolved.deliveries),
                 Some(Interruption::Retry { after, .. }) if clock::instant() + after < deadline => {
@@ -71,6 +77,17 @@ impl Submitter {
             Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc: md, ..Mqxqh::default() };
         crate::source::wrap(self.origin.clone(), header, &[&body])
     }
+}
+
+/// Names the exit that discarded a sampled message, with its explanation.
+fn describe_discard(tap: &mut Tap) -> String {
+    let mut samples = std::iter::from_fn(|| tap.try_next());
+    let Some(sample) = samples.find(|sample| matches!(sample.response, Some(ExitResponse::Discard { .. })))
+    else {
+        return "an exit discards the message".to_owned();
+    };
+    let why = describe_call(&sample, Detail::NoContent).explanation.unwrap_or_default();
+    format!("exit {} discards the message: {why}", sample.exit)
 }
 
 /// Parses the device id or group address in a field of a request.
