@@ -2,8 +2,7 @@
 //!
 //! A message is stored before it is confirmed, and the application receives it from the store. A put is
 //! stored before it is sent, and kept until the gateway reports its outcome. A background task connects and
-//! reconnects automatically for as long as the [`Device`] exists. [`mqe::device_end`] implements the
-//! protocol; this crate adds the socket, storage, timers and the application's API.
+//! reconnects automatically for as long as the [`Device`] exists.
 //!
 //! This crate is supported API: its documented items keep working in every 0.1 release.
 //!
