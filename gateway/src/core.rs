@@ -68,7 +68,7 @@ pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use operator::groups::{GroupSummary, MemberRequest, class_overlaps};
 pub(crate) use operator::inspect::TraceResult;
 pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOperation, MessageOwner};
-pub(crate) use operator::kept::{ScriptPlan, Subject};
+pub(crate) use operator::kept::plan::{CommandId, ScriptPlan};
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};
 pub(crate) use operator::refusals::RefusedAction;

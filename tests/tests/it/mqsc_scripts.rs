@@ -115,7 +115,10 @@ fn production_keeps_an_operators_changes() {
     mqsc(&service, CHANGES);
     run_tool(&service, &["sources", "pause", "local"]);
     let changed = definitions(&service);
-    restart_with_script(&mut service, &format!("* A new comment\n{PRODUCTION_SCRIPT}"));
+    restart_with_script(
+        &mut service,
+        &format!("* A new comment\n{}", PRODUCTION_SCRIPT.replace("DEFPSIST(YES)", " defpsist(yes)")),
+    );
     assert_eq!(definitions(&service), changed);
     service.wait_until_source("local", "PAUSED");
     run_tool(&service, &["sources", "resume", "local"]);
@@ -123,7 +126,12 @@ fn production_keeps_an_operators_changes() {
     // New and edited commands run, and leave the other objects alone.
     let edited =
         PRODUCTION_SCRIPT.replace("'DEAD.LETTERS') MAXDEPTH(1000000)", "'DEAD.LETTERS') MAXDEPTH(7)");
-    restart_with_script(&mut service, &format!("{edited}DEFINE QLOCAL(APP.NEW) MAXDEPTH(8)\n"));
+    let added = "ALTER QMGR MAXHANDS(300)\nSET AUTHREC PROFILE('APP.**') OBJTYPE(QUEUE) GROUP('billing') AUTHADD(PUT)
+        SET CHLAUTH('APPS') TYPE(ADDRESSMAP) ADDRESS('192.0.2.1') USERSRC(CHANNEL)\nDEFINE QLOCAL(APP.NEW) MAXDEPTH(8)";
+    restart_with_script(&mut service, &format!("{added}\n{edited}"));
+    let now = definitions(&service);
+    let lost = Vec::from_iter(changed.iter().filter(|line| !now.contains(line)).map(|line| line.trim()));
+    assert_eq!(lost, ["MAXHANDS(100000) +", "MAXDEPTH(1000000) +"]);
     service.wait_until_source("local", "RUNNING");
     let depths = service.mqsc("DISPLAY QLOCAL(*) MAXDEPTH");
     assert!(["(7)", "(8)", "(2000000)"].iter().all(|depth| depths.contains(depth)), "{depths}");
@@ -131,6 +139,15 @@ fn production_keeps_an_operators_changes() {
 
     restart_with_script(&mut service, &edited.replace("DEFPSIST(YES)", "DEFPSIST(YES) DESCR('edited')"));
     service.wait_until_problem("undid changes to QUEUE(APP.FROM.DEVICES) [");
+
+    // A command runs again if an edited one would otherwise have the last word.
+    for depth in [1, 2] {
+        restart_with_script(
+            &mut service,
+            &format!("DEFINE QLOCAL(APP.X) MAXDEPTH({depth}) REPLACE\nALTER QLOCAL(APP.X) MAXDEPTH(9)"),
+        );
+        assert!(service.mqsc("DISPLAY QLOCAL(APP.X) MAXDEPTH").contains("MAXDEPTH(9)"));
+    }
 }
 
 #[test]
@@ -159,4 +176,17 @@ fn script_that_undoes_a_change_is_reported() {
         assert!(problems.contains(part), "{part}: {problems}");
     }
     assert!(!problems.contains("DEAD.LETTERS"), "{problems}");
+}
+
+#[test]
+fn first_start_after_an_upgrade_reports_what_it_recreates() {
+    let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576\n");
+    let fixture = service.folder().join("fixture");
+    crate::upgrade::extract_fixture("puts-1", &fixture);
+    fs::rename(fixture.join("data"), service.data()).unwrap();
+    let script = "DEFINE QLOCAL(GONE) REPLACE\nALTER QLOCAL(DEV.QUEUE.2) PUT(ENABLED)";
+    fs::write(service.folder().join("objects.mqsc"), script).unwrap();
+    service = service.with_args(&["--mqsc", "objects.mqsc"]);
+    service.restart();
+    service.wait_until_problem("undid changes to QUEUE(GONE), which was deleted: ");
 }

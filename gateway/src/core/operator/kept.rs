@@ -1,23 +1,23 @@
 //! Keeps a start from undoing an operator's changes, or reports that it has.
 //!
-//! For each object that the startup scripts name, a record has digests of its commands and of the definition that they
-//! left. The first shows whether a script was edited, and the second whether someone has changed the object since.
+//! For each object that the startup scripts name, a record has digests of the commands that were applied, and of the
+//! settings that they left. The former show which commands are new, and the latter what someone has changed since.
 //!
 //! | key | value |
 //! |---|---|
 //! | `gOs` | nothing; absent in a store whose scripts ran without leaving records |
-//! | `gOs` subject | the two digests, big-endian |
+//! | `gOs` subject | the number of commands (4 bytes), their digests (8 each), and those of the settings (4 each) |
 //! | `gOp` source | 1 if an operator has paused the source, or 0 if stopped |
+
+pub(in crate::core) mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqsc::{
-    Attribute, AttributeSelection, Attributes, Command, Display, DisplayedObject, Keyword, Kinds, Name,
-    Namespace, ObjectKind, Pattern,
-};
+use mqsc::{AttributeSelection, Attributes, Display, DisplayedObject, Kinds, Name, Namespace, Pattern};
 use store::{Batch, Commit, Recovered};
 use twox_hash::XxHash64;
 
+use self::plan::{ScriptPlan, Subject, kinds_in};
 use super::incidents::IncidentKind;
 use crate::clock;
 use crate::core::event_loop::{Core, Turn};
@@ -29,72 +29,36 @@ const COMMIT_RECORDS_MAX: usize = 1_000;
 /// The maximum number of overridden objects that `status` names.
 const LISTED_MAX: usize = 10;
 
-/// What a command defines: an object, the queue manager, or the CHLAUTH or AUTHREC records of one profile.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subject {
-    namespace: Namespace,
-    name: Name,
+/// An object's attributes, or a profile's records, each as MQSC. An object that does not exist has none.
+type Settings = Vec<String>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct ScriptRecord {
+    commands: BTreeSet<u64>,
+    settings: BTreeSet<u32>,
 }
 
-impl Subject {
-    /// Returns `None` for a command that changes no definition, such as START.
-    pub(crate) fn of_command(command: &Command) -> Option<Self> {
-        let none = Attributes::new();
-        Some(match command {
-            Command::Define(define) => Self::new(define.kind, define.name, &none),
-            Command::Alter(alter) => Self::new(alter.kind, alter.name, &none),
-            Command::Delete(delete) => Self::new(delete.kinds.iter().next()?, delete.name, &none),
-            Command::SetChannelAuth(set) => Self { namespace: Namespace::ChannelAuth, name: set.profile },
-            Command::SetAuthority(set) => {
-                Self::new(ObjectKind::AuthorityRecord, set.profile, &set.attributes)
-            }
-            _ => return None,
+impl ScriptRecord {
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = (self.commands.len() as u32).to_be_bytes().to_vec();
+        bytes.extend(self.commands.iter().flat_map(|digest| digest.to_be_bytes()));
+        bytes.extend(self.settings.iter().flat_map(|digest| digest.to_be_bytes()));
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (count, rest) = bytes.split_first_chunk()?;
+        let (commands, settings) = rest.split_at_checked(8 * u32::from_be_bytes(*count) as usize)?;
+        Some(Self {
+            commands: commands.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect(),
+            settings: settings.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect(),
         })
     }
-
-    fn new(kind: ObjectKind, name: Name, attributes: &Attributes) -> Self {
-        let is_queue_manager = kind == ObjectKind::QueueManager
-            || (kind == ObjectKind::AuthorityRecord && attributes.is(Attribute::OBJTYPE, Keyword::QMGR));
-        Self { namespace: kind.namespace(), name: if is_queue_manager { Name::BLANK } else { name } }
-    }
-
-    fn is_profile(self) -> bool {
-        matches!(self.namespace, Namespace::ChannelAuth | Namespace::Authority)
-    }
-
-    /// Returns the name for operators, which is also part of the stored key.
-    fn label(self) -> String {
-        let word = match self.namespace {
-            Namespace::QueueManager => return "QMGR".to_owned(),
-            Namespace::Authority if self.name == Name::BLANK => return "AUTHREC OBJTYPE(QMGR)".to_owned(),
-            Namespace::Authority => "AUTHREC PROFILE",
-            Namespace::ChannelAuth => "CHLAUTH",
-            Namespace::ClientChannel => "CLNTCONN",
-            namespace => kinds_in(namespace).iter().next().map_or("", ObjectKind::name_word),
-        };
-        format!("{word}({})", self.name)
-    }
-}
-
-fn kinds_in(namespace: Namespace) -> Kinds {
-    match namespace {
-        Namespace::ChannelAuth => Kinds::CHANNEL_AUTHS,
-        Namespace::Authority => Kinds::of(&[ObjectKind::AuthorityRecord]),
-        _ => Kinds::of(&Vec::from_iter(
-            ObjectKind::ALL.iter().copied().filter(|kind| kind.namespace() == namespace),
-        )),
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ScriptRecord {
-    commands: u64,
-    definition: u64,
 }
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct KeptChanges {
-    /// The records, by the label of their subject.
+    /// The stored records, by the label of their subject, until the scripts have run.
     scripts: BTreeMap<String, ScriptRecord>,
     /// Whether the scripts may have run without leaving records.
     predates_records: bool,
@@ -108,13 +72,8 @@ impl KeptChanges {
         for (key, value) in &recovered.keyed {
             if key == SCRIPTS {
                 kept.predates_records = false;
-            } else if let Some(label) = key.strip_prefix(SCRIPTS)
-                && let [commands, definition] = value.as_chunks().0
-            {
-                let record = ScriptRecord {
-                    commands: u64::from_be_bytes(*commands),
-                    definition: u64::from_be_bytes(*definition),
-                };
+            } else if let Some(label) = key.strip_prefix(SCRIPTS) {
+                let record = ScriptRecord::from_bytes(value).unwrap_or_default();
                 kept.scripts.insert(String::from_utf8_lossy(label).into_owned(), record);
             } else if let Some(source) = key.strip_prefix(SOURCES) {
                 kept.sources.insert(String::from_utf8_lossy(source).into_owned(), value.first() == Some(&1));
@@ -129,48 +88,19 @@ impl KeptChanges {
     }
 }
 
-/// The subjects of the startup scripts, and what is known about them before the scripts run.
-#[derive(Debug, Default)]
-pub(crate) struct ScriptPlan {
-    /// The digest of each subject's commands.
-    commands: BTreeMap<Subject, u64>,
-    /// The subjects whose commands do not run.
-    skipped: BTreeSet<Subject>,
-    /// The subjects for which a command has failed, so that the next start must run them again.
-    failed: BTreeSet<Subject>,
-    /// The definitions that have changed since the scripts left them.
-    changed: BTreeMap<Subject, String>,
-}
-
-impl ScriptPlan {
-    pub(crate) fn add(&mut self, subject: Subject, command_text: &str) {
-        let digest = self.commands.entry(subject).or_default();
-        let words = command_text.split_whitespace();
-        *digest = words.fold(*digest, |digest, word| XxHash64::oneshot(digest, word.as_bytes()));
-    }
-
-    pub(crate) fn skips(&self, command: &Command) -> bool {
-        Subject::of_command(command).is_some_and(|subject| self.skipped.contains(&subject))
-    }
-
-    pub(crate) fn record_failure(&mut self, subject: Subject) {
-        self.failed.insert(subject);
-    }
-}
-
 impl Core {
-    /// Completes a plan before the scripts run. With `keeps_changes`, commands that have run before are skipped.
+    /// Completes a plan before the scripts run. With `keeps_changes`, commands that have run before count as applied.
     pub(crate) fn plan_scripts(&self, mut plan: ScriptPlan, keeps_changes: bool) -> ScriptPlan {
-        let mut profiles = self.profile_definitions(&plan);
-        for (subject, commands) in &plan.commands {
+        let mut profiles = self.profile_settings(&plan);
+        for (subject, commands) in &mut plan.commands {
             let record = self.kept.scripts.get(&subject.label());
-            if keeps_changes && record.is_some_and(|record| record.commands == *commands) {
-                plan.skipped.insert(*subject);
-            } else if record.is_some() || self.kept.predates_records {
-                let definition = self.definition_of(*subject, &mut profiles);
-                let digest = XxHash64::oneshot(0, definition.as_bytes());
-                if record.map_or(!definition.is_empty(), |record| record.definition != digest) {
-                    plan.changed.insert(*subject, definition);
+            for (digest, is_applied) in commands {
+                *is_applied = keeps_changes && record.is_some_and(|record| record.commands.contains(digest));
+            }
+            if record.is_some() || self.kept.predates_records {
+                let settings = self.settings_of(*subject, &mut profiles);
+                if record.is_none_or(|record| record.settings != digests(&settings)) {
+                    plan.changed.insert(*subject, settings);
                 }
             }
         }
@@ -179,7 +109,7 @@ impl Core {
 
     /// Saves the records after the scripts have run, and reports the changes that they have undone.
     pub(crate) fn finish_scripts(&mut self, plan: &ScriptPlan, keeps_changes: bool, turn: &mut Turn) {
-        let mut profiles = self.profile_definitions(plan);
+        let mut profiles = self.profile_settings(plan);
         let mut previous = std::mem::take(&mut self.kept.scripts);
         let mut overridden = Vec::new();
         let mut commit = Commit::default();
@@ -193,34 +123,29 @@ impl Core {
                 turn.batch.commit(std::mem::take(&mut commit));
             }
         };
-        // A start without scripts, perhaps with the wrong configuration, must not make the next one run them all.
-        if plan.commands.is_empty() {
-            self.kept.scripts.append(&mut previous);
-        }
         for (subject, commands) in &plan.commands {
             let label = subject.label();
             let old = previous.remove(&label);
-            if let Some(old) = old.filter(|_| plan.skipped.contains(subject)) {
-                self.kept.scripts.insert(label, old);
-                continue;
+            let after = self.settings_of(*subject, &mut profiles);
+            let applied = commands.iter().filter(|(_, is_applied)| **is_applied).map(|(digest, _)| *digest);
+            let mut record = ScriptRecord { commands: applied.collect(), settings: digests(&after) };
+            if let Some(before) = plan.changed.get(subject) {
+                // Without a record, assume that the scripts have left the same as now.
+                let left = old.as_ref().map_or(&record.settings, |old| &old.settings).clone();
+                overridden.extend(describe_override(*subject, &left, before, &after));
+                // The changes that have survived stay the operator's.
+                let before = digests(before);
+                let survivors = &(&before ^ &left) - &(&before ^ &record.settings);
+                record.settings = &record.settings ^ &survivors;
             }
-            let definition = self.definition_of(*subject, &mut profiles);
-            if let Some(before) = plan.changed.get(subject).filter(|before| **before != definition) {
-                overridden.push(describe_override(*subject, before, &definition));
+            if old.as_ref() != Some(&record) {
+                write(&label, Some(record.to_bytes()));
             }
-            let record = ScriptRecord {
-                commands: if plan.failed.contains(subject) { 0 } else { *commands },
-                definition: XxHash64::oneshot(0, definition.as_bytes()),
-            };
-            if old != Some(record) {
-                write(
-                    &label,
-                    Some([record.commands.to_be_bytes(), record.definition.to_be_bytes()].concat()),
-                );
-            }
-            self.kept.scripts.insert(label, record);
         }
-        previous.keys().for_each(|label| write(label, None));
+        // A start without scripts, perhaps with the wrong configuration, must not make the next one run them all.
+        if !plan.commands.is_empty() {
+            previous.keys().for_each(|label| write(label, None));
+        }
         if std::mem::take(&mut self.kept.predates_records) {
             write("", Some(Vec::new()));
         }
@@ -268,48 +193,73 @@ impl Core {
     }
 
     /// Returns the CHLAUTH and AUTHREC records by profile. They are listed together, because any DISPLAY visits them all.
-    fn profile_definitions(&self, plan: &ScriptPlan) -> BTreeMap<Subject, String> {
-        let mut definitions = BTreeMap::<Subject, String>::new();
+    fn profile_settings(&self, plan: &ScriptPlan) -> BTreeMap<Subject, Settings> {
+        let mut profiles = BTreeMap::<Subject, Settings>::new();
         if plan.commands.keys().any(|subject| subject.is_profile()) {
             let kinds = kinds_in(Namespace::ChannelAuth).and(kinds_in(Namespace::Authority));
-            for (subject, definition) in self.definitions(kinds, Pattern::ALL) {
-                definitions.entry(subject).or_default().push_str(&definition);
+            for (subject, lines) in self.definitions(kinds, Pattern::ALL) {
+                profiles.entry(subject).or_default().push(lines.join(" "));
             }
         }
-        definitions
+        profiles
     }
 
-    /// Returns the MQSC that would recreate a subject, which is empty if it does not exist.
-    fn definition_of(&self, subject: Subject, profiles: &mut BTreeMap<Subject, String>) -> String {
+    fn settings_of(&self, subject: Subject, profiles: &mut BTreeMap<Subject, Settings>) -> Settings {
         if subject.is_profile() {
             return profiles.remove(&subject).unwrap_or_default();
         }
         let pattern =
             if subject.name == Name::BLANK { Pattern::ALL } else { Pattern::Specific(subject.name) };
-        self.definitions(kinds_in(subject.namespace), pattern).map(|(_, definition)| definition).collect()
+        self.definitions(kinds_in(subject.namespace), pattern).flat_map(|(_, lines)| lines).collect()
     }
 
-    fn definitions(&self, kinds: Kinds, pattern: Pattern) -> impl Iterator<Item = (Subject, String)> {
+    /// Returns the lines of the commands that would recreate the matching objects and records.
+    fn definitions(&self, kinds: Kinds, pattern: Pattern) -> impl Iterator<Item = (Subject, Vec<String>)> {
         let display = Display::new(kinds, pattern, AttributeSelection::All);
         let (objects, _) = self.queue_manager.display(clock::now().into(), &display, None);
         objects.into_iter().map(|DisplayedObject { kind, name, attributes }| {
             let attributes = Attributes::from_iter(attributes);
-            (Subject::new(kind, name, &attributes), mqsc::definition(kind, name, &attributes, false))
+            let command = mqsc::definition(kind, name, &attributes, false);
+            let lines = command.lines().map(|line| line.trim_matches([' ', '+']).to_owned());
+            (Subject::new(kind, name, &attributes), lines.collect())
         })
     }
 }
 
-/// Names a subject with the settings that it has lost. Quoted values are left out, because they may be secrets.
-fn describe_override(subject: Subject, before: &str, after: &str) -> String {
+fn digest(setting: &str) -> u32 {
+    XxHash64::oneshot(0, setting.as_bytes()) as u32
+}
+
+fn digests(settings: &[String]) -> BTreeSet<u32> {
+    settings.iter().map(|setting| digest(setting)).collect()
+}
+
+/// Describes the changes that were made since the scripts `left` a subject, and that they have now undone.
+fn describe_override(
+    subject: Subject,
+    left: &BTreeSet<u32>,
+    before: &[String],
+    after: &[String],
+) -> Option<String> {
     let label = subject.label();
-    if before.is_empty() {
-        return format!("{label}, which was deleted");
+    let lost = before.iter().filter(|setting| !left.contains(&digest(setting)) && !after.contains(setting));
+    let lost = Vec::from_iter(lost.map(String::as_str));
+    let restored =
+        after.iter().filter(|setting| left.contains(&digest(setting)) && !before.contains(setting));
+    let restored = Vec::from_iter(restored.map(String::as_str));
+    if lost.is_empty() && restored.is_empty() {
+        return None;
     }
-    if after.is_empty() || subject.is_profile() {
-        return label;
-    }
-    let settings = |definition| str::lines(definition).skip(1).map(|line| line.trim_matches([' ', '+']));
-    let lost = settings(before).filter(|setting| settings(after).all(|other| other != *setting));
-    let shown = lost.map(|setting| setting.split_once("('").map_or(setting, |(word, _)| word));
-    format!("{label} [{}]", Vec::from_iter(shown).join(" "))
+    Some(match (subject.is_profile(), before.is_empty()) {
+        (true, _) if lost.is_empty() => format!("{label} [the removal of {}]", restored.join("; ")),
+        (true, _) => format!("{label} [{}]", lost.join("; ")),
+        (false, true) => format!("{label}, which was deleted"),
+        (false, false) if after.is_empty() => format!("{label}, which was defined"),
+        (false, false) => {
+            // Leave out quoted values, because they may be secrets.
+            let shown =
+                lost.iter().map(|setting| setting.split_once("('").map_or(*setting, |(word, _)| word));
+            format!("{label} [{}]", Vec::from_iter(shown).join(" "))
+        }
+    })
 }

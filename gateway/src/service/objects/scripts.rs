@@ -10,7 +10,7 @@ use mqsc::{Command as MqscCommand, LocatedCommand, Outcome, Refusal, Script, Syn
 use user_input::{CappedErrors, Kind};
 
 use super::execute;
-use crate::core::{Command, CoreHandle, Lane, ObjectCommand, ScriptPlan, Subject};
+use crate::core::{Command, CommandId, CoreHandle, Lane, ObjectCommand, ScriptPlan};
 use crate::settings::{Config, QueueManager};
 
 /// The maximum number of commands that are sent to the core at once.
@@ -93,6 +93,13 @@ pub(crate) fn is_yaml_start(line: &str) -> Option<bool> {
     Some(word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic)))
 }
 
+/// A command of a script.
+struct Step {
+    line: u32,
+    id: Option<CommandId>,
+    command: MqscCommand,
+}
+
 /// The commands of a script that failed, apart from those that were already applied.
 #[derive(Default)]
 struct Failures {
@@ -126,24 +133,19 @@ async fn run_all(
 ) -> anyhow::Result<Vec<Failures>> {
     let keeps_changes = config.gateway.keep_operator_changes;
     let mut plan = ScriptPlan::default();
-    for script in &scripts {
-        for located in script.commands.iter().take_while(|located| located.command != Ok(MqscCommand::End)) {
-            if let Some(subject) = located.command.as_ref().ok().and_then(Subject::of_command) {
-                plan.add(subject, &located.text);
-            }
-        }
-    }
+    let mut scripts = Vec::from_iter(scripts.into_iter().map(|script| (script.name, steps(script.commands))));
+    scripts.iter().flat_map(|(_, steps)| steps).filter_map(|step| step.id).for_each(|id| plan.add(id));
     let (mut plan, _) = core.update(move |core, _| core.plan_scripts(plan, keeps_changes)).await?;
+    for (_, steps) in &mut scripts {
+        steps.retain(|step| step.id.is_none_or(|id| plan.schedule(id, &step.command)));
+    }
     let mut all_failures = Vec::new();
-    for script in scripts {
-        // After a fatal failure the remaining commands count as failed, because they have not run.
-        let is_abandoned =
-            !continue_on_error && all_failures.iter().any(|failures: &Failures| failures.count > 0);
-        if is_abandoned {
-            let commands = script.commands.iter().filter_map(|located| located.command.as_ref().ok());
-            commands.filter_map(Subject::of_command).for_each(|subject| plan.record_failure(subject));
-        } else {
-            all_failures.push(run(core, script, &mut plan, continue_on_error).await?);
+    for (name, steps) in scripts {
+        let failures = run(core, &name, steps, &mut plan, continue_on_error).await?;
+        let is_fatal = failures.count > 0 && !continue_on_error;
+        all_failures.push(failures);
+        if is_fatal {
+            break;
         }
     }
     let ((), position) =
@@ -152,24 +154,26 @@ async fn run_all(
     Ok(all_failures)
 }
 
+/// Returns the commands of a script up to END. `read_all` has checked that they parse.
+fn steps(commands: Vec<LocatedCommand>) -> Vec<Step> {
+    let steps = commands.into_iter().filter_map(|LocatedCommand { place, text, command, .. }| {
+        let command = command.ok()?;
+        Some(Step { line: place.line, id: CommandId::new(&command, &text), command })
+    });
+    steps.take_while(|step| step.command != MqscCommand::End).collect()
+}
+
 async fn run(
     core: &CoreHandle,
-    script: Script,
+    name: &str,
+    steps: Vec<Step>,
     plan: &mut ScriptPlan,
     continue_on_error: bool,
 ) -> anyhow::Result<Failures> {
     let mut failures = Failures::default();
     let (mut applied, mut warned, mut after_durable) = (0, 0, None);
     let is_fatal = if continue_on_error { |_: &Outcome| false } else { is_error };
-    // `read_all` has checked that every command in the script parses.
-    let read =
-        script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
-    let (skipped, commands): (Vec<_>, Vec<_>) = read
-        .take_while(|(_, command)| *command != MqscCommand::End)
-        .partition(|(_, command)| plan.skips(command));
-    let subjects = Vec::from_iter(commands.iter().map(|(_, command)| Subject::of_command(command)));
-    let mut subjects = subjects.into_iter();
-    let mut remaining = commands.into_iter().peekable();
+    let mut remaining = steps.into_iter().map(|step| ((step.line, step.id), step.command)).peekable();
     while remaining.peek().is_some() {
         let (lines, outcomes) = if let Some((line, command)) =
             remaining.next_if(|(_, command)| must_run_alone(command))
@@ -188,9 +192,11 @@ async fn run(
             after_durable = Some(position);
             (lines, outcomes)
         };
-        for (line, outcome) in lines.into_iter().zip(outcomes) {
-            let subject = subjects.next().flatten();
-            let location = || format!("{}:{line}", script.name);
+        for ((line, id), outcome) in lines.into_iter().zip(outcomes) {
+            if let Some(id) = id {
+                plan.set_applied(id, !is_error(&outcome));
+            }
+            let location = || format!("{name}:{line}");
             let Outcome::Failed(refusal) = &outcome else {
                 applied += 1;
                 tracing::debug!(place = location(), "{}", mqsc::print_outcome(&outcome).trim_end());
@@ -199,9 +205,7 @@ async fn run(
             if is_error(&outcome) {
                 failures.first.get_or_insert_with(|| format!("{}: {}: {refusal}", location(), refusal.amq()));
                 failures.count += 1;
-                subject.into_iter().for_each(|subject| plan.record_failure(subject));
                 if !continue_on_error {
-                    subjects.flatten().for_each(|subject| plan.record_failure(subject));
                     return Ok(failures);
                 }
             }
@@ -210,9 +214,9 @@ async fn run(
         }
     }
     if core.wait_durable(after_durable).await.is_err() {
-        anyhow::bail!("{}: the journal failed", script.name);
+        anyhow::bail!("{name}: the journal failed");
     }
-    tracing::info!(script = %script.name, done = applied, warned, skipped = skipped.len(), "script applied");
+    tracing::info!(script = %name, done = applied, warned, "script applied");
     Ok(failures)
 }
 
