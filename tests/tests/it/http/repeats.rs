@@ -79,4 +79,5 @@ fn puts_of_the_previous_release_keep_their_outcomes() {
     assert_eq!(put(&service, 3, "DEV.QUEUE.1", "three"), "201");
     assert_eq!(put(&service, 3, "DEV.QUEUE.1", "other"), "409");
     assert_eq!(stored(&service), ["one", "four", "three"]);
+    service.wait_until_problem("unverified repeat");
 }

@@ -88,7 +88,7 @@ pub enum SenderMistake {
         /// Whether the device uses HTTP rather than the native protocol.
         is_http: bool,
     },
-    /// A put was treated as the repeat of one that is too old to be compared.
+    /// A put was treated as the repeat of one whose digest is not known.
     OldRepeat {
         /// The sender.
         device: DeviceName,

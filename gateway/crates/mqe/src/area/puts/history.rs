@@ -102,7 +102,7 @@ impl PutHistory {
     }
 
     /// Returns whether a recorded put is among those whose digests are kept.
-    pub(super) fn is_recent(&self, Sequence(sequence): Sequence) -> bool {
+    fn is_recent(&self, Sequence(sequence): Sequence) -> bool {
         self.highest_sequence.saturating_sub(sequence) < DIGESTS_MAX
     }
 

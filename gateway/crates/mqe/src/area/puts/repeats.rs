@@ -64,8 +64,7 @@ impl Area {
             _ if original.is_some() => Some(Repeat::Verified),
             _ => Some(Repeat::Unverified),
         };
-        // A recent put has no digest only if an older program recorded it, which is no sign of a restored device.
-        if repeat.is_some() && history.is_some_and(|history| !history.is_recent(sequence)) {
+        if repeat == Some(Repeat::Unverified) {
             self.notices.add_mistake(SenderMistake::OldRepeat { device, sequence, is_http });
         }
         let check = self.put_arrived(conn, request, sequence, out);

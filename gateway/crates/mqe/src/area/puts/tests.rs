@@ -98,7 +98,7 @@ fn rejects_truncated_encoding() {
 #[test]
 fn recent_puts_keep_their_digests() {
     let digest =
-        |sequence: u64| PutDigest::new((sequence as u32).wrapping_mul(0x4000_0000) ^ sequence as u32 / 8);
+        |sequence: u64| PutDigest::new((sequence as u32).wrapping_mul(0x4000_0000) ^ (sequence as u32 / 8));
     let orders: [Vec<u64>; 4] =
         [(1..=200).collect(), vec![5, 3, 70, 6, 7, 69], vec![1, 2, 1_000], vec![u64::MAX - 1, u64::MAX]];
     for order in orders {
