@@ -24,11 +24,15 @@ final class Monitor {
         refresh.addParameter(CMQCFC.MQIACF_REFRESH_TYPE, CMQCFC.MQRT_CONFIGURATION);
         refresh.addParameter(CMQCFC.MQIACF_OBJECT_TYPE, CMQC.MQOT_Q_MGR);
         agent.send(refresh);
-        MQMessage message = new MQMessage();
-        manager.accessQueue("SYSTEM.ADMIN.CONFIG.EVENT", CMQC.MQOO_INPUT_SHARED).get(message);
-        PCFMessage event = new PCFMessage(message);
-        Rig.same(CMQC.MQRC_CONFIG_REFRESH_OBJECT, event.getReason());
-        Rig.same(100_000, event.getIntParameterValue(CMQC.MQIA_MAX_HANDLES));
+        // Enabling the events is a change, which has one event for the old attributes and one for the new.
+        int[] reasons = {CMQC.MQRC_CONFIG_CHANGE_OBJECT, CMQC.MQRC_CONFIG_CHANGE_OBJECT, CMQC.MQRC_CONFIG_REFRESH_OBJECT};
+        for (int reason : reasons) {
+            MQMessage message = new MQMessage();
+            manager.accessQueue("SYSTEM.ADMIN.CONFIG.EVENT", CMQC.MQOO_INPUT_SHARED).get(message);
+            PCFMessage event = new PCFMessage(message);
+            Rig.same(reason, event.getReason());
+            Rig.same(100_000, event.getIntParameterValue(CMQC.MQIA_MAX_HANDLES));
+        }
         agent.disconnect();
         manager.disconnect();
     }

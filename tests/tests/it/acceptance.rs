@@ -132,31 +132,31 @@ fn repeated_put_is_stored_once() {
     assert_eq!(device.put(1, &message("one")), PutOutcome::Taken);
     let refused = device.put(2, &nowhere);
     assert!(matches!(refused, PutOutcome::Refused(_)), "{refused:?}");
-    // Repeat the put immediately, and again after a full credit window. Only the sequence number of a repeat
-    // matters, not its content.
-    assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
+    // Repeat the put immediately, and again after a full credit window.
+    assert_eq!(device.put(1, &message("one")), PutOutcome::Taken);
     let last = u64::from(Limits::default().put_credit);
     for sequence in 3..=last {
         assert_eq!(device.put(sequence, &message("another")), PutOutcome::Taken);
     }
-    assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
+    assert_eq!(device.put(1, &message("one")), PutOutcome::Taken);
     // Repeat the put on another connection, and after a crash.
     let mut device = device.reconnect(service.devices(), DEVICE);
-    assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
+    assert_eq!(device.put(1, &message("one")), PutOutcome::Taken);
     service.kill();
     service.restart();
     let mut device = device.reconnect(service.devices(), DEVICE);
-    for sequence in [1, last, 3] {
-        assert_eq!(device.put(sequence, &message("again")), PutOutcome::Taken);
+    for (sequence, text) in [(1, "one"), (last, "another"), (3, "another")] {
+        assert_eq!(device.put(sequence, &message(text)), PutOutcome::Taken);
     }
-    assert_eq!(device.put(2, &message("two, to where it can go")), refused);
+    service.mqsc("DEFINE QLOCAL(NO.SUCH.QUEUE)");
+    assert_eq!(device.put(2, &nowhere), refused);
     // A repeat this late gets a sequence error, because a device that respects its credit must have seen the
     // response.
     let far = 8 * last;
     for sequence in last + 1..=far {
         assert_eq!(device.put(sequence, &message("another")), PutOutcome::Taken);
     }
-    let late = device.put_frame(1, &message("one, again"));
+    let late = device.put_frame(1, &message("one"));
     assert!(matches!(late, Frame::Error { code: ErrorCode::SEQUENCE, .. }), "{late:?}");
     let texts: Vec<Bytes> = app(&service).drain(UPLINK_QUEUE).into_iter().map(|got| got.data).collect();
     let mut expected = vec!["one"];

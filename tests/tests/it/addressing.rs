@@ -150,7 +150,7 @@ fn delivers_by_priority_then_arrival() {
     let devices = tools::count(10_000, 100) as usize;
     let scheme = &SCHEMES[4];
     let (script, count) = definitions(scheme, devices);
-    assert_eq!(count, 1);
+    assert_eq!(count, scheme.count);
     let service = Service::prepare(GATEWAY).with_config(&config(scheme));
     let file = service.folder().join("fleet.mqsc");
     std::fs::write(&file, &script).unwrap();

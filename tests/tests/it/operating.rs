@@ -44,7 +44,7 @@ fn paused_source_leaves_messages_unlocked() {
     let mut app = app(&hq);
     assert_eq!(
         run_tool(&gateway, &["sources", "pause", "hq"]),
-        "source hq (outbox) is paused\nsource hq (remote) is paused\n"
+        "source hq (outbox) is paused until the gateway restarts\nsource hq (remote) is paused until the gateway restarts\n"
     );
     wait_for_source_and_outbox(&gateway, "PAUSED");
     app.put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();

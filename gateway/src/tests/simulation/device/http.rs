@@ -42,8 +42,10 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
         let Some(uid) = response.headers.get("mq-uid") else { continue };
         let mut action = ("DELETE", String::new());
         if device.http.borrow().last_stored_uid.as_ref() != Some(uid) {
-            let property =
-                response.headers.get("mq-properties").and_then(|all| Some(all.split_once(PROPERTY)?.1));
+            let property = response
+                .headers
+                .get("mq-properties")
+                .and_then(|all| all.split('&').find_map(|pair| pair.strip_prefix(PROPERTY)));
             let (number, reaction) = device.handle_arrival(&IncomingMessage {
                 data: &response.body,
                 property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
