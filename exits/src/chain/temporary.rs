@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use super::Chain;
 use super::call::ExitSpec;
 use super::stages::{Settings, Stages};
-use crate::{ExitContext, ExitError, ExitMessage, ExitResponse, OnFailure, ReceiveExit};
+use crate::{ExitContext, ExitError, ExitMessage, ExitResponse, OnFailure, OptionsTable, ReceiveExit};
 
 impl Chain {
     /// Starts a separate chain with one instance of the same exits. An exit that cannot be started stops the
@@ -83,6 +83,8 @@ fn copy(exit: &ExitSpec, substitute: Option<Substitute>) -> ExitSpec {
     let mut section = exit.section.clone();
     let mut constructor = Arc::clone(&exit.constructor);
     if let Some(substitute) = substitute {
+        section.options = OptionsTable::default();
+        section.config.data.clear();
         section.config.on_failure = OnFailure::Stop;
         section.retries_failures = false;
         constructor = Arc::new(move |_| Ok(Arc::new(substitute.clone())));
