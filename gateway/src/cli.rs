@@ -55,7 +55,14 @@ const PROGRAM: &str = "mqe-gateway";
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    /// Whether nothing is left undone if the reader of the output stops early.
+    #[arg(skip)]
+    only_prints: bool,
 }
+
+/// The commands and subcommands that only print. `amqsget` leaves the messages that it cannot print.
+const PRINTING_COMMANDS: &str = "list show status query trace browse tap stat route explain-trigger delivery dmpmqcfg \
+    dspmqaut dmpmqaut amqsget amqsbcg mqrc dspmq completions";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -191,7 +198,7 @@ impl Cli {
         if let Some(command) = args.get(1..).and_then(admin::messages::parse_without_verb)
             && links::invoked_as(&Cli::command(), Some(&args[0])).is_none()
         {
-            return Ok(Self { command: Command::Messages(command) });
+            return Ok(Self { command: Command::Messages(command), only_prints: true });
         }
         let named = match program::CUSTOM.get() {
             Some(custom) => definition().display_name(&custom.name),
@@ -199,7 +206,13 @@ impl Cli {
         };
         let (mut command, args) = links::command_line(named, args);
         let matches = user_input::args::parse(command.clone(), mq::authority::escape_revocations(args))?;
-        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+        let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+        let subcommands = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+        let only_prints = subcommands.last().is_some_and(|(name, matches)| {
+            let is_dry_run = matches!(matches.try_get_one::<bool>("dry_run"), Ok(Some(true)));
+            is_dry_run || PRINTING_COMMANDS.split(' ').any(|printing| printing == name)
+        });
+        Ok(Self { only_prints, ..cli })
     }
 }
 
@@ -287,6 +300,12 @@ fn dispatch(registry: Registry) -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if cli.only_prints && is_closed_output(&error) => ExitCode::SUCCESS,
+        Err(error) if is_closed_output(&error) => {
+            report(&error.context(
+                "the output was closed before the command had finished, so its work may be incomplete",
+            ))
+        }
         Err(error) => report(&error),
     }
 }
@@ -301,13 +320,14 @@ pub(crate) fn is_tool(name: &str) -> bool {
 #[error("failed")]
 struct AlreadyReported;
 
-fn report(error: &anyhow::Error) -> ExitCode {
+/// Returns whether the reader has closed the output pipe early, as `head` does.
+fn is_closed_output(error: &anyhow::Error) -> bool {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
     let is_connection = error.chain().any(<dyn std::error::Error>::is::<mq_client::ClientError>);
-    if !is_connection && io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe) {
-        // The reader closed the output pipe early, as `head` does.
-        return ExitCode::SUCCESS;
-    }
+    !is_connection && io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe)
+}
+
+fn report(error: &anyhow::Error) -> ExitCode {
     if let Some(Problems(problems)) = error.downcast_ref() {
         for problem in problems {
             telemetry::print_error(format_args!("{PROGRAM}: {problem}"));

@@ -51,7 +51,7 @@ pub(crate) async fn run_handler(
     let dry_run = settings.dry_run;
     let handler = Handler::open(connection, queue, settings, &mut out).await;
     let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
-    let Totals { put, discarded, remaining } = totals;
+    let Totals { put, discarded, remaining, .. } = totals;
     if dry_run {
         writeln!(
             out,

@@ -85,6 +85,9 @@ pub(crate) use store::{BackupRequest, DirectoryIdentity, StoreReport};
 pub(crate) struct StatusReport {
     /// Name of the queue manager.
     pub(crate) queue_manager: String,
+    /// Absolute path of the configuration file that a reload reads, if there is one.
+    #[serde(default)]
+    pub(crate) config_file: Option<std::path::PathBuf>,
     /// Name of the gateway.
     pub(crate) gateway: String,
     /// Version of mqe-gateway.

@@ -10,6 +10,7 @@ pub(crate) mod objects;
 mod offline;
 mod reload;
 mod retire;
+mod sandbox;
 mod signals;
 mod sockets;
 mod sources;

@@ -107,6 +107,12 @@ impl<S: AdminService> ApiBuilder<S> {
         self.add(path, Some(bytes_max), operation, move |context, request| {
             Box::pin(async move {
                 needs_admin.map_or(Ok(()), |action| context.require_admin(action))?;
+                if request.uri().query().is_some_and(|query| !query.is_empty()) {
+                    // Otherwise `?dry_run=true` would be taken for the real request.
+                    return Err(Problem::malformed(
+                        "this route has no query parameters; its options are in the body",
+                    ));
+                }
                 let request = refuse_array(request).await?;
                 let body = Json::from_request(request, &()).await;
                 let Json(body) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;

@@ -32,7 +32,7 @@ pub(super) struct DryRunArgs {
 #[derive(Debug, Args)]
 pub(super) struct DryRun {
     /// Show the outcome without changing anything; fails if the real command would
-    #[arg(long = "dry-run")]
+    #[arg(id = "dry_run", long = "dry-run")]
     pub(super) is_on: bool,
 }
 

@@ -165,14 +165,15 @@ impl ServiceArgs {
     /// Posts `operation` and prints the report.
     pub(super) fn operate(&self, operation: &Operation, json: bool) -> anyhow::Result<()> {
         let report = self.post_operation(operation)?;
-        let mut out = std::io::stdout().lock();
-        if json {
-            return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
+        let text = match json {
+            true => serde_json::to_string(&report)? + "\n",
+            false => report.done.iter().map(|line| format!("{}\n", user_input::escape(line))).collect(),
+        };
+        match std::io::stdout().write_all(text.as_bytes()) {
+            // The operation is complete, whether or not its report is read.
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+            result => Ok(result?),
         }
-        for line in report.done {
-            writeln!(out, "{}", user_input::escape(&line))?;
-        }
-        Ok(())
     }
 
     /// Posts `operation` and returns the report. Fails on any status other than 200.

@@ -71,6 +71,11 @@ impl LocationArgs {
         self.config.is_some() || std::env::args_os().any(is_data)
     }
 
+    /// Returns the file that `--config` names.
+    pub(super) fn explicit_file(&self) -> Option<&Path> {
+        self.config.as_deref()
+    }
+
     pub(super) fn overrides(&self) -> Overrides {
         Overrides { data: self.data.clone(), ..Overrides::default() }
     }

@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -83,7 +84,8 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
             location.record_account_change("add-operator", json!({ "operator": name, "role": role }))?;
             warning.inspect(|warning| eprintln!("{warning}"));
             eprintln!("added operator {name} to the gateway in {}", directory.display());
-            Ok(writeln!(io::stdout(), "{token}")?)
+            writeln!(io::stdout(), "{token}")
+                .context("cannot print the token; remove the operator, and add it again")
         }
         OperatorsCommand::Remove { name_args: OperatorNameArgs { name, location }, dry_run } => {
             let directory = location.directory_for_writing()?;

@@ -67,6 +67,8 @@ impl Core {
                 .map(|device| self.predict_removal(device, new.remove.unwrap_or_default(), false));
             return added.chain(removed).collect();
         }
+        // A removal warns if the configuration lists its device.
+        self.context.state_factory = new.state_factory;
         let mut lines = Vec::new();
         for device in to_add {
             lines.extend(self.add_device(&device.to_string(), turn)?);
@@ -83,7 +85,7 @@ impl Core {
         self.area.set_group_rules(new.groups);
         self.area.set_tracking_rules(new.tracking);
         self.context.presence = new.presence;
-        (self.context.device_rights, self.context.state_factory) = (new.rights, new.state_factory);
+        self.context.device_rights = new.rights;
         Ok(lines)
     }
 

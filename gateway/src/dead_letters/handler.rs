@@ -53,6 +53,8 @@ pub(crate) struct Totals {
     /// The dead letters that remain on the queue at the end, because they were ignored, matched no rule or
     /// failed permanently.
     pub(crate) remaining: u64,
+    /// Those of the remaining dead letters for which a rule has failed.
+    pub(crate) refused: u64,
 }
 
 /// A group of dead letters with the same predicted outcome.
@@ -84,6 +86,8 @@ struct DeadLetterState {
     last_seen_pass: u64,
     /// Whether the dead letter is left on the queue with no further attempts.
     is_finished: bool,
+    /// Whether a rule has used up its attempts.
+    has_failed: bool,
 }
 
 /// How the scan continues after handling a dead letter.
@@ -395,8 +399,12 @@ impl<W: Write> Handler<W> {
         }
         if state.tries >= rule.tries {
             // The attempts are exhausted, so try the next rule immediately.
-            state =
-                DeadLetterState { rule: index + 1, last_seen_pass: self.pass, ..DeadLetterState::default() };
+            state = DeadLetterState {
+                rule: index + 1,
+                has_failed: true,
+                last_seen_pass: self.pass,
+                ..DeadLetterState::default()
+            };
             self.rescan = true;
         }
         self.states.insert(key, state);
@@ -514,6 +522,7 @@ impl<W: Write> Handler<W> {
             )?;
         }
         self.totals.remaining = self.states.len() as u64;
+        self.totals.refused = self.states.values().filter(|state| state.has_failed).count() as u64;
         self.out.flush()?;
         Ok(self.totals)
     }

@@ -47,7 +47,7 @@ impl Link {
         if let Some(binding) = self.bindings.find(&put) {
             match self.put_to(binding, put.clone()).await {
                 Err(LinkError::Refused(reason, _)) if is_stale_binding(reason) => {
-                    self.unbind(&put, reason).await?
+                    self.unbind(&put, reason).await?;
                 }
                 outcome => return self.unbind_if_refused(&put, outcome).await,
             }

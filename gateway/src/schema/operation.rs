@@ -51,7 +51,8 @@ pub(crate) enum Operation {
         dry_run: bool,
     },
     /// Restarts the exits from the configuration file.
-    ReloadExits,
+    // With braces, because a unit variant would accept unknown fields.
+    ReloadExits {},
     /// Commits or backs out an in-doubt batch on a message channel.
     ResolveChannel {
         /// Channel name.
@@ -212,7 +213,7 @@ impl Operation {
             ReplayAction::Devices(devices.iter().map(|token| token.device.as_str()).collect(), change)
         }
         match self {
-            Self::Source { .. } | Self::Reload { .. } | Self::ReloadExits | Self::ResetDevice { .. } => {
+            Self::Source { .. } | Self::Reload { .. } | Self::ReloadExits {} | Self::ResetDevice { .. } => {
                 ReplayAction::Ignored
             }
             Self::ResolveChannel { dry_run: true, .. } => ReplayAction::Ignored,
@@ -416,6 +417,7 @@ pub struct TriggerPastReport {
 
 /// A request to run an MQSC command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct MqscRequest {
     /// The command text, with continuation lines already joined.
     pub command: String,

@@ -184,6 +184,12 @@ impl Reloader {
             .then(|| format!("changes to {} are not in force: restart the service", keys.join(", ")))
     }
 
+    /// Returns the problems of the paths in the configuration. There are none during a reload, which `status` must not
+    /// wait for.
+    pub(super) fn path_problems(&self) -> Vec<String> {
+        self.current.try_lock().map(|current| super::sandbox::problems(&current.config)).unwrap_or_default()
+    }
+
     fn load_config(&self) -> anyhow::Result<Config> {
         Ok(Config::load(self.invocation.file.as_deref(), &self.invocation.overrides)?)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mqe::DeviceName;
 use mqe::area::FleetRules;
 use mqe::outbox::{Outbox, TargetSettings};
 use qmgr::ExitNames;
@@ -62,5 +63,13 @@ impl StateFactory for ConfigStateFactory {
         let targets: Vec<TargetSettings> = config.sources.iter().map(target).collect();
         let outbox = Outbox::new(&targets, recovered, batch)?;
         Ok(StateMachines { queue_manager, area, outbox, identity })
+    }
+
+    fn lists(&self, device: &DeviceName) -> bool {
+        self.config
+            .devices
+            .listed
+            .iter()
+            .any(|listed| DeviceName::try_from(*listed).is_ok_and(|name| name == *device))
     }
 }

@@ -68,7 +68,7 @@ fn own_transmission_header_cannot_name_another_user() {
     let (md, data) = to_all("boss", "forged with MQPUT1");
     Mq::connect(&gateway.connect_options("ANN")).unwrap().put_md("GATE1", "", md, data).unwrap();
     assert_refused(&gateway, count + 1);
-    gateway.wait_until_problem("user ann may not put to GATE1 as user");
+    gateway.wait_until_problem("lacks the authority to put to GATE1 as user");
 
     put(&gateway, "EVE", "GATE1", default, to_all("eve", "own name"));
     put(&gateway, "EVE", "GATE1", PutOptions::NO_CONTEXT, to_all("eve", "no context"));

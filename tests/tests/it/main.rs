@@ -87,6 +87,7 @@ mod shared_bodies;
 mod simulator;
 mod slow_link;
 mod start_errors;
+mod successes;
 mod tls;
 mod tools;
 mod trigger_monitor;

@@ -291,10 +291,9 @@ fn inactive_devices_are_removed_by_filter() {
     });
     std::fs::write(service.folder().join("stale"), unseen("--unseen-for 1s")).unwrap();
     assert_eq!(devices_command(&service, "remove --file stale --dry-run"), "A\nC\n");
-    assert_eq!(
-        devices_command(&service, "remove --file stale"),
-        "device A is removed\ndevice C is removed\n"
-    );
+    let removed = devices_command(&service, "remove --file stale");
+    let effects = Vec::from_iter(removed.lines().filter(|line| !line.starts_with("warning: ")));
+    assert_eq!(effects, ["device A is removed", "device C is removed"]);
     assert_eq!(service.status()["area"]["devices"], 1);
 }
 

@@ -221,9 +221,9 @@ impl ActionArgs {
         if found.total > self.filter.ids.len() as u64 && !self.output.dry_run {
             let line = format!("{} will be {verb}", count(found.total, "dead letter"));
             if self.confirm.needs_confirmation(service)? {
-                prompt_to_continue(&[line])?
+                prompt_to_continue(&[line])?;
             } else {
-                eprintln!("{line}")
+                eprintln!("{line}");
             }
         }
         note_remote_letters(&found);

@@ -59,7 +59,10 @@ pub(in crate::cli) fn run(args: &ExitsArgs) -> anyhow::Result<()> {
         ExitsCommand::List(output) => {
             output.format.print(&output.get::<Vec<_>>("/exits")?, CSV_COLUMNS, list)
         }
-        ExitsCommand::Reload(output) => output.operate(&Operation::ReloadExits),
+        ExitsCommand::Reload(output) => {
+            super::reload::ensure_same_file(&output.service)?;
+            output.operate(&Operation::ReloadExits {})
+        }
         ExitsCommand::Tap(args) => tap(args),
     }
 }

@@ -220,7 +220,13 @@ impl TokenArgs {
             let result = result.with_context(|| format!("stopped after {}", progress(applied)))?;
             applied += chunk.len();
             if prints_tokens {
-                io::stdout().write_all(secrets.concat().as_bytes())?;
+                io::stdout().write_all(secrets.concat().as_bytes()).with_context(|| {
+                    let set = count(chunk.len(), "new token");
+                    format!(
+                        "stopped after {}, and cannot print the last {set}; `devices rotate` issues others",
+                        progress(applied)
+                    )
+                })?;
             }
             if applied < devices.len() && applied % BATCH_OPERATIONS_MAX == 0 {
                 eprintln!("{}", progress(applied));

@@ -1,10 +1,13 @@
 //! `reload`: applies configuration changes to the running service.
 
+use std::path::Path;
+
 use clap::Args;
 
 use crate::cli::destructive::ConfirmArgs;
-use crate::cli::response::ResultArgs;
-use crate::schema::{Operation, RemoveMode};
+use crate::cli::http::ServiceArgs;
+use crate::cli::response::{ResultArgs, parse};
+use crate::schema::{Operation, RemoveMode, StatusReport};
 
 #[derive(Debug, Args)]
 #[command(
@@ -28,5 +31,25 @@ pub(in crate::cli) fn run(args: &ReloadArgs) -> anyhow::Result<()> {
     if args.remove.is_some() && !args.dry_run {
         args.confirm.confirm(&args.output.service, &operation)?;
     }
+    ensure_same_file(&args.output.service)?;
     args.output.operate(&operation)
+}
+
+/// Fails if `--config` names a file with other contents than the one that the service will read.
+pub(super) fn ensure_same_file(service: &ServiceArgs) -> anyhow::Result<()> {
+    let Some(given) = service.location.explicit_file().filter(|_| !service.has_explicit_address()) else {
+        return Ok(());
+    };
+    let status: StatusReport = parse(&service.get_json("/status")?)?;
+    let read = |file: &Path| user_input::read(file, user_input::Kind::CONFIGURATION).ok();
+    if let Some(own) = status.config_file
+        && read(&own).is_some_and(|text| Some(text) != read(given))
+    {
+        anyhow::bail!(
+            "the service reloads {}, which differs from {}; edit the service's file, and name that with --config",
+            own.display(),
+            given.display()
+        );
+    }
+    Ok(())
 }

@@ -93,7 +93,7 @@ impl DeviceSelector {
             },
         };
         if self.is_search() {
-            list.devices = self.search(service, list.devices)?;
+            list.devices = self.search(service, list.devices, purpose)?;
         } else if let Some(after) = self.after {
             let last =
                 list.devices.iter().position(|(id, _)| mq_name(id).is_ok_and(|name| name == after.name()));
@@ -102,7 +102,12 @@ impl DeviceSelector {
         Ok(list)
     }
 
-    fn search(&self, service: &ServiceArgs, listed: Vec<ListedDevice>) -> anyhow::Result<Vec<ListedDevice>> {
+    fn search(
+        &self,
+        service: &ServiceArgs,
+        listed: Vec<ListedDevice>,
+        purpose: ListPurpose,
+    ) -> anyhow::Result<Vec<ListedDevice>> {
         let (patterns, named): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|(name, _)| name.contains('*'));
         let mut patterns = Vec::from_iter(patterns.into_iter().map(|(pattern, _)| pattern));
@@ -131,8 +136,17 @@ impl DeviceSelector {
         let passing = (self.filter.is_set() && !named.is_empty())
             .then(|| find_names(service, self.filter.to_query()))
             .transpose()?;
+        let known = passing.is_some().then(|| find_names(service, DeviceQuery::default())).transpose()?;
         for device in named {
             let name = mq_name(&device.0)?;
+            // A repeated command may have removed devices of its list, but a new or misspelt name must not be skipped.
+            let may_be_gone = self.file.is_some() && purpose == ListPurpose::Select;
+            anyhow::ensure!(
+                may_be_gone || known.as_ref().is_none_or(|known| known.contains(&name)),
+                "device {} is not known, and --group, --class and --state only select known devices; nothing was changed. \
+                 To put a new device into a group, create it and then use `groups add`",
+                device.0
+            );
             if passing.as_ref().is_none_or(|passing| passing.contains(&name)) {
                 selected.insert(name, device);
             }

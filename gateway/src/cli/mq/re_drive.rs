@@ -66,12 +66,16 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
         msg_id_filter: args.id,
         rate_max: args.rate,
     };
-    block_on(async {
+    let totals = block_on(async {
         let connection =
             args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;
         run_handler(connection, args.queue, settings, std::io::stdout()).await
     })
     .context("not all dead letters were processed")?;
+    if !args.dry_run && totals.put == 0 {
+        anyhow::ensure!(totals.refused == 0, "every retry was refused");
+        anyhow::ensure!(args.id.is_none(), "no dead letter with that MsgId was found");
+    }
     Ok(())
 }
 

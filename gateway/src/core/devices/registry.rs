@@ -382,7 +382,10 @@ impl Core {
                 )
             }
         };
-        Ok([removed].into_iter().chain(warning).collect())
+        let returns = self.context.state_factory.lists(&device).then(|| {
+            format!("warning: the next reload or start adds device {device} again, unless you take it out of [devices] listed")
+        });
+        Ok([removed].into_iter().chain(warning).chain(returns).collect())
     }
 
     fn set_tokens(

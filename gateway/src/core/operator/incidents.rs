@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mqe::area::SenderMistake;
+use qmgr::AccessRefusal;
 
 use super::refusals::RefusedAction;
 use super::status::format_time;
@@ -18,6 +19,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::core) enum IncidentKind {
     ScriptOverride,
+    FailedStart,
     ReplacedUser,
     ReusedNumber,
     OldRepeat,
@@ -60,11 +62,19 @@ impl Incidents {
 }
 
 impl Core {
+    pub(crate) fn record_failed_start(&mut self, description: String) {
+        self.process.incidents.record(IncidentKind::FailedStart, description);
+    }
+
     /// Records the incidents that the queue manager and the device store have found.
     pub(in crate::core) fn collect_incidents(&mut self) {
         let incidents = &mut self.process.incidents;
-        if let Some(refusal) = self.queue_manager.take_replaced_user() {
-            incidents.record(IncidentKind::ReplacedUser, refusal.to_string());
+        if let Some(AccessRefusal { user, asked, rule, remedy, .. }) = self.queue_manager.take_replaced_user()
+        {
+            let grant = if remedy.is_empty() { remedy } else { format!("; to grant it: {remedy}") };
+            let description =
+                format!("user {:?} lacks the authority to {asked}, so {rule}{grant}", user.text());
+            incidents.record(IncidentKind::ReplacedUser, description);
         }
         for mistake in self.area.take_mistakes() {
             let Some((kind, description)) = describe(&mistake) else { continue };

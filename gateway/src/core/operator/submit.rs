@@ -13,6 +13,7 @@ use crate::core::delivery::transfer::{Refusal, gateway_put_identity};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{Delivery, LockedBody, RefusalSource, Transfer, is_cancel_queue};
 use crate::schema::Problem;
+use crate::settings::group_or_class_address;
 
 /// A message on a local queue.
 #[derive(Debug, Clone, Copy)]
@@ -97,20 +98,13 @@ impl Core {
         {
             return Ok(device);
         }
-        Err(
-            match crate::settings::group_or_class_address(id)
-                .ok()
-                .filter(|address| self.area.group(address).is_some())
-            {
-                Some(address) => {
-                    Problem::not_found(format!("{id} is a group, not a device; write {address}"))
-                }
-                None if let Some((queue, device)) = id.split_once('%') => Problem::not_found(format!(
-                    "unknown device {id}; name the device {device} and the queue {queue} separately"
-                )),
-                None => self.unknown_device_error(&device),
-            },
-        )
+        Err(match group_or_class_address(id).ok().filter(|address| self.area.group(address).is_some()) {
+            Some(address) => Problem::not_found(format!("{id} is a group, not a device; write {address}")),
+            None if let Some((queue, device)) = id.split_once('%') => Problem::not_found(format!(
+                "unknown device {id}; name the device {device} and the queue {queue} separately"
+            )),
+            None => self.unknown_device_error(&device),
+        })
     }
 
     pub(crate) fn retry_route(&self, queue: QName, q_mgr: QMgrName) -> RetryRoute {

@@ -55,6 +55,11 @@ pub(crate) trait StateFactory: Debug + Send + Sync {
         now: ClockReading,
         batch: &mut Batch,
     ) -> anyhow::Result<StateMachines>;
+
+    /// Returns whether [`Self::build`] creates this device if it is missing.
+    fn lists(&self, _device: &mqe::DeviceName) -> bool {
+        false
+    }
 }
 
 /// The state machines that the core owns, and the store's identity.

@@ -101,12 +101,15 @@ impl AdminService for Backend {
             ..core
         };
         report.gateway.clone_from(&self.gateway);
+        report.config_file =
+            self.reloader.invocation.file.as_ref().and_then(|file| std::path::absolute(file).ok());
         report.store.directory = self.directory.display().to_string();
         report.problems.extend(self.core.audit().problem());
         report.problems.extend(startup::replay_problem(&self.directory));
         report
             .problems
             .extend(self.reloader.problem().into_iter().chain(self.open_listeners.problem.get().cloned()));
+        report.problems.extend(self.reloader.path_problems());
         report.problems.extend(account_problems(&self.directory));
         let failing_exits = Vec::from_iter(report.exits.iter().filter_map(super::exits::problem));
         report.add_problems(ProblemKind::Exit, failing_exits);

@@ -10,6 +10,7 @@ use store::StoreError;
 use crate::admin::{BackupError, last_backup};
 use crate::core::Identity;
 use crate::schema::{BackupRequest, DirectoryIdentity};
+use crate::service::sandbox::{is_private, is_under_systemd};
 
 /// Returns the identity of the nearest directory on the way to `to` that this process can see.
 pub(crate) fn nearest_directory(to: &Path) -> Option<DirectoryIdentity> {
@@ -65,26 +66,6 @@ pub(crate) fn ensure_same_store(
 fn identify(path: &Path) -> Option<DirectoryIdentity> {
     let metadata = path.metadata().ok()?;
     Some(DirectoryIdentity { path: path.to_owned(), device: metadata.dev(), inode: metadata.ino() })
-}
-
-fn is_under_systemd() -> bool {
-    std::env::var_os("NOTIFY_SOCKET").is_some()
-}
-
-/// Returns whether systemd deletes `to` when the service stops, because of `PrivateTmp=` or `RemoveIPC=`.
-fn is_private(to: &Path) -> bool {
-    let Some(real) = to.ancestors().find_map(|path| path.canonicalize().ok()) else { return false };
-    if is_under_systemd() && real.starts_with("/dev/shm") {
-        return true;
-    }
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mounts = mounts.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(3);
-        Some((fields.next()?, Path::new(fields.next()?)))
-    });
-    let innermost =
-        mounts.filter(|(_, point)| real.starts_with(point)).max_by_key(|(_, point)| point.as_os_str().len());
-    innermost.is_some_and(|(source, _)| source.contains("/systemd-private-"))
 }
 
 fn advice() -> &'static str {

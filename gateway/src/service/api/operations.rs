@@ -64,7 +64,7 @@ pub(in crate::service) async fn apply_to(
             return finished(control_source(backend()?, name.as_deref(), act, recovery, false).await);
         }
         Operation::Reload { remove, dry_run } => return finished(reload(backend()?, remove, dry_run).await),
-        Operation::ReloadExits => {
+        Operation::ReloadExits {} => {
             let summary = backend()?.reloader.restart_exits().await;
             return finished(
                 summary.map(|summary| vec![summary]).map_err(|error| Problem::refused(format!("{error:#}"))),
@@ -182,7 +182,7 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
             return control_source(backend, name.as_deref(), act, recovery, true).await;
         }
         Operation::Reload { remove, .. } => return reload(backend, remove, true).await,
-        Operation::ReloadExits => {
+        Operation::ReloadExits {} => {
             return Err(Problem::refused("use a dry run of `reload` to check the exits"));
         }
         Operation::ResolveChannel { channel, commit, force, .. } => {

@@ -126,10 +126,16 @@ impl ObjectRunner {
             ObjectKind::LocalQueue => Ok(Some(self.start_initiator(name))),
             _ => self.programs.start(name, &attributes).map_err(Into::into),
         };
-        let running = started.unwrap_or_else(|error| {
-            tracing::error!(%kind, %name, why = error.to_string(), "cannot start the object");
-            None
-        });
+        let running = match started {
+            Ok(running) => running,
+            Err(error) => {
+                tracing::error!(%kind, %name, why = error.to_string(), "cannot start the object");
+                // START has already been answered. If the core has stopped, there is no `status` to report to.
+                let description = format!("{}({name}) could not be started: {error}", kind.noun());
+                let _ = core.update(|core, _| core.record_failed_start(description)).await;
+                None
+            }
+        };
         report_state(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
         if let Some((process, stop)) = running {
             self.objects.insert((kind, name), RunningObject { pid: process, stop });

@@ -286,7 +286,7 @@ impl Operator<'_> {
                 run.record_global(Event::Purge { device: None });
                 Operation::Park { act: ParkAct::Purge, device: None }
             }
-            13 => Operation::ReloadExits,
+            13 => Operation::ReloadExits {},
             _ => return self.control_sources(pick(&[SourceAct::Stop, SourceAct::Pause])).await,
         };
         self.operate(operation).await;

@@ -64,7 +64,8 @@ impl QueueManager {
             return None;
         }
         if !claimed.is_blank() {
-            self.record_replaced_user(md.user_identifier, claimed, route);
+            let user = if md.user_identifier.is_blank() { sender.user } else { md.user_identifier };
+            self.record_replaced_user(user, claimed, route);
         }
         let mut encoded = BytesMut::new();
         header.encode(&mut Writer::new(&mut encoded, coding));
@@ -104,7 +105,7 @@ impl QueueManager {
         let grants =
             objects.map(|(kind, name)| self.explain_refusal(user, kind, name, AuthoritySet::SETID).1);
         let request = format!("put to {queue} as user {:?}", claimed.text());
-        let rule = "the message was accepted under the sender's own name".to_owned();
+        let rule = "its message was accepted without that name".to_owned();
         let remedy = if user.is_blank() { String::new() } else { grants.join(" and ") };
         self.rules.replaced_user = Some(AccessRefusal::new(RefusedCall::Open, user, request, rule, remedy));
     }

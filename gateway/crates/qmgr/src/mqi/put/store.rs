@@ -280,7 +280,7 @@ impl QueueManager {
         extra: Option<&ExtraAttributes>,
     ) -> Flags {
         extra
-            .map_or(Flags::default(), |extra| extra.flags())
+            .map_or(Flags::default(), ExtraAttributes::flags)
             .with(Flags::PERSISTENT, persistent)
             .with(Flags::NPM_HIGH, !persistent && self.is_npm_class_high(queue))
     }
