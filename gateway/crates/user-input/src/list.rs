@@ -114,13 +114,25 @@ pub fn parse<D: Hash + Eq>(
     device: impl Fn(&str) -> Option<D>,
     check_token: impl Fn(&str) -> Result<(), String>,
 ) -> Result<List, CappedErrors> {
-    parse_with_columns(file, text, Headings::default(), device, check_token, |_, _| {})
+    parse_with_columns(file, text, device, check_token, |_, _| {})
 }
 
 /// Like [`parse`], but also calls `on_row` for each device of a list with a header. It gets the heading and the
 /// cell of each column other than the name and the token.
 #[doc(hidden)]
 pub fn parse_with_columns<D: Hash + Eq>(
+    file: impl Display,
+    text: &str,
+    device: impl Fn(&str) -> Option<D>,
+    check_token: impl Fn(&str) -> Result<(), String>,
+    on_row: impl FnMut(&Entry, Vec<(&str, &str)>),
+) -> Result<List, CappedErrors> {
+    parse_with_headings(file, text, Headings::default(), device, check_token, on_row)
+}
+
+/// Like [`parse_with_columns`], with the headings that the user has chosen.
+#[doc(hidden)]
+pub fn parse_with_headings<D: Hash + Eq>(
     file: impl Display,
     text: &str,
     headings: Headings<'_>,

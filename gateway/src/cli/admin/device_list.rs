@@ -108,7 +108,7 @@ fn parse(
     } else {
         let check_token = |token: &str| token_digest(token).map(drop).map_err(|error| error.to_string());
         let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
-        let list = list::parse_with_columns(&file, text, headings, device, check_token, |entry, cells| {
+        let list = list::parse_with_headings(&file, text, headings, device, check_token, |entry, cells| {
             columns.add_row(format_args!("{file}:{}", entry.line), &entry.name, cells);
         })?;
         list.note.iter().for_each(|note| eprintln!("{note}"));
