@@ -94,10 +94,11 @@ impl Core {
         let mut profiles = self.profile_settings(&plan);
         for (subject, commands) in &mut plan.commands {
             let record = self.kept.scripts.get(&subject.label());
-            for (digest, is_applied) in commands {
+            for (digest, is_applied) in &mut *commands {
                 *is_applied = keeps_changes && record.is_some_and(|record| record.commands.contains(digest));
             }
-            if record.is_some() || self.kept.predates_records {
+            let will_run = commands.values().any(|is_applied| !is_applied);
+            if will_run && (record.is_some() || self.kept.predates_records) {
                 let settings = self.settings_of(*subject, &mut profiles);
                 if record.is_none_or(|record| record.settings != digests(&settings)) {
                     plan.changed.insert(*subject, settings);
@@ -126,9 +127,13 @@ impl Core {
         for (subject, commands) in &plan.commands {
             let label = subject.label();
             let old = previous.remove(&label);
-            let after = self.settings_of(*subject, &mut profiles);
             let applied = commands.iter().filter(|(_, is_applied)| **is_applied).map(|(digest, _)| *digest);
-            let mut record = ScriptRecord { commands: applied.collect(), settings: digests(&after) };
+            let mut record = ScriptRecord { commands: applied.collect(), ..old.clone().unwrap_or_default() };
+            let mut after = Settings::new();
+            if plan.has_run(*subject) {
+                after = self.settings_of(*subject, &mut profiles);
+                record.settings = digests(&after);
+            }
             if let Some(before) = plan.changed.get(subject) {
                 // Without a record, assume that the scripts have left the same as now.
                 let left = old.as_ref().map_or(&record.settings, |old| &old.settings).clone();

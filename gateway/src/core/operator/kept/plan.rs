@@ -58,6 +58,11 @@ impl ScriptPlan {
         true
     }
 
+    /// Returns whether any command for a subject was scheduled.
+    pub(super) fn has_run(&self, subject: Subject) -> bool {
+        self.scheduled.contains_key(&subject)
+    }
+
     pub(crate) fn set_applied(&mut self, id: CommandId, is_applied: bool) {
         self.commands.entry(id.subject).or_default().insert(id.digest, is_applied);
     }
