@@ -18,6 +18,7 @@ mod defer;
 mod deliver;
 mod device;
 mod devices;
+mod error;
 mod evict;
 mod expire;
 mod fan_out;
@@ -75,11 +76,14 @@ pub use classes::{Class, Classes, Policy, QueueFullPolicy, matches};
 pub use clear::PurgeSummary;
 pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::{owner as owner_of, owner_device_number as device_of_owner};
+#[doc(hidden)]
+pub use error::{ALL_DEVICES, GroupError, TrackingError};
+pub use error::{AdoptError, EnqueueError, MoveError, OnboardError};
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 #[doc(hidden)]
 pub use fan_out::CopyDecision;
 #[doc(hidden)]
-pub use groups::{ALL_DEVICES, GroupError, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
+pub use groups::{GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 pub use history::{EventCursor, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey};
 #[doc(hidden)]
 pub use hosted::MqttSessionView;
@@ -89,14 +93,13 @@ pub use hosted::{
     CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol, SessionAction, SessionParams,
     SessionSnapshot, WillId,
 };
-pub use intake::{EnqueueError, EnqueueOutcome};
+pub use intake::EnqueueOutcome;
 pub use login::{LoginClientInfo, LoginSettings};
-pub use moving::{AdoptError, MoveError, MoveView, Role};
+pub use moving::{MoveView, Role};
 #[doc(hidden)]
 pub use notices::SenderMistake;
 pub use notices::{Notice, NoticeKind};
 pub use offload::{OWNERS, unsettled_owners};
-pub use onboard::OnboardError;
 pub use park::{ParkLimits, ParkedView};
 pub use pending_reports::PendingReport;
 #[doc(hidden)]
@@ -115,8 +118,7 @@ pub use rules::FleetRules;
 pub use selection::{SelectionUpdate, UncheckedMessage, UnmatchedMessages};
 #[doc(hidden)]
 pub use tracking::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, TrackingError, TrackingRules,
-    TrackingStats,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats,
 };
 pub use usage::Usage;
 pub use view::{DeviceView, MessageState, MessageView};

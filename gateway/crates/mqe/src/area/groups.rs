@@ -11,16 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use mq_wire::UserId;
 use store::{Batch, Commit};
 
-use super::{Area, EnqueueError, OnboardError, matches};
+use super::error::GROUPS_MAX;
+use super::{Area, EnqueueError, GroupError, OnboardError, matches};
 use crate::DeviceName;
 use members::AddedMembers;
 pub use select::{GroupView, MemberPage};
-
-/// The address of every device, unless a class has this name.
-#[doc(hidden)]
-pub const ALL_DEVICES: &str = "/all";
-/// The maximum number of groups with added members. Removing a device visits each of them.
-const GROUPS_MAX: usize = 10_000;
 
 /// The configuration of all groups.
 #[doc(hidden)]
@@ -42,46 +37,6 @@ pub struct GroupRule {
     pub pattern: Option<String>,
     /// Patterns for the users that may send to the group.
     pub senders: Vec<UserId>,
-}
-
-/// Why the members of a group cannot be changed.
-#[doc(hidden)]
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum GroupError {
-    /// A device is unknown, or belongs to a move.
-    #[error(transparent)]
-    Device(#[from] OnboardError),
-    /// The address is that of a class.
-    #[error("{0} is a class, whose members follow from its pattern; choose another name for the group")]
-    Class(DeviceName),
-    /// The address is [`ALL_DEVICES`].
-    #[error("{ALL_DEVICES} always has every device")]
-    AllDevices,
-    /// The device is a member because of its name.
-    #[error(
-        "device {device} is a member because it matches {pattern}; change the pattern in the configuration"
-    )]
-    MatchesPattern {
-        /// The device.
-        device: DeviceName,
-        /// The group's pattern.
-        pattern: String,
-    },
-    /// The name of a new group is probably a typing error.
-    #[error("{new} differs only in case from {existing}")]
-    OtherCase {
-        /// The address of the new group.
-        new: DeviceName,
-        /// The address of an existing group or class.
-        existing: DeviceName,
-    },
-    /// There are too many groups for a new one.
-    #[error("{GROUPS_MAX} groups have added members, which is the limit; remove the members of one first")]
-    TooMany,
-    /// An older program, which cannot read group members, may still take over the store.
-    #[error("the mirrored store cannot hold group members yet; upgrade every node and run `ha upgrade`")]
-    StoreNotUpgraded,
 }
 
 /// A checked change to a group's members. Apply it before any other change to the area.

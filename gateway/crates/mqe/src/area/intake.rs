@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mq_wire::{Reason, ReportOptions, UserId};
+use mq_wire::ReportOptions;
 use store::{Batch, Commit, Deletion, NewMessage, UnitId};
 
 use super::counters::Counter;
@@ -12,8 +12,8 @@ use super::device::owner;
 use super::history::TraceEventKind;
 use super::onboard::EnrolError;
 use super::queue::{Entry, LENGTH_MAX};
-use super::tracking::{Incoming, Origin, TrackingError};
-use super::{Area, AreaEffect, NonPersistent, QueueFullPolicy, Usage, keys};
+use super::tracking::{Incoming, Origin};
+use super::{Area, AreaEffect, EnqueueError, NonPersistent, QueueFullPolicy, Usage, keys};
 use crate::frame::{Frame, HEAD_BYTES};
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::{DeviceMessage, DeviceName, Now, RequestId, Uid, digest};
@@ -28,159 +28,6 @@ pub enum EnqueueOutcome {
     Stored(Uid),
     /// The message had already expired. Its unit counts it as accepted and expired.
     Expired,
-}
-
-/// The reason why a message was refused. The undelivered rule decides what happens to the message.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum EnqueueError {
-    /// The device is unknown and may not enrol automatically.
-    #[error("device {device} is not known and matches no onboarding pattern")]
-    UnknownDevice {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The queue name is invalid.
-    #[error("the queue name {name:?} for device {device} is not valid")]
-    BadQueueName {
-        /// The device.
-        device: DeviceName,
-        /// The invalid queue name.
-        name: String,
-    },
-    /// The device has reached its message or byte limit.
-    #[error("device {device} holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
-    Full {
-        /// The device.
-        device: DeviceName,
-        /// The number of messages that the device holds.
-        messages: usize,
-        /// The total size of the device's messages.
-        bytes: u64,
-    },
-    /// The device's class has reached its message or byte limit.
-    #[error("class {class} holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
-    ClassFull {
-        /// The class.
-        class: String,
-        /// The number of messages that the class holds.
-        messages: u64,
-        /// The total size of the class's messages.
-        bytes: u64,
-    },
-    /// The message is addressed to a group or class that does not exist.
-    #[error("{address} is not the address of a group or class")]
-    UnknownClass {
-        /// The address.
-        address: DeviceName,
-    },
-    /// An operator has disabled the device or is removing it.
-    #[error("device {device} does not accept messages: it is disabled or being removed")]
-    Disabled {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The gateway-wide message limit is reached.
-    #[error(
-        "all devices together hold {}, which is their limit ([devices] total_messages_max)", crate::message_count(.messages)
-    )]
-    TooMany {
-        /// The number of messages across all devices.
-        messages: u64,
-    },
-    /// The gateway-wide byte limit is reached.
-    #[error("all devices together hold {bytes} bytes, which is their limit ([devices] total_bytes_max)")]
-    AllFull {
-        /// The total size of the messages of all devices.
-        bytes: u64,
-    },
-    /// The disk is full.
-    #[error(
-        "not enough disk space for a message for device {device}; the message waits until space is available"
-    )]
-    NoRoom {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The device is at its limit, but its entries are still being loaded. Expired messages among them may
-    /// free capacity.
-    #[error("the index entries of device {device} are not loaded yet")]
-    NotInMemory {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The park area is full.
-    #[error("the park area holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
-    ParkFull {
-        /// The number of parked messages.
-        messages: u64,
-        /// The total size of the parked messages.
-        bytes: u64,
-    },
-    /// The message exceeds the frame size or the maximum size of a device message.
-    #[error("a message of {bytes} bytes for device {device} is longer than {max}")]
-    TooBig {
-        /// The device.
-        device: DeviceName,
-        /// The combined size of the payload and envelope.
-        bytes: usize,
-        /// The size limit that was exceeded.
-        max: usize,
-    },
-    /// The message's user is not one of the group's senders.
-    #[doc(hidden)]
-    #[error("user {user:?} may not send to {address} ([[group]] senders, [devices] group_senders)")]
-    SenderNotAllowed {
-        /// The address of the group or class.
-        address: DeviceName,
-        /// The user in the message's descriptor.
-        user: UserId,
-    },
-    /// The message, or all parts of a split message, would exceed a gateway-wide limit even in an empty store.
-    #[doc(hidden)]
-    #[error("it needs {needed} {unit} at once, but [devices] total_{unit}_max is {max}")]
-    NeverFits {
-        /// `messages` or `bytes`.
-        unit: &'static str,
-        /// The amount that the message needs.
-        needed: u64,
-        /// The limit.
-        max: u64,
-    },
-    /// The message's tracking options are refused.
-    #[doc(hidden)]
-    #[error(transparent)]
-    Tracking(TrackingError),
-}
-
-impl EnqueueError {
-    /// Returns the reason code for the dead-letter header.
-    pub fn reason(&self) -> Reason {
-        match self {
-            Self::UnknownDevice { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,
-            Self::BadQueueName { .. } => Reason::UNKNOWN_OBJECT_NAME,
-            Self::Full { .. } | Self::ClassFull { .. } => Reason::Q_FULL,
-            Self::UnknownClass { .. } => Reason::UNKNOWN_OBJECT_Q_MGR,
-            Self::SenderNotAllowed { .. } => Reason::NOT_AUTHORIZED,
-            Self::Tracking(error) => error.reason(),
-            Self::Disabled { .. } => Reason::PUT_INHIBITED,
-            Self::AllFull { .. } | Self::TooMany { .. } | Self::ParkFull { .. } => {
-                Reason::Q_SPACE_NOT_AVAILABLE
-            }
-            Self::NoRoom { .. } => Reason::STORAGE_MEDIUM_FULL,
-            Self::NotInMemory { .. } => Reason::STORAGE_NOT_AVAILABLE,
-            Self::TooBig { .. } | Self::NeverFits { .. } => Reason::MSG_TOO_BIG_FOR_Q,
-        }
-    }
-
-    /// Returns whether the condition can clear without intervention. In that case the gateway pauses
-    /// accepting all new messages (store.md#a-full-or-failing-disk).
-    pub fn is_temporary(&self) -> bool {
-        matches!(
-            self,
-            Self::AllFull { .. } | Self::TooMany { .. } | Self::NoRoom { .. } | Self::NotInMemory { .. }
-        )
-    }
 }
 
 /// The messages written in a unit that has not committed yet.

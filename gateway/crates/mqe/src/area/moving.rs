@@ -28,7 +28,7 @@ use store::{Batch, Commit, Id};
 
 use super::device::Flags;
 use super::sessions::jitter_ms;
-use super::{Area, AreaEffect, OnboardError, keys};
+use super::{Area, AreaEffect, MoveError, OnboardError, keys};
 use crate::frame::{ErrorCode, Frame};
 use crate::peer::{MoveId, put_list, read_list};
 use crate::wire::Cursor;
@@ -36,7 +36,6 @@ use crate::{ConnId, DecodeError, DeviceName, Now, RequestId, StoreIdentity, Uid}
 
 pub use state::Role;
 use state::{MoveState, TransferProgress};
-pub use unreachable_peer::AdoptError;
 
 /// The retry delay for a device that connects while it is being moved.
 const RETRY_MS: u32 = 500;
@@ -50,25 +49,6 @@ pub struct MoveView {
     pub peer: QMgrName,
     /// The reason why the move is stalled, if it is.
     pub trouble: Option<String>,
-}
-
-/// The reason why a move command was refused.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MoveError {
-    /// The device does not exist, or is already being moved or has moved.
-    #[error(transparent)]
-    Device(#[from] OnboardError),
-    /// The gateway is not a configured peer.
-    #[error("gateway {0} is not known: both gateways need a [[peer]] for the other in their configuration")]
-    UnknownPeer(QMgrName),
-    /// The device is being removed.
-    #[error("device {0} is being removed; `devices enable` cancels the removal")]
-    Retiring(DeviceName),
-    /// There is no move to abandon.
-    #[error(
-        "device {0} is not being moved from here; a move can be abandoned only at the gateway that started it, before it completes"
-    )]
-    NotLeaving(DeviceName),
 }
 
 /// The state of all current and past device moves.

@@ -1,87 +1,11 @@
 //! Adds and removes devices: enrolment by pattern, listing by an operator, removal and reset.
 
-use mq_wire::QMgrName;
 use store::{Batch, Commit};
 
 use super::device::{Device, Flags};
-use super::{Area, AreaEffect, Counter, NoticeKind, RemovalMode, keys, matches};
+use super::{Area, AreaEffect, Counter, NoticeKind, OnboardError, RemovalMode, keys, matches};
 use crate::frame::{ErrorCode, Frame};
 use crate::{DeviceName, RequestId};
-
-/// Why a device could not be added, removed or reset.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OnboardError {
-    /// The device does not exist.
-    #[error("device {device} is not known")]
-    Unknown {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The device already exists.
-    #[error("device {device} exists already")]
-    Exists {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The disk is full.
-    #[error("not enough disk space for device {device}")]
-    NoRoom {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The device has in-doubt messages that would be returned or purged.
-    #[error(
-        "device {device} may have {} that it has not confirmed; wait until it connects, or force the operation", crate::message_count(.messages)
-    )]
-    InDoubt {
-        /// The device.
-        device: DeviceName,
-        /// The number of messages in doubt.
-        messages: usize,
-    },
-    /// The device is paused or disabled, so it would never fetch its messages.
-    #[error("device {device} is paused or disabled and cannot fetch its messages: resume or enable it first")]
-    CannotDrain {
-        /// The device.
-        device: DeviceName,
-    },
-    /// The device is being moved between two gateways.
-    #[error(
-        "device {device} is being moved between this gateway and {peer}; wait for the move to finish, or abandon it"
-    )]
-    Moving {
-        /// The device.
-        device: DeviceName,
-        /// The other gateway.
-        peer: QMgrName,
-    },
-    /// The device has moved to another gateway.
-    #[error("device {device} was moved to gateway {peer}; run the command there")]
-    Moved {
-        /// The device.
-        device: DeviceName,
-        /// The other gateway.
-        peer: QMgrName,
-    },
-    /// The device's messages are being forwarded to another gateway.
-    #[error(
-        "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded, or if it is lost for good, after removing its [[peer]] section and restarting"
-    )]
-    Forwarding {
-        /// The device.
-        device: DeviceName,
-        /// The other gateway.
-        peer: QMgrName,
-    },
-    /// The device still has messages.
-    #[error("device {device} still has {}: remove it in mode drain, return or purge", crate::message_count(.messages))]
-    HasMessages {
-        /// The device.
-        device: DeviceName,
-        /// The number of messages that are waiting, in doubt or not yet committed.
-        messages: usize,
-    },
-}
 
 /// The reason why a device cannot be enrolled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -26,7 +26,6 @@ use super::{Area, keys};
 use crate::Now;
 pub(super) use credit::{Freed, Incoming};
 pub(super) use intake::NewCopy;
-pub use options::TrackingError;
 pub(super) use options::ignored_request;
 pub(super) use record::Origin;
 pub use record::{CopyCounts, CopyRef, CopyState};

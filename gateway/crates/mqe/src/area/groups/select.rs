@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use store::Id;
 
-use super::ALL_DEVICES;
 use super::members::AddedMembers;
 use crate::DeviceName;
 use crate::area::device::Device;
-use crate::area::{Area, Classes, matches};
+use crate::area::{ALL_DEVICES, Area, Classes, matches};
 
 /// The maximum number of devices that one step examines in the name index.
 const EXAMINED_MAX: usize = 4_096;

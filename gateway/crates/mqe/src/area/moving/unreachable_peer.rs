@@ -11,7 +11,7 @@ use store::{Batch, Commit};
 use super::error::RequestError;
 use super::{Moves, Role, save_completed};
 use crate::area::device::Flags;
-use crate::area::{Access, AccessState, Area, NoticeKind, OnboardError};
+use crate::area::{Access, AccessState, AdoptError, Area, NoticeKind};
 use crate::peer::MoveId;
 use crate::{DeviceName, Now};
 
@@ -21,31 +21,6 @@ const STEP_MAX: usize = 4_096;
 const DAY_MS: u64 = 86_400_000;
 /// The maximum age of a move in days. An older move cannot begin, so its completion need not be remembered.
 const MOVE_DAYS_MAX: u64 = 30;
-
-/// Why a device cannot be adopted.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum AdoptError {
-    /// The device does not exist.
-    #[error(transparent)]
-    Device(#[from] OnboardError),
-    /// This gateway serves the device already.
-    #[error("device {0} has not moved away, and is not held by an unfinished move")]
-    NotMoving(DeviceName),
-    /// The device has moved away, and its remaining messages are being removed.
-    #[error("device {0} is being removed")]
-    Retiring(DeviceName),
-    /// The other gateway is still a peer, so both gateways could end up serving the device.
-    #[error(
-        "gateway {peer} may already serve device {device}; if that gateway is lost for good, remove its [[peer]] section, restart, and try again"
-    )]
-    StillAPeer {
-        /// The device.
-        device: DeviceName,
-        /// The other gateway.
-        peer: QMgrName,
-    },
-}
 
 /// The state of the periodic check of moves.
 #[derive(Debug, Default)]

@@ -5,12 +5,12 @@ use mq_wire::MsgId;
 use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
 
 use super::credit::Credits;
-use super::options::{Options, TrackingError};
+use super::options::Options;
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, read_id, read_msg_id};
 use super::requests::reply_envelope;
 use crate::area::intake::Recipient;
 use crate::area::queue::Entry;
-use crate::area::{Area, RecoverError, keys, matches};
+use crate::area::{Area, RecoverError, TrackingError, keys, matches};
 use crate::{DeviceMessage, Now};
 
 /// The maximum number of a message's departed copies that are searched for one of a removed device.

@@ -2,71 +2,17 @@
 
 use std::borrow::Cow;
 
-use mq_wire::{
-    DataDescription, Folder, FormatName, MsgId, PropertyHeaders, Reason, UserId, parse_properties,
-};
+use mq_wire::{DataDescription, Folder, FormatName, PropertyHeaders, parse_properties};
 
 use crate::area::SenderMistake;
+use crate::area::error::{KEY_BYTES_MAX, REPLACE, SUMMARY, TRACK, TrackingError};
 use crate::convert::to_field_value;
 use crate::fields::Value;
 use crate::{DeviceMessage, DeviceName};
 
-const REPLACE: &str = "mqe_replace";
-const SUMMARY: &str = "mqe_summary";
-const TRACK: &str = "mqe_track";
 const OPTIONS: [&str; 3] = [REPLACE, SUMMARY, TRACK];
-const KEY_BYTES_MAX: usize = 128;
 /// The maximum number of characters of a property's name in a report.
 const REPORTED_NAME_MAX: usize = 100;
-
-/// Why a message's tracking options, or a cancellation, are refused.
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum TrackingError {
-    /// The replacement key has this size, which exceeds the limit.
-    #[error("the property {REPLACE} has {0} bytes; the limit is {KEY_BYTES_MAX}")]
-    KeyTooLong(usize),
-    /// The replacement key is empty, or has another type.
-    #[error("the property {REPLACE} must be a non-empty string or an integer")]
-    KeyType,
-    /// This property is not a boolean.
-    #[error("the property {0} must be true or false")]
-    FlagType(&'static str),
-    /// Replacing one part would corrupt the whole.
-    #[error("a segment, or a message in an MQ message group, cannot have the property {REPLACE}")]
-    Partial,
-    /// The summary would have no destination.
-    #[error("a message with the property {SUMMARY} needs a reply-to queue")]
-    NoReplyQueue,
-    /// An older program may still take over the store.
-    #[error("the mirrored store cannot hold delivery records yet; upgrade every node and run `ha upgrade`")]
-    StoreNotUpgraded,
-    /// No record has this MsgId.
-    #[error(
-        "message {0} has no delivery record: it may still be on a transmission queue, have been refused (see `trace`), \
-         have finished long ago, or have gone to one device without the property {TRACK}"
-    )]
-    NoRecord(MsgId),
-    /// This user may not cancel the message.
-    #[error("user {0:?} did not send that message, and is not in [devices] cancel_users")]
-    NotSender(UserId),
-}
-
-impl TrackingError {
-    /// Returns the reason code for the dead-letter header.
-    pub fn reason(&self) -> Reason {
-        match self {
-            Self::KeyTooLong(_) => Reason::PROPERTY_VALUE_TOO_BIG,
-            Self::KeyType | Self::FlagType(_) => Reason::PROPERTY_TYPE_ERROR,
-            Self::Partial => Reason::MSG_FLAGS_ERROR,
-            Self::NoReplyQueue => Reason::MISSING_REPLY_TO_Q,
-            Self::StoreNotUpgraded => Reason::FUNCTION_NOT_SUPPORTED,
-            Self::NoRecord(_) => Reason::NO_MSG_AVAILABLE,
-            Self::NotSender(_) => Reason::NOT_AUTHORIZED,
-        }
-    }
-}
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Options {

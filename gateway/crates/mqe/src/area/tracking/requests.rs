@@ -8,9 +8,8 @@ use bytes::Bytes;
 use mq_wire::MsgId;
 use store::{Batch, Commit, Id};
 
-use super::options::TrackingError;
 use super::record::{CopyRef, CopyState, FIRST_ID, read_id, read_msg_id};
-use crate::area::{Area, keys};
+use crate::area::{Area, TrackingError, keys};
 use crate::{DeviceMessage, Now};
 
 /// The maximum number of copies that one step of a cancellation examines.

@@ -3,10 +3,9 @@
 use mq_wire::{MsgId, QName, UserId};
 use store::Id;
 
-use super::options::TrackingError;
 use super::record::{CopyCounts, CopyRef, CopyState, FIRST_ID, LAST_ID, Record};
 use crate::DeviceName;
-use crate::area::Area;
+use crate::area::{Area, TrackingError};
 
 /// The maximum number of addresses in a view.
 const ADDRESSES_MAX: usize = 10;
