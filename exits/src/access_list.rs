@@ -20,6 +20,9 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// A name is refused if it is on a `deny` list, or if an `allow` list exists and does not contain it. Refused
 /// messages are undelivered with reason 2035 (MQRC_NOT_AUTHORIZED). The user is the sender as reported by the
 /// queue manager.
+///
+/// In a gateway's chain, the device lists apply to each member's copy of a group message. The group's own address
+/// is checked only against `deny_devices`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessList {
     queues: AllowDenyLists,
@@ -67,9 +70,16 @@ impl AccessList {
 
 impl AllowDenyLists {
     fn allows(&self, name: &str) -> bool {
-        let is_listed = |list: &[String]| list.iter().any(|pattern| matches(pattern, name));
-        !is_listed(&self.deny) && self.allow.as_deref().is_none_or(is_listed)
+        !self.denies(name) && self.allow.as_deref().is_none_or(|allow| is_listed(allow, name))
     }
+
+    fn denies(&self, name: &str) -> bool {
+        is_listed(&self.deny, name)
+    }
+}
+
+fn is_listed(patterns: &[String], name: &str) -> bool {
+    patterns.iter().any(|pattern| matches(pattern, name.trim_end()))
 }
 
 /// Validates a pattern for queue, queue manager or device names.
@@ -96,6 +106,14 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
 
 #[async_trait]
 impl ReceiveExit for AccessList {
+    fn receives_copies(&self) -> bool {
+        self.devices.allow.is_some() || !self.devices.deny.is_empty()
+    }
+
+    fn is_restriction(&self) -> bool {
+        true
+    }
+
     fn inline_bytes_max(&self) -> Option<usize> {
         Some(usize::MAX)
     }
@@ -105,15 +123,26 @@ impl ReceiveExit for AccessList {
         cx: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let (queue, user) = (message.queue()?, message.xqh()?.msg_desc.user_identifier.text());
+        let queue = message.queue()?;
+        let user = message.xqh()?.msg_desc.user_identifier.text();
         let device = match cx.direction() {
             Direction::FromMq => message.device()?,
             Direction::FromDevice => cx.source().to_owned(),
         };
-        let checks =
-            [("queue", &self.queues, queue), ("device", &self.devices, device), ("user", &self.users, user)];
-        for (kind, lists, name) in checks {
-            if !lists.allows(name.trim_end()) {
+        let allows_device = if cx.copies_follow(message) {
+            !self.devices.denies(&device)
+        } else {
+            self.devices.allows(&device)
+        };
+        // The original's queue and user have passed, and later exits may have changed them since.
+        let original_passed = cx.is_copy() && !cx.selects_classes;
+        let checks = [
+            ("queue", &queue, original_passed || self.queues.allows(&queue)),
+            ("device", &device, allows_device),
+            ("user", &user, original_passed || self.users.allows(&user)),
+        ];
+        for (kind, name, is_allowed) in checks {
+            if !is_allowed {
                 let why = format!("{kind} {name} is not allowed");
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::NOT_AUTHORIZED, why });
             }
@@ -161,6 +190,12 @@ mod tests {
         assert!(!is_allowed("allow_devices=DEV*|PUMP7", "Q", "PUMP77", "joe").await);
         assert!(!is_allowed("allow_devices=* deny_devices=DEV1", "Q", "DEV1", "joe").await);
         assert!(!is_allowed("allow_users=app*", "Q", "DEV1", "joe").await);
+    }
+
+    #[tokio::test]
+    async fn group_must_be_listed_where_no_copies_are_checked() {
+        assert!(!is_allowed("allow_devices=DEV*", "Q", "/all", "joe").await);
+        assert!(is_allowed("allow_devices=DEV*|/all", "Q", "/all", "joe").await);
     }
 
     #[tokio::test]

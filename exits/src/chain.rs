@@ -160,7 +160,7 @@ impl<'a> ChainBuilder<'a> {
     /// Replaces the exits with those of a gateway, whose two directions must not delay each other.
     #[doc(hidden)]
     pub fn for_gateway(self, sections: Vec<ExitSection>, devices: Arc<dyn DeviceDirectory>) -> Self {
-        Self { sections, settings: Settings { devices, has_spare_worker: true, ..self.settings }, ..self }
+        Self { sections, settings: Settings { devices, is_gateway: true, ..self.settings }, ..self }
     }
 
     /// Continues the statistics, metrics and taps of the exits that have the same names in `previous`.
@@ -198,7 +198,7 @@ impl Chain {
             gateway_names: Arc::default(),
             devices: Arc::new(NoDevices),
             instances: None,
-            has_spare_worker: false,
+            is_gateway: false,
             mode: ExecutionMode::Threads,
         };
         ChainBuilder {

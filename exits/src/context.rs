@@ -30,7 +30,7 @@ pub struct Origin {
     dry_run: bool,
     pub(crate) is_copy: bool,
     /// Whether the source is a queue of the embedded queue manager.
-    is_local: bool,
+    pub(crate) is_local: bool,
 }
 
 impl Origin {
@@ -146,6 +146,10 @@ pub struct ExitContext {
     user_area: ExitUserArea,
     pub(crate) devices: Arc<dyn DeviceDirectory>,
     pub(crate) emitted: Emitted,
+    /// Whether this exit is certain to be called for the copies of a group message. A channel's exit never is.
+    pub(crate) receives_copies: bool,
+    /// Whether the exit's section has `classes`, so that it can select a copy without its original.
+    pub(crate) selects_classes: bool,
 }
 
 impl ExitContext {
@@ -163,6 +167,8 @@ impl ExitContext {
             user_area: ExitUserArea::default(),
             devices,
             emitted: Emitted::new(default_message_bytes_max()),
+            receives_copies: false,
+            selects_classes: false,
         }
     }
 
@@ -207,6 +213,11 @@ impl ExitContext {
     /// [`ReceiveExit::receives_copies`](crate::ReceiveExit::receives_copies).
     pub fn is_copy(&self) -> bool {
         self.origin.is_copy
+    }
+
+    /// Returns whether the message is for a group, and this exit will be called for its copies.
+    pub(crate) fn copies_follow(&self, message: &ExitMessage) -> bool {
+        self.receives_copies && self.direction() == Direction::FromMq && message.is_for_group()
     }
 
     /// Returns the exit's configured name.

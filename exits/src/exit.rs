@@ -85,6 +85,13 @@ pub trait ReceiveExit: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the exit only passes, delays or refuses messages. If its section has `classes`, it is then
+    /// also called for the copies of a group message, because the group's address does not reveal their classes.
+    #[doc(hidden)]
+    fn is_restriction(&self) -> bool {
+        false
+    }
+
     /// Returns the size of the largest message, in bytes, for which [`Self::receive`] may run in the caller's
     /// task. With `None`, it always runs on an instance's thread.
     ///

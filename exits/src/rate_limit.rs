@@ -29,6 +29,8 @@ const SHARED: &str = "";
 /// Waiting counts towards the exit's time limit, so set a limit above the longest wait. All instances share
 /// the buckets. A device whose bucket has refilled is forgotten. At most 100,000 devices are tracked; while
 /// that many are active, new devices share one bucket.
+///
+/// With `per=device`, a group message takes a token from the group's bucket, and each copy one from its member's.
 #[derive(Debug)]
 pub struct RateLimit {
     per_second: f64,
@@ -103,6 +105,14 @@ impl RateLimit {
 
 #[async_trait]
 impl ReceiveExit for RateLimit {
+    fn receives_copies(&self) -> bool {
+        self.per_device
+    }
+
+    fn is_restriction(&self) -> bool {
+        true
+    }
+
     fn inline_bytes_max(&self) -> Option<usize> {
         self.refuse_when_limited.then_some(usize::MAX)
     }
@@ -116,6 +126,8 @@ impl ReceiveExit for RateLimit {
             return Ok(ExitResponse::Ok);
         }
         let name = match (self.per_device, cx.direction()) {
+            // The copies take their tokens from the same bucket.
+            (false, _) if cx.copies_follow(message) => return Ok(ExitResponse::Ok),
             (false, _) => SHARED.to_owned(),
             (true, Direction::FromMq) => message.device()?,
             (true, Direction::FromDevice) => cx.source().to_owned(),

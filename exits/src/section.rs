@@ -8,7 +8,9 @@ use serde::{Deserialize, Deserializer, de};
 
 use crate::access_list::{matches, name_pattern};
 use crate::config::{default_message_bytes_max, default_start_limit, default_time_limit, millis};
-use crate::{DeviceDirectory, Direction, ExitConfig, ExitMessage, OnFailure, OptionsTable};
+use crate::{
+    DeviceDirectory, Direction, ExitConfig, ExitMessage, OnFailure, OptionsTable, Origin, ReceiveExit,
+};
 
 /// The maximum number of overlapping calls.
 const CONCURRENCY_MAX: usize = 1_000;
@@ -49,6 +51,20 @@ impl Selector {
     /// Returns the only direction that can be selected, if there is one.
     pub(crate) fn only_direction(&self) -> Option<Direction> {
         self.direction.or((!self.sources.is_empty()).then_some(Direction::FromMq))
+    }
+
+    /// Returns whether an exit with this selector must be called for the copies of group messages.
+    pub(crate) fn needs_copies(&self, exit: &dyn ReceiveExit) -> bool {
+        if self.direction == Some(Direction::FromDevice) {
+            return false;
+        }
+        exit.receives_copies() || exit.is_restriction() && !self.classes.is_empty()
+    }
+
+    /// Returns whether `sources` is certain to select the copies of a selected message. A copy knows only its queue
+    /// manager, which several remote sources can share.
+    pub(crate) fn selects_source_of_copies(&self, origin: &Origin) -> bool {
+        self.sources.is_empty() || origin.is_local
     }
 
     pub(crate) fn selects(&self, message: &ExitMessage, devices: &dyn DeviceDirectory) -> bool {

@@ -1,7 +1,8 @@
 //! The `size-limit` exit.
 
 use async_trait::async_trait;
-use mq_wire::Reason;
+use bytes::Bytes;
+use mq_wire::{Properties, Reason, prepend_properties};
 
 use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
@@ -31,6 +32,10 @@ impl SizeLimit {
 
 #[async_trait]
 impl ReceiveExit for SizeLimit {
+    fn is_restriction(&self) -> bool {
+        true
+    }
+
     fn inline_bytes_max(&self) -> Option<usize> {
         Some(usize::MAX)
     }
@@ -40,13 +45,28 @@ impl ReceiveExit for SizeLimit {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let bytes = message.payload_after_mqmde()?.1.len();
+        let bytes = size(message)?;
         if bytes <= self.max {
             return Ok(ExitResponse::Ok);
         }
         let why = format!("the message has {bytes} bytes, but the limit is {}", self.max);
         Ok(ExitResponse::SuppressFunction { reason: Reason::MSG_TOO_BIG_FOR_Q, why })
     }
+}
+
+/// Returns the length of the data with its MQRFH2. A copy has separate properties, so their header is built again.
+fn size(message: &ExitMessage) -> Result<usize, ExitError> {
+    let (description, payload) = message.payload_after_mqmde()?;
+    if !message.origin().is_copy || message.separate_properties().is_empty() {
+        return Ok(payload.len());
+    }
+    let mut properties = Properties::default();
+    for (name, value) in message.separate_properties() {
+        // A name that MQ rejects cannot have been in the original's header.
+        _ = properties.set(name, value.clone());
+    }
+    let (_, header) = prepend_properties(&properties, description, &Bytes::new());
+    Ok(header.len() + payload.len())
 }
 
 #[cfg(test)]
@@ -63,6 +83,15 @@ mod tests {
                 let response = harness.run(&mut message.build()).await.unwrap();
                 assert_eq!(response == ExitResponse::Ok, passes, "{payload}: {response:?}");
             }
+        }
+    }
+
+    #[test]
+    fn copy_has_the_size_of_a_direct_message() {
+        let plain = TestMessage::to("Q", "DEV1").payload("data");
+        for message in [plain.clone(), plain.property("shop", "north").property("jms.Cid", "7")] {
+            let copy = message.clone().copy_for_member().build();
+            assert_eq!(size(&copy).unwrap(), size(&message.build()).unwrap());
         }
     }
 

@@ -64,6 +64,10 @@ pub(super) async fn run_exits(
         let had_header = has_header.unwrap_or_else(|| item.message.has_xqh());
         context.begin(item.message.origin(), item.number);
         context.retries = item.retries.of(spec.name());
+        context.receives_copies = pool.settings.is_gateway
+            && spec.receives_copies.load(Relaxed)
+            && spec.section.selector.selects_source_of_copies(item.message.origin());
+        context.selects_classes = !spec.section.selector.classes.is_empty();
         let result = {
             let mut call = pin!(guarded_since(start.into(), "receive", config.time_limit, || exit
                 .receive(context, &mut item.message)));

@@ -223,8 +223,8 @@ async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>)
         any_is_serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
         let inline_bytes_max =
             catch_panic("inline_bytes_max", || exit.inline_bytes_max()).map_err(startup_error)?;
-        let receives_copies =
-            catch_panic("receives_copies", || exit.receives_copies()).map_err(startup_error)?;
+        let receives_copies = catch_panic("receives_copies", || spec.section.selector.needs_copies(&*exit))
+            .map_err(startup_error)?;
         spec.receives_copies.store(receives_copies, Relaxed);
         let init = InitContext {
             exit_name: spec.name().into(),

@@ -104,7 +104,7 @@ impl Pool {
         let configured = concurrency.or(settings.instances.map(NonZeroUsize::get));
         let direction_workers_max = configured.unwrap_or_else(cores);
         // An operator who asks for one worker relies on there being only one.
-        let has_spare = settings.has_spare_worker
+        let has_spare = settings.is_gateway
             && configured != Some(1)
             && exits.iter().any(|exit| exit.section.selector.only_direction().is_none());
         Self {

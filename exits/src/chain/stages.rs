@@ -20,8 +20,9 @@ pub(super) struct Settings {
     pub(super) gateway_names: Arc<[QMgrName]>,
     pub(super) devices: Arc<dyn DeviceDirectory>,
     pub(super) instances: Option<NonZeroUsize>,
-    /// Whether a stage that serves both directions has one more worker than a direction may use.
-    pub(super) has_spare_worker: bool,
+    /// Whether the chain is a gateway's. It then gets the copies of group messages, and a stage that serves both
+    /// directions has one more worker than a direction may use.
+    pub(super) is_gateway: bool,
     pub(super) mode: ExecutionMode,
 }
 

@@ -2,6 +2,7 @@
 
 mod cookbook;
 mod dry_runs;
+mod restrictions;
 mod retries;
 pub(crate) mod set_aside;
 

@@ -104,6 +104,46 @@ async fn selectors_choose_messages() {
     }
 }
 
+async fn start_shipped(kind: &str, keys: &str) -> Chain {
+    let section = toml::from_str(&format!("kind = '{kind}'\n{keys}")).unwrap();
+    let shop = crate::DeviceInfo { class: Some("shops".into()), ..Default::default() };
+    let devices = BTreeMap::from([("SHOP1".to_owned(), shop.clone()), ("/shops".to_owned(), shop)]);
+    let registry = Registry::with_shipped();
+    Chain::builder(&registry, Vec::new()).for_gateway(vec![section], Arc::new(devices)).start().await.unwrap()
+}
+
+#[tokio::test]
+async fn only_restrictions_by_device_or_class_receive_copies() {
+    for (kind, keys, expected) in [
+        ("access-list", "data = 'deny_devices=A'", true),
+        ("access-list", "data = 'allow_devices=A'", true),
+        ("access-list", "data = 'deny_devices=A'\ndirection = 'from-device'", false),
+        ("access-list", "data = 'deny_queues=A allow_users=B'", false),
+        ("access-list", "data = 'deny_queues=A'\nclasses = ['shops']", true),
+        ("size-limit", "data = 'max=1'", false),
+        ("size-limit", "data = 'max=1'\nclasses = ['shops']", true),
+        ("rate-limit", "data = 'per_second=1'", true),
+        ("rate-limit", "data = 'per_second=1 per=total'", false),
+        ("rate-limit", "data = 'per_second=1 per=total'\nclasses = ['shops']", true),
+        ("header-stamp", "classes = ['shops']", false),
+    ] {
+        assert_eq!(start_shipped(kind, keys).await.receives_copies(), expected, "{kind} {keys}");
+    }
+}
+
+#[tokio::test]
+async fn copies_are_not_charged_or_checked_twice() {
+    let to = |queue, device| TestMessage::to(queue, device).payload("passed");
+    let keys = "data = 'per_second=1 per=total action=refuse'\nclasses = ['shops']";
+    let chain = start_shipped("rate-limit", keys).await;
+    assert_eq!(process(&chain, [to("Q", "/shops").build()]).await, ["passed"]);
+    assert_eq!(process(&chain, [to("Q", "SHOP1").copy_for_member().build()]).await, ["passed"]);
+
+    let chain = start_shipped("access-list", "data = 'allow_queues=Q allow_devices=SHOP*'").await;
+    assert_eq!(process(&chain, [to("Q", "/all").build()]).await, ["passed"]);
+    assert_eq!(process(&chain, [to("RENAMED", "SHOP1").copy_for_member().build()]).await, ["passed"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn unread_tap_is_bounded() {
     let chain = tasks(&["", ""]).await;
