@@ -384,7 +384,7 @@ impl Problem {
         let Self { status, title, detail } = self;
         let reason =
             detail.split_once(" (MQRC_").and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
-        schema::Problem { status, title, detail, reason, field: None }
+        schema::Problem { status, title, detail, reason, field: None, advice: None }
     }
 }
 

@@ -24,6 +24,7 @@ pub(crate) mod policy;
 pub(crate) mod problem;
 mod queues;
 mod registry;
+mod remedy;
 mod send;
 mod store;
 
@@ -75,6 +76,7 @@ pub(crate) use queues::{CountedPage, OffsetQuery, QueueMessage, WithContent};
 pub(crate) use registry::DevicePassword;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use registry::{long_name_warning, mq_spelling_advice};
+pub(crate) use remedy::{Advice, Remedy};
 pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, HistogramReport, SegmentReport};
@@ -126,6 +128,9 @@ pub(crate) struct StatusReport {
     /// The category of each problem, keyed by its text. Not every problem has an entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) problem_kinds: BTreeMap<String, ProblemKind>,
+    /// The fact and remedy of each problem that has a typed remedy, keyed by its text.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) advice: BTreeMap<String, Advice>,
     /// Up to 100 messages that hold up others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) blocking: Vec<BlockingMessage>,
@@ -144,10 +149,17 @@ pub(crate) struct StatusReport {
 }
 
 impl StatusReport {
-    pub(crate) fn add_problems(&mut self, kind: ProblemKind, problems: impl IntoIterator<Item = String>) {
-        for problem in problems {
-            self.problem_kinds.insert(problem.clone(), kind);
-            self.problems.push(problem);
+    pub(crate) fn add_problems(
+        &mut self,
+        kind: ProblemKind,
+        problems: impl IntoIterator<Item: Into<Advice>>,
+    ) {
+        for problem in problems.into_iter().map(Into::into) {
+            self.problem_kinds.insert(problem.text.clone(), kind);
+            self.problems.push(problem.text.clone());
+            if problem.remedy.is_some() {
+                self.advice.insert(problem.text.clone(), problem);
+            }
         }
     }
 }

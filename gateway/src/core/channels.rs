@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::command::{LockedBody, MqscResult};
 use super::event_loop::{Core, Turn, reply};
 use crate::clock;
-use crate::schema::{ChannelsReport, ProblemKind, StatusReport, human};
+use crate::schema::{ChannelsReport, ProblemKind, Remedy, StatusReport, human};
 
 /// A command from a channel task, or from the task that starts channels.
 #[derive(Debug)]
@@ -269,17 +269,18 @@ impl Core {
             backed_out: undelivered.backed_out,
         };
         let stopped = stopped.iter().filter(|(_, waiting)| *waiting > 0).map(|(name, waiting)| {
-            format!(
-                "channel {name} is STOPPED with {} waiting; see the log for the cause, \
-                 then run START CHANNEL({name})",
-                human::count(waiting, "message")
-            )
+            let waiting = human::count(waiting, "message");
+            let fact = format!("channel {name} is STOPPED with {waiting} waiting; see the log for the cause");
+            Remedy::StartChannel { name: name.to_string() }.advise(fact, ", then run ", "")
         });
         let retrying = retrying.iter().map(|(name, at)| {
             let seconds = at.saturating_duration_since(clock::instant()).as_secs();
             format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
         });
-        report.add_problems(ProblemKind::Channel, stopped.chain(retrying).take(LISTED_CHANNELS_MAX));
+        report.add_problems(
+            ProblemKind::Channel,
+            stopped.chain(retrying.map(Into::into)).take(LISTED_CHANNELS_MAX),
+        );
     }
 
     /// Fetches a channel's next messages, or keeps the request until some arrive.

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{Advice, Remedy};
+
 /// A message that is refused again and again, and holds up the messages behind it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BlockingMessage {
@@ -59,12 +61,10 @@ impl BlockingMessage {
         }
     }
 
-    /// Returns the clause to append to [`Self::description`].
-    pub(crate) fn remedy(&self) -> String {
-        format!(
-            "; if the cause cannot be fixed, `mqe-gateway messages set-aside {}` makes it a dead letter",
-            self.id
-        )
+    /// Returns [`Self::description`] with its remedy.
+    pub(crate) fn advice(&self) -> Advice {
+        let remedy = Remedy::SetAside { id: self.id.clone() };
+        remedy.advise(self.description(), "; if the cause cannot be fixed, ", " makes it a dead letter")
     }
 
     /// Returns the explanation for the message's dead letter.

@@ -88,6 +88,8 @@ pub(crate) struct Finding {
     pub(crate) text: String,
     /// Whether it prevents delivery until somebody acts. Being offline does not.
     pub(crate) is_obstacle: bool,
+    /// The suggested action, if the console offers it.
+    pub(crate) remedy: Option<super::Remedy>,
 }
 
 /// Operations that each concern one device. They are applied in order, and a refusal does not stop the others.

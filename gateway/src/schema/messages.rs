@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DeviceReport, DeviceState, Finding, pattern};
+use super::{Advice, DeviceReport, DeviceState, Finding, pattern};
 
 /// The value of [`DeviceQuery::unseen_for_s`] that selects the devices which have never connected.
 pub(crate) const NEVER_SEEN: u64 = u64::MAX;
@@ -90,19 +90,19 @@ pub(crate) struct DeviceDiagnosis {
 }
 
 impl DeviceDiagnosis {
-    /// Adds a fact that needs no action. `remedy` is appended to it on the command line.
-    pub(crate) fn note(&mut self, kind: &str, text: &str, remedy: &str) {
-        self.add(Finding { kind: kind.to_owned(), text: text.to_owned(), is_obstacle: false }, remedy);
+    /// Adds a fact that needs no action.
+    pub(crate) fn note(&mut self, kind: &str, advice: impl Into<Advice>) {
+        self.add(kind, advice.into(), false);
     }
 
-    /// Like [`Self::note`], for a fact that prevents delivery.
-    pub(crate) fn obstacle(&mut self, kind: &str, text: &str, remedy: &str) {
-        self.add(Finding { kind: kind.to_owned(), text: text.to_owned(), is_obstacle: true }, remedy);
+    /// Adds a fact that prevents delivery.
+    pub(crate) fn obstacle(&mut self, kind: &str, advice: impl Into<Advice>) {
+        self.add(kind, advice.into(), true);
     }
 
-    fn add(&mut self, finding: Finding, remedy: &str) {
-        self.why.push(format!("{}{remedy}", finding.text));
-        self.findings.push(finding);
+    fn add(&mut self, kind: &str, Advice { fact, remedy, text }: Advice, is_obstacle: bool) {
+        self.why.push(text);
+        self.findings.push(Finding { kind: kind.to_owned(), text: fact, is_obstacle, remedy });
     }
 }
 

@@ -359,6 +359,9 @@ pub(crate) struct ParkedReport {
     /// Why the messages could not be delivered, if they are parked under the gateway's own name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<String>,
+    /// The same problem, as a fact and a typed remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) advice: Option<super::Advice>,
 }
 
 /// How a message put to a given queue and queue manager would be routed.

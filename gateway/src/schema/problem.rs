@@ -27,12 +27,22 @@ pub(crate) struct Problem {
     /// The field of the request that is at fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) field: Option<String>,
+    /// The detail as a fact and a typed remedy, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) advice: Option<Box<super::Advice>>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, detail: impl Display) -> Self {
         let title = status.canonical_reason().unwrap_or_default().to_owned();
-        Self { status: status.as_u16(), title, detail: detail.to_string(), reason: None, field: None }
+        Self {
+            status: status.as_u16(),
+            title,
+            detail: detail.to_string(),
+            reason: None,
+            field: None,
+            advice: None,
+        }
     }
 
     pub(crate) fn malformed(detail: impl Display) -> Self {

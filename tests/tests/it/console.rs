@@ -304,6 +304,42 @@ fn finds_parked_messages_by_device_id() {
 }
 
 #[test]
+fn remedies_are_commands_in_json_and_buttons_in_pages() {
+    let service = crate::groups::start(&["[devices]\nonboarding = 'listed'\nlisted = ['PUMP7']\n"]);
+    run_tool(&service, &["devices", "pause", "PUMP7"]);
+    app(&service).put_one("ORDERS%NEW4", "GATE1", "x").unwrap();
+    service.wait_until_transferred();
+    let admin = Operator::new(&service, "admin");
+
+    let paused = service.device("PUMP7").unwrap();
+    assert_eq!(paused["why"][0], "it is paused; run `devices resume PUMP7`");
+    assert_eq!(paused["findings"][0]["text"], "it is paused");
+    let page = admin.open("device?name=PUMP7");
+    assert!(page.contains("<p>It is paused.</p>") && page.contains("value=\"resume-device\""), "{page}");
+
+    for (device, fact, clause, action) in [
+        ("NEW4", "device NEW4; 1 message is parked for it", ": `park release NEW4`", "release-parked"),
+        ("NEW5", "device NEW5", "; create it with `devices add NEW5` or `devices enrol`", "enrol-devices"),
+    ] {
+        let problem: Value = serde_json::from_str(&service.get(&format!("/devices/{device}")).1).unwrap();
+        assert_eq!(problem["detail"], format!("unknown {fact}{clause}"));
+        let page = admin.open(&format!("device?name={device}"));
+        assert!(page.contains(&format!("Unknown {fact}.<")), "{page}");
+        assert_eq!(page.matches(&format!("value=\"{action}\"")).count(), 1, "{page}");
+    }
+}
+
+#[test]
+fn refusal_reaches_the_page_whole() {
+    let service = crate::groups::start(&[
+        "[[exit]]\nkind = 'size-limit'\nname = 'a: then START --now'\ndata = 'max=0'\n",
+    ]);
+    run_tool(&service, &["devices", "add", "PUMP7"]);
+    let page = Operator::new(&service, "admin").submit("do=send&to=PUMP7&queue=ORDERS&data=xy");
+    assert!(page.contains("then START --now: the message has 2 bytes, but the limit is 0"), "{page}");
+}
+
+#[test]
 fn console_can_be_disabled() {
     let mut service = Service::prepare(GATEWAY).with_config("[admin]\nconsole = false\n");
     service.restart();

@@ -11,7 +11,7 @@ use super::api_client::{ApiClient, encode};
 use super::fields::Fields;
 use super::list::items;
 use crate::admin::token::new_token;
-use crate::schema::Problem;
+use crate::schema::{Problem, long_name_warning};
 
 /// The result of submitting a form.
 pub(super) enum ActionOutcome {
@@ -53,10 +53,9 @@ pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<ActionOutc
         "release-parked" | "purge-parked" => "parked".to_owned(),
         _ => form.link("back").unwrap_or("./").to_owned(),
     };
-    Ok(ActionOutcome::Done {
-        notice: json!({ "form": form, "outcome": outcome, "token": plan.token }),
-        next_page,
-    })
+    let warning = long_name_warning(form.get("device"));
+    let notice = json!({ "form": form, "outcome": outcome, "token": plan.token, "warning": warning });
+    Ok(ActionOutcome::Done { notice, next_page })
 }
 
 /// Returns the operation for one device, for the actions that can also apply to many.

@@ -69,7 +69,7 @@ impl View {
         environment
             .add_filter("counted", |count: u64, noun: &str| human::count(wording::number(count), noun));
         environment.add_filter("sentence", wording::sentence);
-        environment.add_filter("has_command", |text: &str| wording::find_command(text).is_some());
+        environment.add_filter("capitalized", wording::capitalized);
         environment.add_filter("bytes", human::bytes);
         environment.add_filter("date_time", wording::time);
         environment.add_filter("age", |at_ms: u64| human::age(at_ms, clock::now().wall_ms));
@@ -97,5 +97,53 @@ impl View {
                 Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::schema::{Advice, ProblemKind, Remedy, StatusReport};
+
+    fn overview(advice: Advice, is_admin: bool) -> String {
+        let mut status = StatusReport::default();
+        status.add_problems(ProblemKind::Channel, [advice]);
+        let context = json!({
+            "status": status,
+            "history": { "rates": {}, "charts": {} },
+            "session": { "is_admin": is_admin, "csrf": "secret" },
+        });
+        View::new().0.get_template("overview").unwrap().render(Serde(&context)).unwrap()
+    }
+
+    fn start_channel(fact: &str) -> Advice {
+        Remedy::StartChannel { name: "TO.HQ".to_owned() }.advise(fact, ": run ", "")
+    }
+
+    #[test]
+    fn facts_reach_the_page_whole() {
+        for (fact, expected) in [
+            ("it says: `no such table`; at length", "It says: <code>no such table</code>; at length."),
+            ("it says: one ` is <b>", "It says: one ` is &lt;b&gt;."),
+            ("it says: bad flag --fast; at length", "It says: bad flag --fast; at length."),
+            ("it says: STOP, then START again", "It says: STOP, then START again."),
+        ] {
+            for advice in [fact.into(), start_channel(fact)] {
+                let page = overview(advice, true);
+                assert!(page.contains(&format!("<p>{expected}</p>")), "{page}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_administrators_get_the_button() {
+        let page = overview(start_channel("it is idle"), true);
+        for part in [r#""do" value="start-channel""#, r#""name" value="TO.HQ""#, r#""csrf" value="secret""#] {
+            assert!(page.contains(part), "{part}: {page}");
+        }
+        let page = overview(start_channel("it is idle"), false);
+        assert!(!page.contains("start-channel") && page.contains("Open channels"), "{page}");
     }
 }

@@ -108,6 +108,7 @@ mod tests {
             bytes: 2048,
             oldest_ms: 1_700_000_000_000,
             problem: None,
+            advice: None,
         };
         let expected =
             "DEVICE  MESSAGES  BYTES    OLDEST (UTC)\nDEV1           3  2.0 KiB  2023-11-14 22:13:20\n";

@@ -17,6 +17,7 @@ use super::explanation::{EXPLANATION_PROPERTY, explanation_value};
 use crate::clock;
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{Command, DeviceCommand, Lane};
+use crate::schema::{Advice, Remedy};
 use crate::settings::LOCAL_SOURCE;
 
 /// The number of members for which the exits run at a time.
@@ -32,7 +33,7 @@ pub(crate) type CopyOutcomes = BTreeMap<DeviceName, ChainOutcome>;
 pub(in crate::core) struct CopyExits {
     outcomes: Option<(Id, CopyOutcomes)>,
     /// The reason why the copying waits, for `status`.
-    pub(in crate::core) problem: Option<String>,
+    pub(in crate::core) problem: Option<Advice>,
 }
 
 /// Returns a member's copy as the exits see it. It shares the original's data.
@@ -98,10 +99,9 @@ impl Core {
                 }
                 Some(ChainOutcome::Held { retry_after, why, .. }) => {
                     let id = copy.descriptor.msg_id;
-                    problem = Some(format!(
-                        "message {id} to {address} is waiting at member {member}: {why}; if the cause cannot be fixed, \
-                         `mqe-gateway deliveries cancel {id}` withdraws it"
-                    ));
+                    let fact = format!("message {id} to {address} is waiting at member {member}: {why}");
+                    let remedy = Remedy::CancelMessage { message_id: id.to_string() };
+                    problem = Some(remedy.advise(fact, "; if the cause cannot be fixed, ", " withdraws it"));
                     CopyDecision::Wait(retry_after.unwrap_or(STOPPED_RETRY))
                 }
                 _ => {

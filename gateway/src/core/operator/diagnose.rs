@@ -7,7 +7,7 @@ use mqe::area::{
 
 use crate::core::event_loop::Core;
 use crate::schema::human::count;
-use crate::schema::{DeviceDiagnosis, DeviceState, Problem, human};
+use crate::schema::{Advice, DeviceDiagnosis, DeviceState, Problem, Remedy, human};
 
 impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
@@ -18,21 +18,20 @@ impl Core {
         if let Some(moving) = &view.moving {
             let peer = moving.peer;
             if let Some(trouble) = &moving.trouble {
-                found.obstacle(
-                    "moving",
-                    &format!("the transfer with gateway {peer} is blocked: {trouble}"),
-                    &self.lost_gateway_remedy(name, moving.role),
-                );
+                let fact = format!("the transfer with gateway {peer} is blocked: {trouble}");
+                found.obstacle("moving", Advice::new(fact, &self.lost_gateway_remedy(name, moving.role)));
             }
             match moving.role {
                 Role::Home | Role::Leaving => {}
                 Role::Away => {
-                    found.note("moved", &format!("it has moved to gateway {peer}"), "; query that gateway");
+                    found.note(
+                        "moved",
+                        Advice::new(format!("it has moved to gateway {peer}"), "; query that gateway"),
+                    );
                 }
                 _ => found.note(
                     "moving",
-                    &format!("delivery resumes when its move to or from gateway {peer} finishes"),
-                    "",
+                    format!("delivery resumes when its move to or from gateway {peer} finishes"),
                 ),
             }
             if !matches!(moving.role, Role::Home | Role::Leaving) {
@@ -44,8 +43,9 @@ impl Core {
         diagnose_access(&view, &mut found);
         let lacks_token = states.contains(DeviceState::NoToken);
         if lacks_token {
-            let remedy = format!(": run `devices enrol {name}`, unless it uses a certificate");
-            found.obstacle("no-token", "it has no token, and this gateway requires one", &remedy);
+            let fact = "it has no token, and this gateway requires one";
+            let remedy = Remedy::EnrolDevices { device: name.to_string() };
+            found.obstacle("no-token", remedy.advise(fact, ": run ", ", unless it uses a certificate"));
         }
         refusals.add_finding(name, &mut found);
         // A refusal shows that the device has the right name and address.
@@ -56,7 +56,7 @@ impl Core {
             self.diagnose_session(&view, states.contains(DeviceState::Stuck), &mut found);
         }
         self.diagnose_suspect(name, &mut found);
-        unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", &text, ""));
+        unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", text));
         if states.contains(DeviceState::Full) {
             let policy = self.area.classes().policy(name);
             let limit =
@@ -66,7 +66,7 @@ impl Core {
                 QueueFullPolicy::ExpiredFirst | QueueFullPolicy::Reject => "are refused",
             };
             let text = format!("it is at or near its limit of {limit}; further messages {effect}");
-            found.obstacle("full", &text, "");
+            found.obstacle("full", text);
         }
         diagnose_intake(&view, &mut found);
         Ok(found)
@@ -76,27 +76,27 @@ impl Core {
         let name = &view.name;
         match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
             Some((Protocol::Mqtt, false)) if !self.topic_rules(name).deliver.is_empty() => {
-                found.obstacle("no-subscription", "it is connected but has no subscription", "");
+                found.obstacle("no-subscription", "it is connected but has no subscription");
             }
             Some((Protocol::Mqtt, false)) => {
                 let text =
                     format!("it is connected but has not subscribed to devices/{}/in/#", found.device.id);
-                found.obstacle("no-subscription", &text, "");
+                found.obstacle("no-subscription", text);
             }
-            _ if self.area.waits_for_http(name) => found.obstacle(
-                "needs-reset",
-                "its MQTT subscription waits until it settles the message that was sent over HTTP",
-                &format!("; `devices reset {name}` sends that again over MQTT"),
-            ),
+            _ if self.area.waits_for_http(name) => {
+                let fact = "its MQTT subscription waits until it settles the message that was sent over HTTP";
+                let remedy = Remedy::ResetDevice { device: name.to_string() };
+                found.obstacle("needs-reset", remedy.advise(fact, "; ", " sends that again over MQTT"));
+            }
             _ => {
                 let Some(text) = diagnose_connection(view) else { return };
                 match view.session {
-                    Some(_) if is_stuck => found.obstacle("not-receiving", &text, ""),
-                    Some(_) => found.note("not-receiving", &text, ""),
+                    Some(_) if is_stuck => found.obstacle("not-receiving", text),
+                    Some(_) => found.note("not-receiving", text),
                     None if view.incarnation.0 == 0 && view.last_seen_ms.is_none() => {
-                        found.note("never-connected", &text, "");
+                        found.note("never-connected", text);
                     }
-                    None => found.note("offline", &text, ""),
+                    None => found.note("offline", text),
                 }
             }
         }
@@ -117,48 +117,51 @@ impl Core {
         let text = format!(
             "message {id} is sent again and again without being confirmed, and later ones wait for it; {outlook}"
         );
-        found.obstacle(
-            "unconfirmed",
-            &text,
-            &format!("; `messages remove {name} {id} --force` removes it now"),
-        );
+        let clause = format!("; `messages remove {name} {id} --force` removes it now");
+        found.obstacle("unconfirmed", Advice::new(text, &clause));
     }
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
     pub(in crate::core) fn unknown_device_error(&self, name: &DeviceName) -> Problem {
         if self.is_gateway_name(name) {
-            let parked =
-                self.unroutable_parked_problem().map_or_else(String::new, |parked| format!("; {parked}"));
+            let parked = self
+                .unroutable_parked_problem()
+                .map_or_else(String::new, |parked| format!("; {}", parked.text));
             return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
         }
-        let remedy = match self.area.parked().find(|parked| parked.device == *name) {
-            Some(parked) if self.area.requires_token() => {
-                format!(
-                    "{} parked for it: `devices enrol {name}` delivers the backlog and issues a token",
-                    human::count_with(parked.messages, "message is", "messages are")
-                )
-            }
+        let unknown = format!("unknown device {name}");
+        let device = name.to_string();
+        let mut advice = match self.area.parked().find(|parked| parked.device == *name) {
             Some(parked) => {
-                format!(
-                    "{} parked for it: `park release {name}`",
-                    human::count_with(parked.messages, "message is", "messages are")
-                )
+                let messages = human::count_with(parked.messages, "message is", "messages are");
+                let fact = format!("{unknown}; {messages} parked for it");
+                if self.area.requires_token() {
+                    Remedy::EnrolDevices { device }.advise(
+                        fact,
+                        ": ",
+                        " delivers the backlog and issues a token",
+                    )
+                } else {
+                    Remedy::ReleaseParked { device }.advise(fact, ": ", "")
+                }
             }
             None if let Some(similar) = self.find_device_ignoring_case(name) => {
-                format!("did you mean {similar}?")
+                format!("{unknown}; did you mean {similar}?").into()
             }
             None if self.area.may_enrol(name) => {
-                "it will be created by its first message or connection".to_owned()
+                format!("{unknown}; it will be created by its first message or connection").into()
             }
-            None if self.area.requires_token() => format!("create it with `devices enrol {name}`"),
-            None => format!("create it with `devices add {name}` or `devices enrol`"),
+            None if self.area.requires_token() => {
+                Remedy::EnrolDevices { device }.advise(unknown, "; create it with ", "")
+            }
+            None => Remedy::AddDevice { device }.advise(unknown, "; create it with ", ""),
         };
-        let refused = self
-            .inspector
-            .refusals
-            .describe(name)
-            .map_or_else(String::new, |explanation| format!("; {explanation}"));
-        Problem::not_found(format!("unknown device {name}; {remedy}{refused}"))
+        if let Some(refusal) = self.inspector.refusals.describe(name) {
+            advice.fact += &format!("; {refusal}");
+            advice.text += &format!("; {refusal}");
+        }
+        let problem = Problem::not_found(&advice.text);
+        Problem { advice: advice.remedy.is_some().then(|| Box::new(advice)), ..problem }
     }
 
     /// Finds a device whose name differs only in case. In a large fleet, mixed-case names may be missed.
@@ -175,23 +178,21 @@ impl Core {
 
 /// Adds the restrictions that an operator has set.
 fn diagnose_access(DeviceView { name, standing, .. }: &DeviceView, found: &mut DeviceDiagnosis) {
-    let (state, enable) =
-        (standing.access.name().trim_end_matches("-refusing"), format!("; run `devices enable {name}`"));
+    let state = standing.access.name().trim_end_matches("-refusing");
+    let enable = |fact: String| Remedy::EnableDevice { device: name.to_string() }.advise(fact, "; run ", "");
     if !standing.access.may_connect() {
-        found.obstacle("disabled", &format!("it is {state} and cannot connect"), &enable);
+        found.obstacle("disabled", enable(format!("it is {state} and cannot connect")));
     }
     if !standing.access.takes_messages() {
-        found.obstacle("refusing", &format!("it is {state}, so it refuses new messages"), &enable);
+        found.obstacle("refusing", enable(format!("it is {state}, so it refuses new messages")));
     }
     if standing.paused {
-        found.obstacle("paused", "it is paused", &format!("; run `devices resume {name}`"));
+        let remedy = Remedy::ResumeDevice { device: name.to_string() };
+        found.obstacle("paused", remedy.advise("it is paused", "; run ", ""));
     }
     if standing.credential == Credential::Revoked {
-        found.obstacle(
-            "revoked",
-            "its token is revoked",
-            &format!("; run `devices rotate {name}` to issue a new one"),
-        );
+        let remedy = Remedy::RotateTokens { device: name.to_string() };
+        found.obstacle("revoked", remedy.advise("its token is revoked", "; run ", " to issue a new one"));
     }
 }
 
@@ -204,23 +205,20 @@ fn diagnose_intake(view: &DeviceView, found: &mut DeviceDiagnosis) {
             "messages for it were refused {} while it was {state}, which normally makes them dead letters",
             count(times, "time")
         );
-        found.note("refused-messages", &text, &format!("; see `dead-letters list --device {}`", view.name));
+        let clause = format!("; see `dead-letters list --device {}`", view.name);
+        found.note("refused-messages", Advice::new(text, &clause));
     }
     match counted(Counter::Accepted) {
         _ if view.waiting + view.in_doubt > 0 => {}
         0 if refusals.iter().any(|(times, _)| *times > 0) => {}
         0 => found.note(
             "empty",
-            "no message has ever arrived for it",
-            "; check the address with `route QUEUE QMGR`",
+            Advice::new("no message has ever arrived for it", "; check the address with `route QUEUE QMGR`"),
         ),
         all => {
             let delivered = counted(Counter::Delivered);
-            found.note(
-                "empty",
-                &format!("no messages are waiting; it has received {delivered} of {}", count(all, "message")),
-                "",
-            );
+            let all = count(all, "message");
+            found.note("empty", format!("no messages are waiting; it has received {delivered} of {all}"));
         }
     }
 }

@@ -92,12 +92,17 @@ impl From<OperationError> for Problem {
 
 impl Core {
     pub(crate) fn parked_reports(&self) -> Vec<ParkedReport> {
-        let report = |view: mqe::area::ParkedView| ParkedReport {
-            device: view.device.to_string(),
-            messages: view.messages as u64,
-            bytes: view.bytes,
-            oldest_ms: view.oldest_ms,
-            problem: self.is_gateway_name(&view.device).then(|| self.unroutable_parked_problem()).flatten(),
+        let report = |view: mqe::area::ParkedView| {
+            let advice =
+                if self.is_gateway_name(&view.device) { self.unroutable_parked_problem() } else { None };
+            ParkedReport {
+                device: view.device.to_string(),
+                messages: view.messages as u64,
+                bytes: view.bytes,
+                oldest_ms: view.oldest_ms,
+                problem: advice.as_ref().map(|advice| advice.text.clone()),
+                advice,
+            }
         };
         self.area.parked().map(report).collect()
     }

@@ -11,7 +11,7 @@ use mqe::frame::{ErrorCode, Frame};
 
 use super::status::format_time;
 use crate::clock;
-use crate::schema::{DeviceDiagnosis, human};
+use crate::schema::{Advice, DeviceDiagnosis, Remedy, human};
 use crate::settings::QueueAddress;
 
 /// The maximum number of names whose last refusal is kept. It is bounded because a client can claim any name.
@@ -175,19 +175,16 @@ impl RefusalLog {
     }
 
     /// Returns the `status` line about devices that stay locked out until an operator acts.
-    pub(in crate::core) fn describe_lockouts(&self) -> Option<String> {
+    pub(in crate::core) fn describe_lockouts(&self) -> Option<Advice> {
         const LISTED_DEVICES_MAX: usize = 20;
         let names: Vec<String> =
             self.need_reset.iter().take(LISTED_DEVICES_MAX).map(ToString::to_string).collect();
-        let (count, names) = (self.need_reset.len(), names.join(" "));
+        let count = self.need_reset.len();
         let more = if count > LISTED_DEVICES_MAX { " ..." } else { "" };
-        (count > 0).then(|| {
-            format!(
-                "{} refused because of stored state that does not match the gateway's; \
-                 readmit with `mqe-gateway devices reset {names}{more}`, or with --file",
-                human::count_with(count, "device was", "devices were")
-            )
-        })
+        let refused = human::count_with(count, "device was", "devices were");
+        let fact = format!("{refused} refused because of stored state that does not match the gateway's");
+        let remedy = Remedy::ResetDevices { devices: names.join(" ") + more };
+        (count > 0).then(|| remedy.advise(fact, "; readmit with ", ", or with --file"))
     }
 
     /// Returns whether a device's last refusal keeps it from receiving messages.
@@ -203,13 +200,14 @@ impl RefusalLog {
     pub(super) fn add_finding(&self, device: &DeviceName, found: &mut DeviceDiagnosis) {
         match self.describe(device) {
             Some(text) if self.need_reset.contains(device) => {
-                found.obstacle("needs-reset", text, &format!("; `devices reset {device}` readmits it"));
+                let remedy = Remedy::ResetDevice { device: device.to_string() };
+                found.obstacle("needs-reset", remedy.advise(text, "; ", " readmits it"));
             }
-            Some(text) => found.obstacle("refused", text, ""),
+            Some(text) => found.obstacle("refused", text),
             None => {}
         }
         if let Some(text) = self.last.get(device).and_then(|last| last.sending.as_deref()) {
-            found.note("refused", text, "");
+            found.note("refused", text);
         }
     }
 }

@@ -6,7 +6,9 @@ use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::event_loop::Core;
 use crate::core::storage::history::HistoryRecorder;
 use crate::core::storage::offload::OffloadStats;
-use crate::schema::{AreaReport, ChannelHealth, ProblemKind, QueueReport, StatusReport, StoreReport, human};
+use crate::schema::{
+    Advice, AreaReport, ChannelHealth, ProblemKind, QueueReport, Remedy, StatusReport, StoreReport, human,
+};
 
 /// The time without progress after which a source, outbox or channel is reported as stalled.
 pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
@@ -66,19 +68,17 @@ impl Core {
     }
 
     /// Explains the messages that are parked under the gateway's own name, if there are any.
-    pub(in crate::core) fn unroutable_parked_problem(&self) -> Option<String> {
+    pub(in crate::core) fn unroutable_parked_problem(&self) -> Option<Advice> {
         let parked = self.area.parked().find(|parked| self.is_gateway_name(&parked.device))?;
         let detail = self
             .process
             .last_park_reason
             .as_ref()
             .map_or_else(String::new, |detail| format!(" (most recent: {detail})"));
-        Some(format!(
-            "{} parked under the gateway's own name as \
-                 undeliverable{detail}: fix the cause, then run `mqe-gateway park release {}`",
-            human::count_with(parked.messages, "message is", "messages are"),
-            parked.device
-        ))
+        let messages = human::count_with(parked.messages, "message is", "messages are");
+        let fact = format!("{messages} parked under the gateway's own name as undeliverable{detail}");
+        let remedy = Remedy::RetryParked { device: parked.device.to_string() };
+        Some(remedy.advise(fact, ": fix the cause, then run ", ""))
     }
 
     /// Builds the status report, given the totals over all devices.

@@ -23,7 +23,7 @@ use crate::mq::{self, MqServer};
 use crate::net::{AcceptedConnection, Pipe, Stream};
 use crate::schema::{
     BackupReport, BackupRequest, DeviceDiagnosis, GroupReport, HaReport, HealthReport, LastBackup, Listeners,
-    MqscAnswer, MqscRequest, NodeRole, Problem, ProblemKind, SourceReport, StatusReport, StoreReport,
+    MqscAnswer, MqscRequest, NodeRole, Problem, ProblemKind, Remedy, SourceReport, StatusReport, StoreReport,
 };
 use crate::service::listeners::OpenListeners;
 use crate::service::node::NodeState;
@@ -210,11 +210,8 @@ impl Backend {
         let mut diagnosis = messages::device(&self.core, name).await?;
         for SourceReport { name, kind, state, reason, .. } in self.sources.reports() {
             if let Some(reason) = reason.filter(|_| kind != "outbox") {
-                diagnosis.obstacle(
-                    "source",
-                    &format!("source {name} is {state} ({reason})"),
-                    ": see `sources list`",
-                );
+                let fact = format!("source {name} is {state} ({reason})");
+                diagnosis.obstacle("source", Remedy::ListSources.advise(fact, ": see ", ""));
             }
         }
         blocking::add_to_diagnosis(self, &mut diagnosis).await?;

@@ -22,8 +22,7 @@ pub(super) fn add_to_status(backend: &Backend, status: &mut StatusReport) {
     all.append(&mut status.blocking);
     // A blocked source concerns every device.
     all.sort_by_key(|message| message.blocks != Blocked::Source);
-    let described = all.iter().take(DESCRIBED_MAX).map(|message| message.description() + &message.remedy());
-    status.add_problems(ProblemKind::Blocking, described);
+    status.add_problems(ProblemKind::Blocking, all.iter().take(DESCRIBED_MAX).map(BlockingMessage::advice));
     if all.len() > DESCRIBED_MAX {
         let more =
             human::count_with(all.len() - DESCRIBED_MAX, "further message blocks", "further messages block");
@@ -46,12 +45,12 @@ pub(super) async fn add_to_diagnosis(
         Vec::from_iter(in_outboxes.filter(|message| message.device.as_deref() == Some(device.as_str())));
     all.extend(backend.core.query(move |core| core.blocking_puts_of(device)).await?);
     for message in all {
-        diagnosis.note("blocked-put", &message.description(), &message.remedy());
+        diagnosis.note("blocked-put", message.advice());
     }
     for id in backend.core.query(move |core| core.set_aside_puts_of(device)).await? {
         let text =
             format!("message {id} is set aside, and becomes a dead letter when the device sends it again");
-        diagnosis.note("set-aside-put", &text, "");
+        diagnosis.note("set-aside-put", text);
     }
     Ok(())
 }

@@ -9,7 +9,9 @@ use mqsc::{Name, Pattern};
 
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, Certificates, DESCRIPTORS};
-use crate::schema::{CertificateHealth, HealthReport, ProblemKind, StalledSource, StatusReport, human};
+use crate::schema::{
+    CertificateHealth, HealthReport, ProblemKind, Remedy, StalledSource, StatusReport, human,
+};
 use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
@@ -109,22 +111,26 @@ impl HealthMonitor {
         let is_reported = |state: &str| matches!(state, "RETRYING" | "STOPPED");
         let stalled =
             report.channels.iter().filter(|channel| channel.stalled && !is_reported(&channel.state));
-        status.add_problems(ProblemKind::Channel, stalled.take(LISTED_MAX).map(|channel| {
-            let (name, state, waiting) = (&channel.name, channel.state.as_str(), channel.waiting);
-            match state {
+        status.add_problems(
+            ProblemKind::Channel,
+            stalled.take(LISTED_MAX).map(|channel| {
+                let (name, state, waiting) = (&channel.name, channel.state.as_str(), channel.waiting);
+                match state {
                 "PAUSED" => {
-                    format!("channel {name} is PAUSED to retry a message: see the log for the reason")
+                    format!("channel {name} is PAUSED to retry a message: see the log for the reason").into()
                 }
-                "INACTIVE" => format!(
-                    "channel {name} is INACTIVE and {} for it: START CHANNEL({name}), or set up triggering",
-                    human::count_with(waiting, "message waits", "messages wait")
-                ),
+                "INACTIVE" => {
+                    let waiting = human::count_with(waiting, "message waits", "messages wait");
+                    let fact = format!("channel {name} is INACTIVE and {waiting} for it");
+                    Remedy::StartChannel { name: name.clone() }.advise(fact, ": ", ", or set up triggering")
+                }
                 _ => format!(
                     "channel {name} is {state} but does not move its {}: check the partner and the network",
                     human::count(waiting, "message")
-                ),
+                ).into(),
             }
-        }));
+            }),
+        );
     }
 
     fn check_dead_letters(
@@ -136,14 +142,10 @@ impl HealthMonitor {
         let found = status.queues.iter().find(|found| Some(&found.name) == queue.as_ref());
         if let Some(found) = found.filter(|found| found.depth > 0) {
             report.dead_letters = found.depth;
-            status.add_problems(
-                ProblemKind::DeadLetters,
-                [format!(
-                    "{} on {}: `mqe-gateway dead-letters list --causes` shows why",
-                    human::count_with(found.depth, "dead letter is", "dead letters are"),
-                    found.name
-                )],
-            );
+            let letters = human::count_with(found.depth, "dead letter is", "dead letters are");
+            let advice =
+                Remedy::ListDeadLetters.advise(format!("{letters} on {}", found.name), ": ", " shows why");
+            status.add_problems(ProblemKind::DeadLetters, [advice]);
         }
         for control in self.sources.iter_including_hidden() {
             let (source, count) = (control.report(), control.remote_dead_letters());
@@ -224,12 +226,13 @@ impl HealthMonitor {
         }
         if let Some(jump) = clock::pending_jump() {
             report.clock_jump_s = jump.delta_ms / 1_000;
-            status.add_problems(ProblemKind::ClockJump, [format!(
-                "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
-                 run `mqe-gateway clock accept` if it is right",
+            let fact = format!(
+                "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s",
                 report.clock_jump_s,
                 jump.hold_until.saturating_duration_since(clock::instant()).as_secs()
-            )]);
+            );
+            let advice = Remedy::AcceptClock.advise(fact, ": correct the clock, or run ", " if it is right");
+            status.add_problems(ProblemKind::ClockJump, [advice]);
         }
     }
 
