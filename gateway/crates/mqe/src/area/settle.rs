@@ -1,6 +1,7 @@
 //! Settles messages: confirm, reject and release by the device, and forced removal by an operator
 //! (exactly-once.md#gateway-to-device).
 
+use crate::area::outcome::Outcome;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
@@ -168,11 +169,7 @@ impl Area {
             let Some(entry) = device.take(uid.id, &mut self.index) else { return false };
             entry
         };
-        self.bytes -= u64::from(entry.length());
-        let completion =
-            device.complete_message(&entry, Counter::Delivered, self.now, &mut self.pending_reports, commit);
-        completion.record(&mut self.history, &mut self.tracking, commit);
-        self.remove_attempts(number, uid.id, commit);
+        self.finish(number, &entry, Outcome::Delivered, commit);
         true
     }
 

@@ -80,6 +80,17 @@ impl Tracking {
     pub(super) fn on_completed(&mut self, completion: &Completion, now_ms: u64, commit: &mut Commit) {
         let Completion { number, id, outcome, reason } = *completion;
         let state = CopyState::after(outcome, reason.is_some());
+        self.on_finished(number, id, state, now_ms, commit);
+    }
+
+    pub(super) fn on_finished(
+        &mut self,
+        number: u32,
+        id: Id,
+        state: CopyState,
+        now_ms: u64,
+        commit: &mut Commit,
+    ) {
         if let Some(at) = self.records.find(id) {
             self.records.update(at, |copy| copy.state = state);
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
