@@ -7,7 +7,7 @@ use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
 use super::device::InDoubtMessage;
-use super::history::{Completion, TraceEventKind};
+use super::history::TraceEventKind;
 use super::queue::Entry;
 use super::{Area, AreaEffect, OnboardError, keys};
 use crate::frame::{Frame, RejectOutcome};
@@ -81,12 +81,9 @@ impl Area {
             return false;
         }
         let Some(found) = active.in_doubt.remove(&uid.id) else { return false };
-        self.bytes -= u64::from(found.entry.length());
-        let completion = Completion {
-            reason: found.reject_reason,
-            ..device.delete_message(&found.entry, Counter::Rejected, commit)
-        };
-        completion.record(&mut self.history, &mut self.tracking, commit);
+        let Some(reason) = found.reject_reason else { return false };
+        self.finish(number, &found.entry, Outcome::Rejected(reason), commit);
+        let Some(device) = self.devices.get_mut(number) else { return false };
         device.commit_counters(commit);
         device.record_change(batch.position(), &mut self.last_change);
         for link in device.links().filter(|link| link.resumed) {
