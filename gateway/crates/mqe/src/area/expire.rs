@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::area::outcome::Outcome;
 use store::{Batch, Commit};
 
-use super::counters::Counter;
 use super::device::Flags;
 use super::queue::ExpiredEntries;
 use super::{Area, AreaEffect};
@@ -144,18 +144,7 @@ impl Area {
         let ExpiredEntries { entries, next_expiry_ms } = device.queue.take_expired(now.wall_ms, max);
         self.index.on_resize(before, &device.queue);
         for entry in &entries {
-            self.bytes -= u64::from(entry.length());
-            let completion = device.complete_message(
-                entry,
-                Counter::Expired,
-                now.instant,
-                &mut self.pending_reports,
-                &mut commit,
-            );
-            completion.record(&mut self.history, &mut self.tracking, &mut commit);
-        }
-        for entry in &entries {
-            self.remove_from_park(number, entry.id, &mut commit);
+            self.finish(number, entry, Outcome::Expired, &mut commit);
         }
         let Some(device) = self.devices.get_mut(number) else { return 0 };
         let offloaded_ms = self.offloaded.poll_expiry(number, now.wall_ms);
