@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use crate::area::outcome::Outcome;
 use store::{Batch, Commit};
 
-use super::counters::Counter;
 use super::device::{InDoubtMessage, Link, WaitingGet};
 use super::history::TraceEventKind;
 use super::poison::is_suspect;
@@ -139,26 +139,15 @@ impl Area {
         let mut commit = Commit::default();
         let mut delivered: Vec<Entry> = Vec::new();
         let (mut selected_qos, mut needs_check) = (Vec::new(), false);
-        let (mut bytes, mut expired, mut raised) = (0u64, 0, false);
-        while (delivered.len() as u32) < messages && expired < EXPIRED_MAX {
+        let (mut bytes, mut expired, mut raised) = (0u64, Vec::new(), false);
+        while (delivered.len() as u32) < messages && expired.len() < EXPIRED_MAX {
             let Some(next) = device
                 .next_candidate(self.moves.transferred_ids(number), |id| self.delays.contains(number, id))
             else {
                 break;
             };
             if next.is_expired(now.wall_ms) {
-                let Some(entry) = device.queue.remove(next.id) else { break };
-                self.bytes -= u64::from(entry.length());
-                let pending_reports = &mut self.pending_reports;
-                let completion = device.complete_message(
-                    &entry,
-                    Counter::Expired,
-                    now.instant,
-                    pending_reports,
-                    &mut commit,
-                );
-                completion.record(&mut self.history, &mut self.tracking, &mut commit);
-                expired += 1;
+                expired.extend(device.queue.remove(next.id));
                 continue;
             }
             bytes += u64::from(next.length());
@@ -209,6 +198,10 @@ impl Area {
                 delivered.iter().map(|entry| session.add_slot(entry.id, selected_qos.next())).collect();
             session.save(number, &mut commit);
         }
+        for entry in &expired {
+            self.finish(number, entry, Outcome::Expired, &mut commit);
+        }
+        let Some(device) = self.devices.get_mut(number) else { return GetResult::default() };
         device.commit(commit, batch, &mut self.last_change);
         let needs = device.last_change();
         for (entry, request) in delivered.iter().zip(requests) {
@@ -216,7 +209,10 @@ impl Area {
             let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request, head, id, place, bytes });
         }
-        GetResult { sent: repeated + delivered.len() as u32, has_more: needs_check || expired == EXPIRED_MAX }
+        GetResult {
+            sent: repeated + delivered.len() as u32,
+            has_more: needs_check || expired.len() == EXPIRED_MAX,
+        }
     }
 
     /// Returns how many more messages the device's connection may have in doubt.
