@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::area::outcome::Outcome;
 use bytes::Bytes;
 use store::{Batch, Commit};
 
@@ -11,7 +12,7 @@ use crate::area::deliver::{Window, message_head};
 use crate::area::device::{Device, WaitingGet};
 use crate::area::history::TraceEventKind;
 use crate::area::poison::is_suspect;
-use crate::area::{Area, AreaEffect, Counter, NoticeKind, keys};
+use crate::area::{Area, AreaEffect, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Refusal};
 use crate::{ConnId, Incarnation, Now, RequestId, Uid};
 
@@ -225,14 +226,11 @@ impl Area {
         );
         self.notices.push(device.name, NoticeKind::Forced, text);
         let mut commit = Commit::default();
-        for entry in &expired {
-            self.bytes -= u64::from(entry.length());
-            let reports = &mut self.pending_reports;
-            let completion =
-                device.complete_message(entry, Counter::Expired, now.instant, reports, &mut commit);
-            completion.record(&mut self.history, &mut self.tracking, &mut commit);
-        }
         session.save(number, &mut commit);
+        for entry in &expired {
+            self.finish(number, entry, Outcome::Expired, &mut commit);
+        }
+        let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
     }
 
