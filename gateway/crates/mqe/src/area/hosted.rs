@@ -20,10 +20,10 @@ mod wills;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::area::outcome::Outcome;
 use bytes::Bytes;
 use store::{Batch, Commit, Id};
 
-use super::counters::Counter;
 use super::device::Link;
 use super::{Area, NoticeKind, keys};
 use crate::frame::Put;
@@ -297,9 +297,7 @@ impl Area {
     fn delete_unconfirmed(&mut self, number: u32, id: Id, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let Some(doubt) = device.active().in_doubt.remove(&id) else { return };
-        self.bytes -= u64::from(doubt.entry.length());
-        let completion = device.delete_message(&doubt.entry, Counter::Delivered, commit);
-        completion.record(&mut self.history, &mut self.tracking, commit);
+        self.finish(number, &doubt.entry, Outcome::SentUnconfirmed, commit);
     }
 
     fn is_in_doubt(&self, number: u32, id: Id) -> bool {
