@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::area::outcome::Outcome;
 use store::{Batch, Commit};
 
 use super::counters::Counter;
 use super::tracking::Freed;
-use super::{
-    Area, Class, Classes, EnqueueError, NoticeKind, PendingReport, Policy, QueueFullPolicy, Role, Usage,
-};
+use super::{Area, Class, Classes, EnqueueError, NoticeKind, Policy, QueueFullPolicy, Role, Usage};
 use crate::{DeviceName, Now};
 
 /// The maximum number of messages removed in one step to free capacity.
@@ -182,6 +181,7 @@ impl Area {
         let uncommitted_bytes: u64 =
             stored.take(device.uncommitted as usize).map(|stored| u64::from(stored.entry.length())).sum();
         let (before, mut commit, mut displaced) = (device.queue.bytes(), Commit::default(), 0);
+        let mut device = device;
         while device.message_count() - device.uncommitted as usize + self.offloaded.waiting_count(number)
             > policy.messages_max as usize
             || device.bytes - uncommitted_bytes > policy.bytes_max
@@ -195,19 +195,9 @@ impl Area {
                 break;
             }
             let Some(entry) = device.queue.pop_lowest_priority() else { break };
-            self.bytes -= u64::from(entry.length());
-            // Always record a pending report, because the entry does not show whether the message requests an
-            // exception report.
-            let (outcome, pending_reports) = (Counter::Displaced, &mut self.pending_reports);
-            let completion = device.complete_with_report(
-                &entry,
-                outcome,
-                PendingReport::Displaced,
-                self.now,
-                pending_reports,
-                &mut commit,
-            );
-            completion.record(&mut self.history, &mut self.tracking, &mut commit);
+            self.finish(number, &entry, Outcome::Displaced, &mut commit);
+            let Some(found) = self.devices.get_mut(number) else { return };
+            device = found;
             displaced += 1;
         }
         if displaced > 0 {
