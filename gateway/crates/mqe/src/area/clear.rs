@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::area::outcome::Outcome;
 use bytes::BufMut;
 use store::{Batch, Commit, Id};
 
@@ -172,9 +173,8 @@ impl Area {
         let Some(found) = self.devices.get_mut(number) else { return Ok(false) };
         let Some(entry) = found.take(id, &mut self.index) else { return Ok(false) };
         let mut commit = Commit::default();
-        self.bytes -= u64::from(entry.length());
-        let completion = found.delete_message(&entry, Counter::Purged, &mut commit);
-        completion.record(&mut self.history, &mut self.tracking, &mut commit);
+        self.finish(number, &entry, Outcome::Purged, &mut commit);
+        let Some(found) = self.devices.get_mut(number) else { return Ok(false) };
         found.commit(commit, batch, &mut self.last_change);
         self.shrink_if_idle(number);
         Ok(true)
