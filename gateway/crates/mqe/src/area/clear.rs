@@ -11,8 +11,6 @@ use crate::area::outcome::Outcome;
 use bytes::BufMut;
 use store::{Batch, Commit, Id};
 
-use super::counters::Counter;
-use super::history::Completion;
 use super::queue::{Entry, SubQueue};
 use super::{Area, OnboardError, keys};
 use crate::DeviceName;
@@ -191,25 +189,18 @@ impl Area {
                 continue;
             };
             let mut commit = Commit::default();
-            let mut deleted = 0;
+            let mut deleted = Vec::new();
             let mut is_done = true;
             if let Some(clearing) = &mut device.active().purge {
-                while deleted < left
-                    && let Some(entry) = clearing.pop()
-                {
-                    commit.delete(entry.id, entry.location);
-                    let completion =
-                        Completion { number, id: entry.id, outcome: Counter::Purged, reason: None };
-                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
-                    self.bytes -= u64::from(entry.length());
-                    deleted += 1;
-                }
+                deleted.extend(std::iter::from_fn(|| clearing.pop()).take(left));
                 is_done = clearing.len() == 0;
             }
-            left -= deleted;
-            if deleted > 0 {
-                device.count(Counter::Purged, deleted as u64);
+            left -= deleted.len();
+            device.bytes += deleted.iter().map(|entry| u64::from(entry.length())).sum::<u64>();
+            for entry in &deleted {
+                self.finish(number, entry, Outcome::Purged, &mut commit);
             }
+            let Some(device) = self.devices.get_mut(number) else { return };
             if is_done && self.offloaded.contains(number) {
                 // The purge continues once the offloaded entries are loaded.
                 self.purging_devices.remove(&number);
