@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use mq_wire::Reason;
+use crate::area::outcome::Outcome;
 use store::{Batch, Commit};
 
-use super::counters::Counter;
 use super::device::Device;
-use super::{Access, AccessState, Area, AreaEffect, OnboardError, PendingReport, Role};
+use super::{Access, AccessState, Area, AreaEffect, OnboardError, Role};
 use crate::{DeviceName, Now};
 
 /// The maximum combined number of messages removed and devices examined in one step.
@@ -154,28 +153,14 @@ impl Area {
             removed = self.force_remove(number, &in_doubt_ids, returns, now, batch);
             let Some(device) = self.devices.get_mut(number) else { return removed };
             let (before, mut commit) = (device.queue.bytes(), Commit::default());
-            while removed < max
-                && let Some(entry) = device.queue.pop_first()
-            {
-                self.bytes -= u64::from(entry.length());
-                if returns {
-                    let report = PendingReport::DeadLetter(Reason::Q_DELETED);
-                    let completion = device.complete_with_report(
-                        &entry,
-                        Counter::Returned,
-                        report,
-                        now.instant,
-                        &mut self.pending_reports,
-                        &mut commit,
-                    );
-                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
-                } else {
-                    let completion = device.delete_message(&entry, Counter::Purged, &mut commit);
-                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
-                }
-                removed += 1;
-            }
+            let entries = Vec::from_iter(std::iter::from_fn(|| device.queue.pop_first()).take(max - removed));
             self.index.on_dequeue(device, before);
+            removed += entries.len();
+            let outcome = if returns { Outcome::Returned } else { Outcome::Purged };
+            for entry in &entries {
+                self.finish(number, entry, outcome, &mut commit);
+            }
+            let Some(device) = self.devices.get_mut(number) else { return removed };
             device.commit(commit, batch, &mut self.last_change);
         } else if self.offloaded.count(number) == 0 {
             // Any offloaded messages were withdrawn, and loading deletes them.
