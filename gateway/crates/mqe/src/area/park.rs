@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use crate::area::outcome::Outcome;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id, UnitId};
 
@@ -225,36 +226,17 @@ impl Area {
         let unknown = OnboardError::Unknown { device: *device };
         let number = self.devices.number(device).filter(|number| self.is_parked(*number)).ok_or(unknown)?;
         let Some(found) = self.devices.get_mut(number) else { return Ok(0) };
-        let (before, mut commit, mut removed) = (found.queue.bytes(), Commit::default(), 0);
-        while removed < STEP_MAX as u64
-            && let Some(entry) = found.queue.pop_first()
-        {
-            self.bytes -= u64::from(entry.length());
-            match redrive_at {
-                None => {
-                    let completion = found.delete_message(&entry, Counter::Purged, &mut commit);
-                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
-                }
-                Some(now) => {
-                    let (outcome, pending_reports) = (Counter::Returned, &mut self.pending_reports);
-                    let completion = found.complete_with_report(
-                        &entry,
-                        outcome,
-                        PendingReport::Again,
-                        now,
-                        pending_reports,
-                        &mut commit,
-                    );
-                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
-                }
-            }
-            commit.remove(keys::parked(number, entry.id));
-            self.parked.remove(number, entry.id);
-            removed += 1;
-        }
+        let before = found.queue.bytes();
+        let entries = Vec::from_iter(std::iter::from_fn(|| found.queue.pop_first()).take(STEP_MAX));
         self.index.on_dequeue(found, before);
-        found.commit(commit, batch, &mut self.last_change);
-        Ok(removed)
+        let outcome = if redrive_at.is_some() { Outcome::PutAgain } else { Outcome::Purged };
+        let mut commit = Commit::default();
+        for entry in &entries {
+            self.finish(number, entry, outcome, &mut commit);
+        }
+        let Some(device) = self.devices.get_mut(number) else { return Ok(0) };
+        device.commit(commit, batch, &mut self.last_change);
+        Ok(entries.len() as u64)
     }
 
     /// Returns whether the record is only a placeholder for parked messages.
