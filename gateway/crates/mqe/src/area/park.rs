@@ -12,10 +12,9 @@ use crate::area::outcome::Outcome;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id, UnitId};
 
-use super::counters::{Counter, Counters};
+use super::counters::Counters;
 use super::device::Flags;
 use super::intake::Recipient;
-use super::pending_reports::PendingReport;
 use super::{Area, EnqueueError, EnqueueOutcome, OnboardError, keys};
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -290,20 +289,9 @@ impl Area {
             let before = device.queue.bytes();
             let Some(entry) = device.queue.remove(id) else { continue };
             self.index.on_dequeue(device, before);
-            self.bytes -= u64::from(entry.length());
-            let (mut commit, report) =
-                (Commit::default(), PendingReport::DeadLetter(Reason::UNKNOWN_REMOTE_Q_MGR));
-            let outcome = Counter::DeadLettered;
-            let completion = device.complete_with_report(
-                &entry,
-                outcome,
-                report,
-                now.instant,
-                &mut self.pending_reports,
-                &mut commit,
-            );
-            completion.record(&mut self.history, &mut self.tracking, &mut commit);
-            commit.remove(keys::parked(number, id));
+            let mut commit = Commit::default();
+            self.finish(number, &entry, Outcome::DeadLettered(Reason::UNKNOWN_REMOTE_Q_MGR), &mut commit);
+            let Some(device) = self.devices.get_mut(number) else { return };
             device.commit(commit, batch, &mut self.last_change);
         }
         let placeholders: Vec<u32> = self.placeholder_numbers.iter().copied().collect();
