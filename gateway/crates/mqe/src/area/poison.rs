@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::area::outcome::Outcome;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
@@ -217,20 +218,9 @@ impl Area {
             return;
         };
         let Some(entry) = device.active().in_doubt.remove(&id).map(|doubt| doubt.entry) else { return };
-        self.bytes -= u64::from(entry.length());
-        let report = PendingReport::DeadLetter(Reason::BACKOUT_THRESHOLD_REACHED);
-        let completion = device.complete_with_report(
-            &entry,
-            Counter::DeadLettered,
-            report,
-            self.now,
-            &mut self.pending_reports,
-            commit,
-        );
-        completion.record(&mut self.history, &mut self.tracking, commit);
         let text = format!("message {id} {cause}; moving it to the dead-letter queue");
         self.notices.push(device.name, NoticeKind::Poison, text);
-        self.remove_attempts(number, id, commit);
+        self.finish(number, &entry, Outcome::DeadLettered(Reason::BACKOUT_THRESHOLD_REACHED), commit);
     }
 
     pub(super) fn remove_attempts(&mut self, number: u32, id: Id, commit: &mut Commit) {
