@@ -10,10 +10,9 @@ use crate::area::outcome::Outcome;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
-use super::counters::Counter;
 use super::device::{Device, InDoubtMessage};
 use super::queue::{DELIVERIES_MAX, Entry};
-use super::{Area, NoticeKind, PendingReport, keys};
+use super::{Area, NoticeKind, keys};
 use crate::{DeviceName, Now, Uid};
 
 /// The number of unacknowledged deliveries in a hosted session after which a message is suspected of being
@@ -269,33 +268,19 @@ impl Area {
         now: Now,
         batch: &mut Batch,
     ) -> usize {
-        let Some(device) = self.devices.get_mut(number) else { return 0 };
         let (mut commit, mut completed) = (Commit::default(), 0);
         for id in ids {
+            let Some(device) = self.devices.get_mut(number) else { return 0 };
             let Some(doubt) = device.active().in_doubt.remove(id) else { continue };
             device.active().tombstones.insert(*id);
             commit.set(keys::tombstone(number, *id), now.wall_ms.to_be_bytes().to_vec());
-            self.bytes -= u64::from(doubt.entry.length());
-            if dead_letter {
-                // A distinct reason code warns the operator who re-drives the message that the device may
-                // already have it.
-                let report =
-                    PendingReport::DeadLetter(doubt.reject_reason.unwrap_or(Reason::OUTCOME_PENDING));
-                let completion = device.complete_with_report(
-                    &doubt.entry,
-                    Counter::Forced,
-                    report,
-                    now.instant,
-                    &mut self.pending_reports,
-                    &mut commit,
-                );
-                completion.record(&mut self.history, &mut self.tracking, &mut commit);
-            } else {
-                let completion = device.delete_message(&doubt.entry, Counter::Forced, &mut commit);
-                completion.record(&mut self.history, &mut self.tracking, &mut commit);
-            }
+            // A distinct reason code warns the operator who re-drives the message that the device may
+            // already have it.
+            let reason = doubt.reject_reason.unwrap_or(Reason::OUTCOME_PENDING);
+            self.finish(number, &doubt.entry, Outcome::Forced(dead_letter.then_some(reason)), &mut commit);
             completed += 1;
         }
+        let Some(device) = self.devices.get_mut(number) else { return 0 };
         device.commit(commit, batch, &mut self.last_change);
         self.set_timer(number);
         self.shrink_if_idle(number);
