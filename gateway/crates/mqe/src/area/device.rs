@@ -10,11 +10,9 @@ use store::{Batch, Commit, Id, OwnerId, Position};
 use super::access::{Access, AccessState, Credential};
 use super::clear::PendingPurge;
 use super::counters::{Counter, Counters, Counts};
-use super::history::Completion;
 use super::hosted::Protocol;
 use super::index::{Index, NEVER};
 use super::keys;
-use super::pending_reports::{PendingReport, PendingReports};
 use super::puts::{PutDigest, PutHistory};
 use super::queue::{Entry, SubQueue};
 use super::selection::Selection;
@@ -422,73 +420,6 @@ impl Device {
         for selection in links.filter_map(|link| link.selection.as_deref_mut()) {
             selection.add(entry, &self.queue);
         }
-    }
-
-    /// Deletes a message and counts its outcome. The caller must add the counters to the commit, once for all
-    /// messages.
-    pub(super) fn delete_message(
-        &mut self,
-        entry: &Entry,
-        outcome: Counter,
-        commit: &mut Commit,
-    ) -> Completion {
-        commit.delete(entry.id, entry.location);
-        self.count_outcome(entry, outcome, None)
-    }
-
-    /// Like [`Self::delete_message`], but keeps the record for a pending report if the sender requested one
-    /// for the delivery or expiry.
-    pub(super) fn complete_message(
-        &mut self,
-        entry: &Entry,
-        outcome: Counter,
-        now: Instant,
-        pending_reports: &mut PendingReports,
-        commit: &mut Commit,
-    ) -> Completion {
-        match outcome {
-            Counter::Delivered if entry.requests_report() => self.complete_with_report(
-                entry,
-                outcome,
-                PendingReport::Delivered,
-                now,
-                pending_reports,
-                commit,
-            ),
-            Counter::Expired if entry.requests_report() => self.complete_with_report(
-                entry,
-                outcome,
-                PendingReport::Expired,
-                now,
-                pending_reports,
-                commit,
-            ),
-            _ => self.delete_message(entry, outcome, commit),
-        }
-    }
-
-    /// Counts a message's outcome, and keeps its record for a pending report or other follow-up action.
-    pub(super) fn complete_with_report(
-        &mut self,
-        entry: &Entry,
-        outcome: Counter,
-        report: PendingReport,
-        now: Instant,
-        pending_reports: &mut PendingReports,
-        commit: &mut Commit,
-    ) -> Completion {
-        pending_reports.add(entry.id, entry.location, self.name, report, now, commit);
-        self.count_outcome(
-            entry,
-            outcome,
-            if let PendingReport::DeadLetter(reason) = report { Some(reason) } else { None },
-        )
-    }
-
-    fn count_outcome(&mut self, entry: &Entry, outcome: Counter, reason: Option<Reason>) -> Completion {
-        self.bytes -= u64::from(entry.length());
-        self.count(outcome, 1);
-        Completion { number: self.number, id: entry.id, outcome, reason }
     }
 
     /// Adds the commit to the batch, together with any changed counters. Later responses wait until it is

@@ -8,6 +8,7 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use crate::area::outcome::Outcome;
 use mq_wire::QMgrName;
 use store::{Batch, Commit, Id, Location};
 
@@ -15,7 +16,7 @@ use super::Role;
 use super::error::FreezeError;
 use crate::area::device::{Device, Flags};
 use crate::area::queue::Entry;
-use crate::area::{AccessState, Area, AreaEffect, Counter, NoticeKind, keys};
+use crate::area::{AccessState, Area, AreaEffect, NoticeKind, keys};
 use crate::frame::ErrorCode;
 use crate::peer::{DeliveryState, Handover, Request, Response};
 use crate::{DeviceName, Now, SessionId, Uid};
@@ -310,22 +311,20 @@ impl Area {
         let mut ids: Vec<Id> =
             uids.iter().filter(|uid| **uid == self.uid(uid.id)).map(|uid| uid.id).collect();
         ids.sort_unstable();
-        ids.iter().for_each(|id| self.remove_attempts(number, *id, &mut commit));
         // END names a session's messages by their aliases, so those outlive the messages.
         let in_session = self.ids_in_session(number);
         let is_needed = |id: &Id| ids.binary_search(id).is_err() || in_session.contains(id);
         self.moves.retain_aliases(number, is_needed, &mut commit);
-        let Some(device) = self.devices.get_mut(number) else { return };
         for id in ids {
+            let Some(device) = self.devices.get_mut(number) else { return };
             let in_doubt = device.active.as_mut().and_then(|active| active.in_doubt.remove(&id));
             if let Some(entry) =
                 in_doubt.map(|doubt| doubt.entry).or_else(|| device.take(id, &mut self.index))
             {
-                self.bytes -= u64::from(entry.length());
-                let completion = device.delete_message(&entry, Counter::Moved, &mut commit);
-                completion.record(&mut self.history, &mut self.tracking, &mut commit);
+                self.finish(number, &entry, Outcome::Moved, &mut commit);
             }
         }
+        let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
         self.shrink_if_idle(number);
     }
