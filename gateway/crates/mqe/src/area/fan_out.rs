@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::area::outcome::Outcome;
 use bytes::BufMut;
 use mq_wire::{QName, Reason};
 use store::{Batch, Commit, Id, SHARED_BYTES_MIN, UnitId};
@@ -290,17 +291,7 @@ impl Area {
             let (before, mut commit) = (record.queue.bytes(), Commit::default());
             let Some(entry) = record.queue.pop_first() else { return };
             self.index.on_dequeue(record, before);
-            // No outcome is counted for the original, because each copy has its own.
-            record.bytes -= u64::from(entry.length());
-            self.bytes -= u64::from(entry.length());
-            self.pending_reports.add(
-                entry.id,
-                entry.location,
-                record.name,
-                PendingReport::Copies,
-                now.instant,
-                &mut commit,
-            );
+            self.finish(number, &entry, Outcome::Copying, &mut commit);
             let progress = FanOutProgress {
                 id: entry.id,
                 first_excluded: self.next_number,
