@@ -1,9 +1,34 @@
-//! Keeps the modules of `gateway/src` free of import cycles: a module may use only those of lower layers.
+//! Keeps modules free of import cycles: a module may use only those of lower layers.
 
 use crate::tidy::{File, Source};
 
-/// The module layers, from highest to lowest.
-const LAYERS: &[&[&str]] = &[
+/// A folder whose modules are arranged in layers.
+struct Layered {
+    folder: &'static str,
+    /// The path by which the modules refer to their parent.
+    parent: &'static str,
+    /// The layers, from highest to lowest.
+    layers: &'static [&'static [&'static str]],
+}
+
+const FOLDERS: [Layered; 2] = [
+    Layered { folder: "gateway/src/", parent: "crate::", layers: GATEWAY },
+    Layered { folder: "gateway/crates/mqe/src/area/", parent: "crate::area::", layers: AREA },
+];
+
+/// Only `operations` may use `Area` itself, which holds all of the parts.
+const AREA: &[&[&str]] = &[
+    &["operations"],
+    &["Area"],
+    &["sessions"],
+    &["moves"],
+    &["groups"],
+    &["messages"],
+    &["registry"],
+    &["common"],
+];
+
+const GATEWAY: &[&[&str]] = &[
     &["cli", "config", "testing"],
     &["service"],
     &["outbox", "standby"],
@@ -16,16 +41,16 @@ const LAYERS: &[&[&str]] = &[
     &["program"],
 ];
 
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
-}
-
 /// Finds imports in non-test code from the same or a higher layer.
 pub(super) fn module_layers(files: &[File]) -> Vec<String> {
+    FOLDERS.iter().flat_map(|layered| check(layered, files)).collect()
+}
+
+fn check(Layered { folder, parent, layers }: &Layered, files: &[File]) -> Vec<String> {
+    let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
     let mut problems = Vec::new();
     for file in files {
-        let Some(path) = file.path.strip_prefix("gateway/src/").and_then(|path| path.strip_suffix(".rs"))
-        else {
+        let Some(path) = file.path.strip_prefix(folder).and_then(|path| path.strip_suffix(".rs")) else {
             continue;
         };
         let segments: Vec<&str> = path.split('/').collect();
@@ -34,14 +59,14 @@ pub(super) fn module_layers(files: &[File]) -> Vec<String> {
         }
         let Some(own) = layer(segments[0]) else {
             problems.push(format!(
-                "{}: the module {} has no layer yet: add it to LAYERS",
+                "{}: the module {} has no layer yet: add it in tests/src/tidy/modules.rs",
                 file.path, segments[0]
             ));
             continue;
         };
         let to_root = "super::".repeat(segments.len());
         for used in Source::paths(&Source::split(file).product) {
-            let Some(rest) = used.path.strip_prefix("crate::").or(used.path.strip_prefix(&to_root)) else {
+            let Some(rest) = used.path.strip_prefix(parent).or(used.path.strip_prefix(&to_root)) else {
                 continue;
             };
             let module = rest.split("::").next().unwrap_or_default();
@@ -68,5 +93,8 @@ mod tests {
         assert_eq!(problems("gateway/src/core/event_loop.rs", "use super::super::service::Identity;"), 1);
         assert_eq!(problems("gateway/src/core/tests.rs", "use crate::source;"), 0);
         assert_eq!(problems("gateway/src/new.rs", ""), 1);
+        let queue = "gateway/crates/mqe/src/area/messages/queue.rs";
+        assert_eq!(problems(queue, "use crate::{Now, area::registry::Recipient};"), 0);
+        assert_eq!(problems(queue, "use crate::area::{Area, Protocol, sessions::Link};"), 3);
     }
 }

@@ -9,7 +9,7 @@ use bytes::Buf;
 use store::{Commit, Id};
 
 use crate::DeviceName;
-use crate::area::keys;
+use crate::area::common::{DeviceNumber, keys};
 
 /// The number of devices that share one key.
 const CHUNK: u32 = u64::BITS;
@@ -55,14 +55,16 @@ impl AddedMembers {
         self.chunks.is_empty()
     }
 
-    pub(super) fn contains(&self, number: u32, copying: Option<Id>) -> bool {
-        self.chunks.get(&(number / CHUNK)).is_some_and(|chunk| chunk.bits_for(copying) & bit(number) != 0)
+    pub(super) fn contains(&self, number: DeviceNumber, copying: Option<Id>) -> bool {
+        self.chunks.get(&(number.0 / CHUNK)).is_some_and(|chunk| chunk.bits_for(copying) & bit(number) != 0)
     }
 
-    pub(super) fn numbers(&self, copying: Option<Id>) -> impl Iterator<Item = u32> {
+    pub(super) fn numbers(&self, copying: Option<Id>) -> impl Iterator<Item = DeviceNumber> {
         self.chunks.iter().flat_map(move |(index, chunk)| {
             let bits = chunk.bits_for(copying);
-            (0..CHUNK).filter(move |at| bits & bit(*at) != 0).map(move |at| index * CHUNK + at)
+            (0..CHUNK)
+                .map(move |at| DeviceNumber(index * CHUNK + at))
+                .filter(move |number| bits & bit(*number) != 0)
         })
     }
 
@@ -70,13 +72,13 @@ impl AddedMembers {
     pub(super) fn set(
         &mut self,
         group: &DeviceName,
-        numbers: &[u32],
+        numbers: &[DeviceNumber],
         is_member: bool,
         copying: Option<Id>,
         commit: &mut Commit,
     ) {
         let mut masks = BTreeMap::<u32, u64>::new();
-        numbers.iter().for_each(|number| *masks.entry(number / CHUNK).or_default() |= bit(*number));
+        numbers.iter().for_each(|number| *masks.entry(number.0 / CHUNK).or_default() |= bit(*number));
         for (index, mask) in masks {
             let old = self.chunks.remove(&index).unwrap_or_default();
             self.count -= u64::from(old.bits.count_ones());
@@ -113,6 +115,6 @@ impl AddedMembers {
     }
 }
 
-fn bit(number: u32) -> u64 {
-    1 << (number % CHUNK)
+fn bit(number: DeviceNumber) -> u64 {
+    1 << (number.0 % CHUNK)
 }

@@ -1,0 +1,388 @@
+//! The message event history for `trace`. Events are recorded in an in-memory ring buffer, which the caller
+//! may drain in order to store them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroU16;
+
+use mq_wire::{MsgId, Reason};
+use store::Id;
+use store::history::Event as StoredEvent;
+
+use super::Messages;
+use super::counters::Counter;
+use crate::area::common::DeviceNumber;
+use crate::area::registry::Registry;
+use crate::{DeviceName, Uid, digest};
+
+/// The maximum number of events in one trace, of which the newest are kept. A message to a class has events
+/// for every member.
+const TRACE_EVENTS_MAX: usize = 1_000;
+/// The number of drained events that stay in the ring buffer for followers.
+const DRAINED_EVENTS_MAX: usize = 65_536;
+/// The maximum number of events that a follower gets at a time.
+const FOLLOWED_EVENTS_MAX: usize = 10_000;
+
+/// An event in the life of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TraceEventKind {
+    /// The message was stored for its device.
+    Stored,
+    /// The message was parked for an unknown device.
+    Parked,
+    /// The unit that wrote the message was rolled back.
+    Withdrawn,
+    /// The message was sent to the device.
+    HandedOut,
+    /// The message was requeued, because the device released it or reconnected without it.
+    WaitsAgain,
+    /// The message reached this final outcome, with a reason code if one is known.
+    Ended(Counter, Option<NonZeroU16>),
+    /// No device accepted the message, and it was discarded with this reason code. Without one, an exit discarded it.
+    Discarded(Option<NonZeroU16>),
+}
+
+impl TraceEventKind {
+    /// A newer message replaced it. The counters are a released set, so this is a purge with a code that MQ does not use.
+    #[doc(hidden)]
+    pub const REPLACED: Self = Self::Ended(Counter::Purged, NonZeroU16::new(1));
+    /// It was cancelled.
+    #[doc(hidden)]
+    pub const CANCELLED: Self = Self::Ended(Counter::Purged, NonZeroU16::new(2));
+
+    /// Converts a reason code to the 16-bit form used in events, which fits all of MQ's codes.
+    pub fn reason(reason: Reason) -> Option<NonZeroU16> {
+        u16::try_from(reason.0).ok().and_then(NonZeroU16::new)
+    }
+}
+
+/// The key by which a message is traced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TraceKey {
+    /// The message's id in the store.
+    Id(Id),
+    /// The message's uid, as the device sees it.
+    Uid(Uid),
+    /// The MsgId in the message's descriptor.
+    MsgId(MsgId),
+}
+
+/// One event in the result of a trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TraceEntry {
+    /// The wall-clock time of the event, in milliseconds.
+    pub at_ms: u64,
+    /// The id of the message, or `None` if it was never stored for a device.
+    pub id: Option<Id>,
+    /// The device, or `None` if there was none or it has been removed.
+    pub device: Option<DeviceName>,
+    /// The kind of event.
+    pub happened: TraceEventKind,
+}
+
+/// A position in the sequence of events.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct EventCursor {
+    /// When the ring buffer was created, which distinguishes the runs of a gateway.
+    created_ms: u64,
+    /// The number of earlier events in that run.
+    sequence: u64,
+}
+
+impl EventCursor {
+    /// Parses the displayed form.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (created_ms, sequence) = text.split_once('-')?;
+        Some(Self { created_ms: created_ms.parse().ok()?, sequence: sequence.parse().ok()? })
+    }
+}
+
+impl std::fmt::Display for EventCursor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.created_ms, self.sequence)
+    }
+}
+
+/// The events after a cursor.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct NewEvents {
+    /// The matching events, oldest first.
+    pub events: Vec<TraceEntry>,
+    /// The position at which to continue.
+    pub cursor: EventCursor,
+    /// Whether the ring buffer no longer reaches back to the old cursor.
+    pub has_gap: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Event {
+    at_ms: u64,
+    id: Id,
+    /// The digest of the MsgId in a message's first event, and 0 in all others.
+    tag: u64,
+    number: DeviceNumber,
+    kind: TraceEventKind,
+}
+
+const NO_ID: Id = Id::from_u64(0);
+
+impl Event {
+    /// Encodes the event. The numeric values of kinds and counters are part of the stored format.
+    fn to_stored(self) -> StoredEvent {
+        let (kind, outcome, reason) = match self.kind {
+            TraceEventKind::Stored => (0, 0, None),
+            TraceEventKind::Parked => (1, 0, None),
+            TraceEventKind::Withdrawn => (2, 0, None),
+            TraceEventKind::HandedOut => (3, 0, None),
+            TraceEventKind::WaitsAgain => (4, 0, None),
+            TraceEventKind::Ended(outcome, reason) => (5, outcome as u64, reason),
+            TraceEventKind::Discarded(reason) => (6, 0, reason),
+        };
+        let packed = u64::from(self.number.0) << 32
+            | u64::from(reason.map_or(0, u16::from)) << 16
+            | outcome << 8
+            | kind;
+        [self.at_ms, self.id.as_u64(), self.tag, packed]
+    }
+
+    fn to_entry(self, registry: &Registry) -> TraceEntry {
+        let Self { at_ms, id, number, kind, .. } = self;
+        let device = registry.get(number).map(|device| device.name);
+        TraceEntry { at_ms, id: (id != NO_ID).then_some(id), device, happened: kind }
+    }
+
+    fn from_stored(&[at_ms, id, tag, packed]: &StoredEvent) -> Option<Self> {
+        let reason = NonZeroU16::new((packed >> 16) as u16);
+        let kind = match packed as u8 {
+            0 => TraceEventKind::Stored,
+            1 => TraceEventKind::Parked,
+            2 => TraceEventKind::Withdrawn,
+            3 => TraceEventKind::HandedOut,
+            4 => TraceEventKind::WaitsAgain,
+            5 => TraceEventKind::Ended(*Counter::ALL.get(usize::from((packed >> 8) as u8))?, reason),
+            6 => TraceEventKind::Discarded(reason),
+            _ => return None,
+        };
+        Some(Self { at_ms, id: Id::from_u64(id), tag, number: DeviceNumber((packed >> 32) as u32), kind })
+    }
+}
+
+/// Collects the newest events of one message or one device. Pass it every event, oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct HistorySearch {
+    ids: BTreeSet<Id>,
+    tag: Option<u64>,
+    device: Option<DeviceNumber>,
+    found: VecDeque<Event>,
+    /// Counts of all matching events, including those that `found` has dropped.
+    totals: Vec<(TraceEventKind, u64)>,
+    /// The sequence number of the first event that the caller does not offer.
+    offered_until: Option<u64>,
+}
+
+impl HistorySearch {
+    pub(crate) fn for_device(number: DeviceNumber) -> Self {
+        Self { device: Some(number), ..Self::default() }
+    }
+
+    pub(crate) fn for_key(key: TraceKey) -> Self {
+        match key {
+            TraceKey::Id(id) | TraceKey::Uid(Uid { id, .. }) => Self { ids: [id].into(), ..Self::default() },
+            TraceKey::MsgId(msg_id) => Self { tag: Some(digest(&msg_id.0)), ..Self::default() },
+        }
+    }
+
+    /// Adds an event from [`Area::take_history`](crate::area::Area::take_history) to the results if it matches.
+    pub fn offer(&mut self, event: &StoredEvent) {
+        Event::from_stored(event).into_iter().for_each(|event| self.add_if_matches(event));
+    }
+
+    /// Returns whether an event matches, and remembers the ids that belong to the MsgId.
+    fn accepts(&mut self, event: &Event) -> bool {
+        let is_tagged = Some(event.tag) == self.tag;
+        if is_tagged {
+            self.ids.insert(event.id);
+        }
+        is_tagged || Some(event.number) == self.device || (event.id != NO_ID && self.ids.contains(&event.id))
+    }
+
+    fn add_if_matches(&mut self, event: Event) {
+        if self.accepts(&event) {
+            match self.totals.iter_mut().find(|(kind, _)| *kind == event.kind) {
+                Some((_, count)) => *count += 1,
+                None => self.totals.push((event.kind, 1)),
+            }
+            if self.found.len() == TRACE_EVENTS_MAX {
+                self.found.pop_front();
+            }
+            self.found.push_back(event);
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct History {
+    events: VecDeque<Event>,
+    pub(crate) events_max: usize,
+    /// The position after the newest event.
+    pub(crate) end: EventCursor,
+    /// The sequence number of the first event that has not been drained.
+    drained_until: u64,
+    /// The wall-clock time that the caller last supplied, used to timestamp new events.
+    pub(crate) now_ms: u64,
+    /// The time since which the history is complete.
+    pub(crate) since_ms: u64,
+}
+
+impl History {
+    pub(crate) fn new(events_max: usize, now_ms: u64) -> Self {
+        let end = EventCursor { created_ms: now_ms, sequence: 0 };
+        Self { events: VecDeque::new(), events_max, end, drained_until: 0, now_ms, since_ms: now_ms }
+    }
+
+    pub(super) fn record_first(
+        &mut self,
+        number: DeviceNumber,
+        id: Id,
+        msg_id: &MsgId,
+        kind: TraceEventKind,
+    ) {
+        self.push(Event { at_ms: self.now_ms, id, tag: digest(&msg_id.0), number, kind });
+    }
+
+    pub(crate) fn record(&mut self, number: DeviceNumber, id: Id, kind: TraceEventKind) {
+        self.push(Event { at_ms: self.now_ms, id, tag: 0, number, kind });
+    }
+
+    fn push(&mut self, event: Event) {
+        if self.events.len() == self.events_max {
+            self.since_ms = self.events.pop_front().unwrap_or(event).at_ms;
+        }
+        if self.events_max > 0 {
+            self.events.push_back(event);
+            self.end.sequence += 1;
+        }
+    }
+
+    /// Iterates over the remaining events from a sequence number on.
+    fn since(&self, sequence: u64) -> impl ExactSizeIterator<Item = &Event> {
+        let newer = usize::try_from(self.end.sequence.saturating_sub(sequence)).unwrap_or(usize::MAX);
+        self.events.range(self.events.len().saturating_sub(newer)..)
+    }
+
+    fn search(&self, mut search: HistorySearch) -> HistorySearch {
+        self.since(search.offered_until.unwrap_or(self.drained_until))
+            .for_each(|event| search.add_if_matches(*event));
+        search
+    }
+
+    /// Adds the events in the ring buffer to a search, and returns its results and its totals.
+    pub(crate) fn finish_search(
+        &self,
+        search: HistorySearch,
+        registry: &Registry,
+    ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
+        let HistorySearch { found, totals, .. } = self.search(search);
+        (found.into_iter().map(|event| event.to_entry(registry)).collect(), totals)
+    }
+
+    pub(crate) fn mark_drained(&self, search: &mut HistorySearch) {
+        search.offered_until = Some(self.drained_until);
+    }
+
+    pub(crate) fn events_after(
+        &self,
+        after: EventCursor,
+        mut search: Option<&mut HistorySearch>,
+        registry: &Registry,
+    ) -> NewEvents {
+        let end = self.end;
+        if let Some(search) = &mut search
+            && let Some(sequence) = search.offered_until.take()
+        {
+            self.since(sequence).for_each(|event| _ = search.accepts(event));
+        }
+        let mut newer = self.since(if after.created_ms == end.created_ms { after.sequence } else { 0 });
+        let position = |unread: usize| EventCursor { sequence: end.sequence - unread as u64, ..end };
+        let has_gap = position(newer.len()) != after;
+        let matching =
+            newer.by_ref().filter(|event| search.as_mut().is_none_or(|search| search.accepts(event)));
+        let events = matching.take(FOLLOWED_EVENTS_MAX).map(|event| event.to_entry(registry)).collect();
+        NewEvents { events, cursor: position(newer.len()), has_gap }
+    }
+}
+
+impl Messages {
+    /// Records the outcome of a message that was never stored for a device.
+    pub(crate) fn note_unstored(&mut self, number: DeviceNumber, msg_id: &MsgId, kind: TraceEventKind) {
+        self.history.record_first(number, NO_ID, msg_id, kind);
+    }
+
+    pub(crate) fn take_history(&mut self, count: usize) -> Vec<StoredEvent> {
+        let history = &mut self.history;
+        let new = history.since(history.drained_until);
+        if new.len() < count.min(history.events_max / 2) {
+            return Vec::new();
+        }
+        let drained = new.map(|event| event.to_stored()).collect();
+        history.drained_until = history.end.sequence;
+        history.events.drain(..history.events.len().saturating_sub(DRAINED_EVENTS_MAX));
+        drained
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_ring_drops_oldest_events() {
+        assert_eq!(size_of::<Event>(), 32);
+        let (mut history, id, msg_id) = (History::new(3, 5), Id::new(1, 1), MsgId([7; 24]));
+        history.now_ms = 10;
+        history.record_first(DeviceNumber(1), id, &msg_id, TraceEventKind::Stored);
+        history.record_first(DeviceNumber(1), Id::new(1, 2), &MsgId([8; 24]), TraceEventKind::Stored);
+        history.record(DeviceNumber(1), id, TraceEventKind::HandedOut);
+        assert_eq!(
+            (history.search(HistorySearch::for_key(TraceKey::MsgId(msg_id))).found.len(), history.since_ms),
+            (2, 5)
+        );
+        history.record(DeviceNumber(1), id, TraceEventKind::WaitsAgain);
+        assert_eq!(
+            (
+                history.search(HistorySearch::for_key(TraceKey::Id(id))).found.len(),
+                history.events.len(),
+                history.since_ms
+            ),
+            (2, 3, 10)
+        );
+        let mut disabled = History::new(0, 5);
+        disabled.record(DeviceNumber(1), id, TraceEventKind::HandedOut);
+        assert!(disabled.events.is_empty());
+    }
+
+    #[test]
+    fn every_event_kind_round_trips() {
+        let reason = NonZeroU16::new(2_053);
+        let plain = [
+            TraceEventKind::Stored,
+            TraceEventKind::Parked,
+            TraceEventKind::Withdrawn,
+            TraceEventKind::HandedOut,
+            TraceEventKind::WaitsAgain,
+        ];
+        let outcomes = Counter::ALL.iter().map(|outcome| TraceEventKind::Ended(*outcome, reason));
+        for kind in plain
+            .into_iter()
+            .chain(outcomes)
+            .chain([TraceEventKind::Discarded(reason), TraceEventKind::Discarded(None)])
+        {
+            let event =
+                Event { at_ms: 5, id: Id::new(3, 4), tag: u64::MAX, number: DeviceNumber(u32::MAX), kind };
+            assert_eq!(Event::from_stored(&event.to_stored()), Some(event));
+        }
+    }
+}

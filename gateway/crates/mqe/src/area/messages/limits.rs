@@ -1,0 +1,342 @@
+//! Enforces the per-device, per-class and gateway-wide limits.
+//!
+//! Old messages are displaced when the unit with the new ones commits, not when they are offered. A batch
+//! that is backed out therefore loses no messages.
+
+use store::Batch;
+
+use super::Messages;
+use super::admission::{Plan, Route};
+use super::counters::Counter;
+use super::finish::Taken;
+use super::outcome::Outcome;
+use super::queue::SubQueue;
+use super::totals::{Category, Usage};
+use super::tracking::Freed;
+use super::transaction::Transaction;
+use crate::Now;
+use crate::area::common::{DeviceNumber, EnqueueError, NoticeKind, Notices, QueueFullPolicy};
+use crate::area::registry::{Recipient, Registry, Role};
+
+/// The maximum number of messages removed in one step to free capacity.
+const STEP_MAX: usize = 1_000;
+/// The high and low water marks, as a percentage of a limit. They match MQ's defaults for QDEPTHHI and
+/// QDEPTHLO.
+const HIGH_PERCENT: u64 = 80;
+const LOW_PERCENT: u64 = 20;
+
+/// The limits on the messages of all devices together.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct TotalLimits {
+    messages_max: u64,
+    bytes_max: u64,
+}
+
+impl TotalLimits {
+    /// Fails if even an empty store would refuse messages that need this much.
+    pub fn check(self, needed: Usage) -> Result<(), EnqueueError> {
+        if needed.bytes > self.bytes_max {
+            return Err(EnqueueError::NeverFits { unit: "bytes", needed: needed.bytes, max: self.bytes_max });
+        }
+        if needed.messages > self.messages_max {
+            return Err(EnqueueError::NeverFits {
+                unit: "messages",
+                needed: needed.messages,
+                max: self.messages_max,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// How a message fits into the limits.
+#[derive(Debug, Default)]
+pub(super) struct Room {
+    freed: Freed,
+    /// Whether the recipient's expired messages must end first.
+    needs_expiry: bool,
+    /// The limit that only the displacement of other messages will restore.
+    overflow: Option<EnqueueError>,
+}
+
+impl Messages {
+    pub(crate) fn total_limits(&self) -> TotalLimits {
+        TotalLimits {
+            messages_max: self.settings.total_messages_max,
+            bytes_max: self.settings.total_bytes_max,
+        }
+    }
+
+    /// Returns whether the devices use so much of the gateway-wide limit that the longest message may not fit.
+    pub(super) fn is_near_total_limit(&self) -> bool {
+        self.totals.used_bytes().saturating_add(self.settings.message_bytes_max.into())
+            > self.settings.total_bytes_max
+    }
+
+    /// Checks the limits that apply to a message. Returns `None` if those of its recipient do not.
+    pub(super) fn find_room(
+        &self,
+        now: Now,
+        to: &Recipient,
+        plan: &Plan<'_>,
+    ) -> Result<Option<Room>, EnqueueError> {
+        // If a disabled device refused the messages that move with it, the move could never finish and the device could not
+        // be enabled.
+        if plan.route != Route::Moved && !to.access_state().access.takes_messages() {
+            return Err(EnqueueError::Disabled { device: to.name });
+        }
+        let policy = to.policy(&self.settings.classes);
+        let mut bytes = plan.length();
+        match plan.route {
+            // It may exceed the limits, unless it would displace another message.
+            Route::Merged if policy.when_full == QueueFullPolicy::DropOldest && !to.is_parked() => {
+                return self.device_limit_error(to, bytes, Usage::default()).map_or(Ok(None), Err);
+            }
+            Route::Merged => return Ok(None),
+            // The device's own remaining messages may fill this gateway, and cannot drain until the others are back.
+            Route::Moved if to.role() == Role::Regaining => return Ok(None),
+            // The peer has accepted the message. If it exceeds a limit on its own, waiting would not help.
+            Route::Moved | Route::Forwarded if bytes > self.lowest_byte_limit(to) => bytes = 0,
+            _ => {}
+        }
+        if to.is_parked() {
+            self.check_park_limits(bytes)?;
+        }
+        // A device's limits do not apply while it is being moved (exactly-once.md#moving-a-device).
+        let is_moving = to.is_held() && to.role() != Role::Away;
+        let room = if is_moving { None } else { Some(self.find_own_room(now, to, plan, bytes)?) };
+        let mut excluded = room.as_ref().map_or_else(Usage::default, |room| room.freed.total);
+        if matches!(plan.route, Route::Copy(_)) {
+            // The originals could otherwise use up the capacity that their own copies need.
+            excluded = excluded.plus(self.totals.of(Category::Groups));
+        }
+        if !self.may_exceed_total(plan) {
+            self.check_total_limits(bytes, plan.shared_bytes(), excluded)?;
+        }
+        Ok(room)
+    }
+
+    /// Makes the room that [`Self::find_room`] has found.
+    pub(super) fn make_room(
+        &mut self,
+        now: Now,
+        to: &Recipient,
+        (room, plan): (Room, &Plan<'_>),
+        tx: &mut Transaction,
+        notices: &mut Notices,
+    ) {
+        if room.needs_expiry {
+            self.expire_messages(to, STEP_MAX, now, tx);
+        }
+        if room.freed.device.messages == 0 || room.needs_expiry || room.overflow.is_some() {
+            self.report_queue_level(to, plan.length(), room.overflow.as_ref(), notices);
+        }
+        // A copy replaces older ones at once.
+        if let Some(unit) = plan.unit
+            && plan.record.is_some()
+        {
+            self.tracking.credit(to, &room.freed, unit);
+        }
+    }
+
+    /// Counts a refusal by a recipient's limits, and starts the work that may lift it.
+    pub(crate) fn on_refused(
+        &mut self,
+        now: Now,
+        to: &Recipient,
+        error: &EnqueueError,
+        tx: &mut Transaction,
+        notices: &mut Notices,
+    ) {
+        match error {
+            EnqueueError::Disabled { .. } => {
+                self.count_refusal(Some(to.number), Counter::RefusedDisabled, tx)
+            }
+            EnqueueError::NotInMemory { .. } => self.offloaded.request_load(to.number),
+            EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } => {
+                if self.may_expire_for_room(to, now) {
+                    self.expire_messages(to, STEP_MAX, now, tx);
+                }
+                self.report_queue_level(to, 0, Some(error), notices);
+                self.count_refusal(Some(to.number), Counter::RefusedFull, tx);
+            }
+            _ => {}
+        }
+    }
+
+    /// Displaces messages until a device with the drop-oldest policy is within its limits. Messages that were
+    /// sent before are kept.
+    pub(crate) fn displace(&mut self, to: &Recipient, batch: &mut Batch) {
+        if !self.displaces(to) {
+            return;
+        }
+        let number = to.number;
+        let policy = to.policy(&self.settings.classes);
+        let uncommitted = Usage::of_entries(self.uncommitted_of(number));
+        let mut tx = Transaction::default();
+        for displaced in 0.. {
+            let usage = self.limited_usage(number).minus(uncommitted);
+            if usage.messages <= policy.messages_max.into() && usage.bytes <= policy.bytes_max {
+                break;
+            }
+            if self.offloaded.contains(number) {
+                // Displacement continues once the entries are loaded.
+                self.offloaded.request_load(number);
+                break;
+            }
+            if displaced == STEP_MAX {
+                self.chores.displacing.insert(number);
+                break;
+            }
+            let Some(entry) = self.change_queue(number, SubQueue::pop_lowest_priority) else { break };
+            self.finish(Taken::new(to, entry), Outcome::Displaced, &mut tx);
+        }
+        self.commit(tx, batch);
+    }
+
+    /// Continues a displacement that did not finish in one step.
+    pub(crate) fn continue_displacing(&mut self, registry: &Registry, batch: &mut Batch) {
+        if let Some(number) = self.chores.displacing.pop_first() {
+            self.displace(&registry[number], batch);
+        }
+    }
+
+    /// Checks the limits of a recipient and its class for a message of `bytes` bytes.
+    fn find_own_room(
+        &self,
+        now: Now,
+        to: &Recipient,
+        plan: &Plan<'_>,
+        bytes: u64,
+    ) -> Result<Room, EnqueueError> {
+        let limit_error = |freed: &Freed| {
+            self.device_limit_error(to, bytes, freed.device)
+                .or_else(|| self.class_limit_error(to, bytes, freed.class))
+        };
+        let mut room = Room { freed: self.freed(to, plan, &[]), ..Room::default() };
+        room.overflow = limit_error(&room.freed);
+        room.needs_expiry = room.overflow.is_some() && self.may_expire_for_room(to, now);
+        if room.needs_expiry {
+            let expired = Vec::from_iter(self.mailboxes[to.number].queue.expired(now.wall_ms).take(STEP_MAX));
+            room.freed = self.freed(to, plan, &expired);
+            room.overflow = limit_error(&room.freed);
+        }
+        let refusal = if self.displaces(to) && bytes <= to.policy(&self.settings.classes).bytes_max {
+            self.class_limit_error(to, bytes, room.freed.class)
+        } else {
+            room.overflow.clone()
+        };
+        let has_expired_offloaded = room.needs_expiry && self.offloaded.has_expired(to.number, now.wall_ms);
+        match refusal {
+            None => Ok(room),
+            // The entries that are being loaded may include expired messages, which would free capacity.
+            Some(_) if has_expired_offloaded || self.offloaded.is_load_pending(to.number) => {
+                Err(EnqueueError::NotInMemory { device: to.name })
+            }
+            Some(refusal) => Err(refusal),
+        }
+    }
+
+    fn displaces(&self, to: &Recipient) -> bool {
+        to.is_device()
+            && !to.is_held()
+            && to.policy(&self.settings.classes).when_full == QueueFullPolicy::DropOldest
+    }
+
+    /// Returns whether expired messages may make room. Without the check of the schedule, every message for a full device
+    /// would scan its whole queue.
+    fn may_expire_for_room(&self, to: &Recipient, now: Now) -> bool {
+        to.policy(&self.settings.classes).when_full != QueueFullPolicy::Reject
+            && !to.is_held()
+            && u64::from(self.mailboxes[to.number].sweep_due_s) <= now.wall_ms.div_ceil(1_000)
+    }
+
+    /// Returns the usage that a recipient's own limits apply to.
+    fn limited_usage(&self, number: DeviceNumber) -> Usage {
+        let mailbox = &self.mailboxes[number];
+        let messages = mailbox.message_count() + self.offloaded.waiting_count(number);
+        Usage { devices: 0, messages: messages as u64, bytes: mailbox.bytes }
+    }
+
+    /// Returns the lowest of the byte limits of a device, its class and the gateway.
+    fn lowest_byte_limit(&self, to: &Recipient) -> u64 {
+        let classes = &self.settings.classes;
+        let of_class = to.class().map_or(u64::MAX, |at| classes.named[at].total_bytes_max);
+        to.policy(classes).bytes_max.min(of_class).min(self.settings.total_bytes_max)
+    }
+
+    fn device_limit_error(&self, to: &Recipient, bytes: u64, freed: Usage) -> Option<EnqueueError> {
+        let policy = to.policy(&self.settings.classes);
+        let usage = self.limited_usage(to.number);
+        let kept = usage.minus(freed);
+        let is_full = kept.messages >= policy.messages_max.into() || kept.bytes + bytes > policy.bytes_max;
+        is_full.then_some(EnqueueError::Full {
+            device: to.name,
+            messages: usage.messages as usize,
+            bytes: usage.bytes,
+        })
+    }
+
+    fn class_limit_error(&self, to: &Recipient, bytes: u64, freed: Usage) -> Option<EnqueueError> {
+        let class = &self.settings.classes.named[to.class()?];
+        let usage = self.totals.of(Category::of(to));
+        let kept = usage.minus(freed);
+        let is_full = kept.messages >= class.total_messages_max || kept.bytes + bytes > class.total_bytes_max;
+        is_full.then(|| EnqueueError::ClassFull {
+            class: class.name.clone(),
+            messages: usage.messages,
+            bytes: usage.bytes,
+        })
+    }
+
+    /// Checks the gateway-wide limits for a message that shares `shared_bytes` with one that is stored, not counting the
+    /// usage in `excluded`.
+    fn check_total_limits(&self, bytes: u64, shared_bytes: u64, excluded: Usage) -> Result<(), EnqueueError> {
+        self.total_limits().check(Usage { messages: 1, bytes, ..Usage::default() })?;
+        let in_full = self.totals.bytes().saturating_sub(excluded.bytes) + bytes;
+        let stored =
+            self.totals.stored_bytes().saturating_sub(excluded.bytes).saturating_add(bytes - shared_bytes);
+        if in_full.min(stored) > self.settings.total_bytes_max {
+            return Err(EnqueueError::AllFull { bytes: self.totals.used_bytes() });
+        }
+        let messages = self.totals.all().messages;
+        if messages.saturating_sub(excluded.messages) >= self.settings.total_messages_max {
+            return Err(EnqueueError::TooMany { messages });
+        }
+        Ok(())
+    }
+
+    /// Issues a notice if a queue has crossed a water mark since its last one.
+    fn report_queue_level(
+        &mut self,
+        to: &Recipient,
+        added_bytes: u64,
+        full: Option<&EnqueueError>,
+        notices: &mut Notices,
+    ) {
+        let policy = to.policy(&self.settings.classes);
+        let percent = |usage: Usage| {
+            let message_percent = usage.messages * 100 / u64::from(policy.messages_max.max(1));
+            message_percent.max(usage.bytes.saturating_mul(100) / policy.bytes_max.max(1))
+        };
+        let usage = self.limited_usage(to.number);
+        let after = percent(usage.plus(Usage { devices: 0, messages: 1, bytes: added_bytes }));
+        let (kind, text) = match (self.limit_notices.get(&to.number), full) {
+            (None | Some(NoticeKind::QueueHigh), Some(full)) => (NoticeKind::QueueFull, full.to_string()),
+            (None, None) if after >= HIGH_PERCENT => {
+                (NoticeKind::QueueHigh, format!("it has reached {after} % of its limit"))
+            }
+            (Some(_), None) if percent(usage) <= LOW_PERCENT => {
+                (NoticeKind::QueueLow, "it has free capacity again".to_owned())
+            }
+            _ => return,
+        };
+        match kind {
+            NoticeKind::QueueLow => self.limit_notices.remove(&to.number),
+            _ => self.limit_notices.insert(to.number, kind),
+        };
+        notices.push(to.name, kind, text);
+    }
+}

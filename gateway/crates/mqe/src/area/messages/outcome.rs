@@ -1,0 +1,101 @@
+//! The ways in which a message can end, and what each of them means for the counters, the history, the delivery
+//! record and the sender.
+
+use mq_wire::Reason;
+
+use super::counters::Counter;
+use super::history::TraceEventKind;
+use super::tracking::CopyState;
+use crate::area::common::PendingReport;
+
+/// How a message ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The device confirmed it.
+    Delivered,
+    /// It was sent at QoS 0. It counts as delivered, but gets no report because nothing confirmed that.
+    SentUnconfirmed,
+    Expired,
+    /// The device rejected it, and the same unit puts its dead letter.
+    Rejected(Reason),
+    /// It cannot be delivered, and becomes a dead letter.
+    DeadLettered(Reason),
+    /// It made room for a newer message.
+    Displaced,
+    Purged,
+    Replaced,
+    Cancelled,
+    /// It was removed while in doubt. With a reason, it becomes a dead letter.
+    Forced(Option<Reason>),
+    /// It becomes a dead letter, because its device is being removed.
+    Returned,
+    /// It was parked, and is put to its destination again.
+    PutAgain,
+    /// The device's new gateway has it.
+    Moved,
+    /// It was not persistent at a restart.
+    Lost,
+    /// It is a message to a group, whose copying begins. Each copy has an outcome of its own.
+    Copying,
+    /// Its unit was rolled back.
+    RolledBack,
+}
+
+impl Outcome {
+    pub(super) fn counter(self) -> Option<Counter> {
+        Some(match self {
+            Self::Delivered | Self::SentUnconfirmed => Counter::Delivered,
+            Self::Expired => Counter::Expired,
+            Self::Rejected(_) => Counter::Rejected,
+            Self::DeadLettered(_) => Counter::DeadLettered,
+            Self::Displaced => Counter::Displaced,
+            Self::Purged | Self::Replaced | Self::Cancelled => Counter::Purged,
+            Self::Forced(_) => Counter::Forced,
+            Self::Returned | Self::PutAgain => Counter::Returned,
+            Self::Moved => Counter::Moved,
+            Self::Lost => Counter::LostNonPersistent,
+            Self::Copying | Self::RolledBack => return None,
+        })
+    }
+
+    /// Returns the action for which the message stays in the store.
+    pub(super) fn follow_up(self, requests_report: bool) -> Option<PendingReport> {
+        match self {
+            Self::Delivered if requests_report => Some(PendingReport::Delivered),
+            Self::Expired if requests_report => Some(PendingReport::Expired),
+            // The entry does not show whether the message requests an exception report.
+            Self::Displaced => Some(PendingReport::Displaced),
+            Self::PutAgain => Some(PendingReport::Again),
+            Self::Copying => Some(PendingReport::Copies),
+            Self::Rejected(_) => None,
+            _ => self.dead_letter_reason().map(PendingReport::DeadLetter),
+        }
+    }
+
+    pub(super) fn event(self) -> Option<TraceEventKind> {
+        let reason = self.dead_letter_reason().and_then(TraceEventKind::reason);
+        match self {
+            Self::Replaced => Some(TraceEventKind::REPLACED),
+            Self::Cancelled => Some(TraceEventKind::CANCELLED),
+            Self::RolledBack => Some(TraceEventKind::Withdrawn),
+            _ => Some(TraceEventKind::Ended(self.counter()?, reason)),
+        }
+    }
+
+    pub(super) fn copy_state(self) -> Option<CopyState> {
+        match self {
+            Self::Replaced => Some(CopyState::Replaced),
+            Self::Cancelled => Some(CopyState::Cancelled),
+            _ => Some(CopyState::after(self.counter()?, self.dead_letter_reason().is_some())),
+        }
+    }
+
+    fn dead_letter_reason(self) -> Option<Reason> {
+        match self {
+            Self::Rejected(reason) | Self::DeadLettered(reason) => Some(reason),
+            Self::Forced(reason) => reason,
+            Self::Returned => Some(Reason::Q_DELETED),
+            _ => None,
+        }
+    }
+}

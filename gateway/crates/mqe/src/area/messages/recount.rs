@@ -1,0 +1,90 @@
+//! Recounts the area's running totals from its messages, so that tests can check them.
+
+use std::collections::BTreeMap;
+
+use super::Messages;
+use super::queue::SubQueue;
+use super::totals::{Category, Usage};
+use crate::DeviceName;
+use crate::area::registry::{Recipient, Registry};
+
+/// A running total that differs from its recount.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{total} is {kept}, but a recount gives {recounted}")]
+#[non_exhaustive]
+pub struct RecountError {
+    total: Total,
+    kept: u64,
+    recounted: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Total {
+    #[error("the size of all messages")]
+    Bytes,
+    #[error("the memory use of the queues")]
+    IndexBytes,
+    #[error("the size of the messages of device {0}")]
+    DeviceBytes(DeviceName),
+    #[error("the number of uncommitted messages of device {0}")]
+    Uncommitted(DeviceName),
+    #[error("the number of messages of {0:?}")]
+    UsageMessages(Option<Category>),
+    #[error("the size of the messages of {0:?}")]
+    UsageBytes(Option<Category>),
+}
+
+impl Messages {
+    pub(crate) fn recount(&self, registry: &Registry) -> Result<(), RecountError> {
+        let classes = (0..self.settings.classes.named.len()).map(|at| Some(Category::Class(Some(at))));
+        let categories = classes.chain([Some(Category::Groups), Some(Category::Parked), None]);
+        let mut sums = BTreeMap::from_iter(categories.map(|category| (category, Usage::default())));
+        let mut purging_bytes = 0;
+        let mut index_bytes = 0;
+        for recipient in registry.iter() {
+            let (usage, purging) = self.recount_recipient(recipient)?;
+            purging_bytes += purging;
+            index_bytes += self.mailboxes[recipient.number].queue.bytes();
+            for category in [Some(Category::of(recipient)), None] {
+                let sum = sums.entry(category).or_default();
+                *sum = sum.plus(usage);
+            }
+        }
+        check(Total::Bytes, self.totals.bytes(), sums[&None].bytes + purging_bytes)?;
+        check(Total::IndexBytes, self.index_bytes(), index_bytes)?;
+        for (category, recounted) in sums {
+            let kept = category.map_or(self.totals.all(), |category| self.totals.of(category));
+            check(Total::UsageMessages(category), kept.messages, recounted.messages)?;
+            check(Total::UsageBytes(category), kept.bytes, recounted.bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a recipient's usage, and the size of the messages that a purge has yet to delete.
+    fn recount_recipient(
+        &self,
+        &Recipient { name, number, .. }: &Recipient,
+    ) -> Result<(Usage, u64), RecountError> {
+        let mailbox = &self.mailboxes[number];
+        let in_units = self.open_units.values().flat_map(|unit| &unit.stored);
+        let uncommitted =
+            Usage::of_entries(in_units.filter(|stored| stored.number == number).map(|stored| stored.entry));
+        check(Total::Uncommitted(name), mailbox.uncommitted.into(), uncommitted.messages)?;
+        let in_doubt = mailbox.in_doubt().map(|doubt| doubt.entry);
+        let mut usage = Usage::of_entries(mailbox.queue.iter().chain(in_doubt)).plus(uncommitted);
+        let purged = mailbox.purge().into_iter().flat_map(|purge| &purge.remaining);
+        let mut purging = Usage::of_entries(purged.flat_map(SubQueue::iter));
+        let is_waiting = self.offloaded.waiting_count(number) > 0;
+        let offloaded = if is_waiting { &mut usage } else { &mut purging };
+        offloaded.messages += self.offloaded.count(number) as u64;
+        offloaded.bytes += self.offloaded.bytes(number);
+        check(Total::DeviceBytes(name), mailbox.bytes, usage.bytes)?;
+        usage.messages += purging.messages;
+        Ok((usage, purging.bytes))
+    }
+}
+
+fn check(total: Total, kept: u64, recounted: u64) -> Result<(), RecountError> {
+    if kept == recounted { Ok(()) } else { Err(RecountError { total, kept, recounted }) }
+}

@@ -1,0 +1,151 @@
+//! Delivery records: the outcome of a message at each device, and the replacement and cancellation of waiting copies
+//! (devices.md#delivery-records).
+
+mod credit;
+mod intake;
+mod options;
+mod record;
+mod records;
+mod replace;
+mod requests;
+mod retention;
+mod view;
+mod withdraw;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mq_wire::UserId;
+use store::{Batch, Commit, Id, UnitId};
+
+use super::Messages;
+use super::transaction::Transaction;
+use crate::Now;
+use crate::area::common::{DeviceNumber, keys};
+use crate::area::registry::Registry;
+pub(crate) use credit::Freed;
+pub(crate) use intake::NewRecord;
+use intake::StagedUnit;
+pub(crate) use options::ignored_request;
+pub use record::{CopyCounts, CopyRef, CopyState};
+use records::Records;
+pub use requests::DueSummary;
+use requests::Requests;
+use retention::Retention;
+pub use view::{CopyView, DeliveryView, TrackingStats};
+
+/// The interval between checks for old records, withdrawn messages and summaries to retry.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The configuration of delivery records.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct TrackingRules {
+    /// How long a record is kept after its last copy has an outcome.
+    pub retention: Duration,
+    /// The memory for such records, above which the oldest are deleted early.
+    pub retained_bytes_max: u64,
+    /// Patterns for the queues on which every message replaces the waiting ones, by class name. `None` stands for the
+    /// devices without a class.
+    pub newest_only: Vec<(Option<String>, String)>,
+    /// Patterns for the users that may cancel other users' messages.
+    pub cancel_users: Vec<UserId>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    /// No new message is tracked until the rules are set.
+    rules: Option<TrackingRules>,
+    is_suspended: bool,
+    records: Records,
+    requests: Requests,
+    retention: Retention,
+    staged: BTreeMap<UnitId, StagedUnit>,
+    next_check: Option<Instant>,
+    /// When the offloaded queues that hold withdrawn messages are loaded.
+    next_collection: Option<Instant>,
+    /// The copies that were replaced or cancelled since the start.
+    withdrawn: CopyCounts,
+}
+
+impl Tracking {
+    /// Restores one stored key. Returns `None` if it is malformed. A record must come before its copies.
+    pub(crate) fn recover(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        match key.strip_prefix(keys::DELIVERY) {
+            Some(key) => self.records.recover(key, value),
+            None => self.requests.recover(key.strip_prefix(keys::REQUEST)?, value),
+        }
+    }
+
+    /// Builds the derived state, after all keys were recovered.
+    pub(super) fn finish_recovery(&mut self) {
+        self.records.rebuild_replaceable();
+        self.retention.recover(&mut self.records);
+    }
+
+    /// Records the outcome of a message, if it is tracked.
+    pub(super) fn on_finished(
+        &mut self,
+        number: DeviceNumber,
+        id: Id,
+        state: CopyState,
+        is_uncollected: bool,
+    ) {
+        self.withdrawn[state] += u64::from(matches!(state, CopyState::Replaced | CopyState::Cancelled));
+        if let Some(at) = self.records.find(id) {
+            self.records.update(at, |copy| {
+                copy.state = state;
+                copy.is_uncollected = is_uncollected;
+            });
+        } else if self.records.get(id).is_some_and(|record| record.is_copying) {
+            self.records.end_copying(id, Some((number, state)));
+        }
+    }
+
+    /// Records that a device may have a message although it is queued again, so that it is never withdrawn.
+    pub(super) fn on_possibly_delivered(&mut self, id: Id) {
+        if let Some(at) = self.records.find(id) {
+            self.records.update(at, |copy| copy.state = CopyState::InDoubt);
+        }
+    }
+
+    /// Adds the changed records to `commit`.
+    pub(crate) fn save(&mut self, now_ms: u64, commit: &mut Commit) {
+        self.records.save(now_ms, commit, |id, record| {
+            self.requests.on_record_changed(record.msg_id);
+            self.retention.on_record_changed(id, record);
+        });
+    }
+
+    pub(crate) fn next_timeout(&self, now: Instant) -> Option<Instant> {
+        let check = (!self.records.is_empty()).then(|| self.next_check.unwrap_or(now));
+        check.into_iter().chain(self.requests.next_step(now)).min()
+    }
+}
+
+impl Messages {
+    pub(crate) fn set_tracking_rules(&mut self, rules: TrackingRules) {
+        self.tracking.rules = Some(rules);
+    }
+
+    pub(crate) fn suspend_tracking(&mut self, is_suspended: bool) {
+        self.tracking.is_suspended = is_suspended;
+    }
+
+    /// Runs one step of each background task that is due.
+    pub(crate) fn continue_tracking(&mut self, now: Now, registry: &Registry, batch: &mut Batch) {
+        let mut tx = Transaction::default();
+        self.continue_cancellations(now, registry, &mut tx);
+        self.commit(tx, batch);
+        if self.tracking.next_check.is_some_and(|at| at > now.instant) {
+            return;
+        }
+        self.tracking.requests.retry_delayed();
+        self.schedule_collection(now.instant);
+        let mut tx = Transaction::default();
+        let has_more = self.sweep_paused_until().is_none() && self.tracking.prune(now.wall_ms, &mut tx);
+        self.commit(tx, batch);
+        self.tracking.next_check = (!has_more).then(|| now.instant + CHECK_INTERVAL);
+    }
+}

@@ -1,0 +1,335 @@
+//! Creates the records of new messages. They are staged with their unit, and take effect in its commit.
+
+use bytes::{Buf, BufMut, Bytes};
+use mq_wire::{MsgId, Reason};
+use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
+
+use super::Tracking;
+use super::credit::Credits;
+use super::options::Options;
+use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, read_id, read_msg_id};
+use super::requests::reply_envelope;
+use crate::area::common::{DeviceNumber, PendingReport, RecoverError, TrackingError, keys, matches};
+use crate::area::messages::Messages;
+use crate::area::messages::admission::Route;
+use crate::area::messages::counters::Counter;
+use crate::area::messages::outcome::Outcome;
+use crate::area::messages::queue::Entry;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::{Recipient, Registry};
+use crate::{DeviceMessage, Now};
+
+/// The maximum number of a message's departed copies that are searched for one of a removed device.
+const DEPARTED_SEARCH_MAX: usize = 1_000;
+
+/// The record that a message will get.
+#[derive(Debug)]
+pub(crate) struct NewRecord {
+    pub(super) record: Record,
+    /// The envelope for its summary, or nothing.
+    reply: Bytes,
+    /// Whether the message is a copy that was dead-lettered or moved away before. Not stored.
+    pub(crate) is_returning: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct StagedUnit {
+    changes: Vec<Staged>,
+    is_prepared: bool,
+    pub(super) credits: Credits,
+}
+
+#[derive(Debug)]
+enum Staged {
+    Message { id: Id, number: DeviceNumber, length: u32, new: Box<NewRecord> },
+    Cancellation { msg_id: MsgId, request_id: MsgId, reply: Bytes },
+}
+
+impl Staged {
+    fn write(&self, out: &mut Vec<u8>) {
+        let reply = match self {
+            Self::Message { new, .. } => &new.reply,
+            Self::Cancellation { reply, .. } => reply,
+        };
+        out.put_u32(reply.len() as u32);
+        out.put_slice(reply);
+        match self {
+            Self::Message { id, number, length, new } => {
+                out.put_u8(0);
+                out.put_u64(id.as_u64());
+                out.put_u32(number.0);
+                out.put_u32(*length);
+                out.put_slice(&new.record.to_bytes());
+            }
+            Self::Cancellation { msg_id, request_id, .. } => {
+                out.extend([&[1][..], &msg_id.0, &request_id.0].concat());
+            }
+        }
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let length = bytes.try_get_u32().ok()? as usize;
+        let reply = Bytes::copy_from_slice(bytes.split_off(..length)?);
+        match bytes.try_get_u8().ok()? {
+            0 => Some(Self::Message {
+                id: read_id(bytes)?,
+                number: DeviceNumber(bytes.try_get_u32().ok()?),
+                length: bytes.try_get_u32().ok()?,
+                new: Box::new(NewRecord { record: Record::read(bytes)?, reply, is_returning: false }),
+            }),
+            1 => Some(Self::Cancellation {
+                msg_id: read_msg_id(bytes)?,
+                request_id: read_msg_id(bytes)?,
+                reply,
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl Tracking {
+    pub(crate) fn stage_record(
+        &mut self,
+        number: DeviceNumber,
+        entry: &Entry,
+        new: Box<NewRecord>,
+        unit: UnitId,
+    ) {
+        let change = Staged::Message { id: entry.id, number, length: entry.length(), new };
+        self.staged.entry(unit).or_default().changes.push(change);
+    }
+
+    pub(crate) fn discard_staged(&mut self, unit: UnitId) {
+        self.staged.remove(&unit);
+    }
+
+    pub(crate) fn recover_staged(&mut self, prepared: &PreparedUnit) -> Result<(), RecoverError> {
+        for KeyedChange { key, value } in prepared.changes.iter().filter(|change| change.key == keys::STAGED)
+        {
+            let mut bytes = value.as_deref().unwrap_or_default();
+            let mut changes = Vec::new();
+            while !bytes.is_empty() {
+                changes.push(Staged::read(&mut bytes).ok_or_else(|| RecoverError::Key { key: key.clone() })?);
+            }
+            self.staged
+                .insert(prepared.unit, StagedUnit { changes, is_prepared: true, ..StagedUnit::default() });
+        }
+        Ok(())
+    }
+
+    /// Checks that the message has a record, which may be one in `unit`, and that the request's user may cancel it.
+    pub(crate) fn check_cancellation(
+        &self,
+        msg_id: MsgId,
+        request: &DeviceMessage,
+        unit: Option<UnitId>,
+    ) -> Result<(), TrackingError> {
+        let user = request.descriptor.user_identifier;
+        let stored = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
+        let staged =
+            self.staged_messages(unit).map(|(.., record)| record).filter(|record| record.msg_id == msg_id);
+        let is_sender = stored.chain(staged).map(|record| record.user == user && !user.is_blank()).min();
+        let is_sender = is_sender.ok_or_else(|| self.missing_record(msg_id))?;
+        let mut allowed = self.rules.iter().flat_map(|rules| &rules.cancel_users);
+        if !is_sender && !allowed.any(|pattern| matches(pattern.trimmed(), user.trimmed())) {
+            return Err(TrackingError::NotSender(user));
+        }
+        Ok(())
+    }
+
+    /// Returns the device number, id, length and record of each tracked message in a unit.
+    pub(super) fn staged_messages(
+        &self,
+        unit: Option<UnitId>,
+    ) -> impl Iterator<Item = (DeviceNumber, Id, u32, &Record)> {
+        let staged = unit.and_then(|unit| self.staged.get(&unit));
+        staged.into_iter().flat_map(|staged| &staged.changes).filter_map(|change| match change {
+            Staged::Message { id, number, length, new } => Some((*number, *id, *length, &new.record)),
+            Staged::Cancellation { .. } => None,
+        })
+    }
+
+    /// Returns a message's dead-lettered and moved copies: first this device's, then those of removed devices, because
+    /// a device that is added again has a new number.
+    fn departed_copies(
+        &self,
+        registry: &Registry,
+        number: DeviceNumber,
+        msg_id: MsgId,
+    ) -> impl Iterator<Item = (CopyRef, &Record)> {
+        let older = self.records.departed(msg_id, DeviceNumber::NONE..=number).take(DEPARTED_SEARCH_MAX);
+        let removed = older.filter(|(other, ..)| registry.get(*other).is_none());
+        self.records.departed(msg_id, number..=number).chain(removed).map(|(_, at, record)| (at, record))
+    }
+}
+
+impl Messages {
+    /// Adds a checked request to cancel a message to `unit`.
+    pub(crate) fn stage_cancellation(&mut self, msg_id: MsgId, request: &DeviceMessage, unit: UnitId) {
+        let change = Staged::Cancellation {
+            msg_id,
+            request_id: request.descriptor.msg_id,
+            reply: reply_envelope(request),
+        };
+        self.tracking.staged.entry(unit).or_default().changes.push(change);
+    }
+
+    pub(crate) fn prepare_unit(&mut self, unit: UnitId, batch: &mut Batch) {
+        let Some(staged) = self.tracking.staged.get_mut(&unit) else { return };
+        let mut value = Vec::new();
+        staged.changes.iter().for_each(|change| change.write(&mut value));
+        staged.is_prepared = true;
+        batch.keyed(Some(unit), KeyedChange { key: keys::STAGED.to_vec(), value: Some(value.into()) });
+    }
+
+    /// Returns the record for a new message, if it needs one.
+    pub(crate) fn plan_record(
+        &self,
+        now: Now,
+        registry: &Registry,
+        to: &Recipient,
+        message: &DeviceMessage,
+        route: Route,
+    ) -> Result<Option<Box<NewRecord>>, TrackingError> {
+        let origin = match route {
+            Route::New => Origin::Local,
+            Route::Forwarded => Origin::Forwarded,
+            Route::Moved | Route::Merged => Origin::Imported,
+            // A copy is part of its original's record.
+            Route::Copy(_) => return Ok(None),
+        };
+        // A message that is parked under the gateway's name arrives only when it is put again.
+        if self.tracking.rules.is_none()
+            || (to.is_parked() && to.name.queue_manager() == self.settings.gateway)
+        {
+            return Ok(None);
+        }
+        let options = Options::read(message)?;
+        let is_requested = options != Options::default();
+        if self.tracking.is_suspended {
+            return if is_requested { Err(TrackingError::StoreNotUpgraded) } else { Ok(None) };
+        }
+        let is_returning =
+            self.tracking.departed_copies(registry, to.number, message.descriptor.msg_id).next().is_some();
+        let is_needed =
+            is_requested || is_returning || to.is_group() || self.is_newest_only(to, &message.queue);
+        Ok(is_needed.then(|| {
+            let wants_summary = options.wants_summary && origin == Origin::Local;
+            let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
+            let record = Record { key: options.key, ..Record::new(to.name, message, origin, now.wall_ms) };
+            Box::new(NewRecord { record, reply, is_returning })
+        }))
+    }
+
+    pub(crate) fn apply_staged(&mut self, now: Now, registry: &Registry, unit: UnitId, tx: &mut Transaction) {
+        let Some(StagedUnit { changes, is_prepared, .. }) = self.tracking.staged.remove(&unit) else {
+            return;
+        };
+        if is_prepared {
+            tx.remove(keys::STAGED);
+        }
+        for change in changes {
+            match change {
+                Staged::Message { id, number, length, new } => {
+                    // A salvaged store may lack the device.
+                    let Some(to) = registry.get(number) else { continue };
+                    let stored = self.uncommitted(unit);
+                    let found = stored.binary_search_by_key(&id, |stored| stored.entry.id);
+                    let is_expired = found.is_ok_and(|at| stored[at].entry.is_expired(now.wall_ms));
+                    if let Some(record) = self.add_record(registry, to, id, *new, tx) {
+                        self.add_copy(to, record, (id, length), !is_expired, tx);
+                    }
+                }
+                Staged::Cancellation { msg_id, request_id, reply } => {
+                    self.begin_cancellation(now, registry, (msg_id, request_id), reply, tx);
+                }
+            }
+        }
+    }
+
+    /// Adds a written copy to a record. Unless it is obsolete itself, a copy that `replaces` withdraws the older versions.
+    pub(crate) fn add_copy(
+        &mut self,
+        to: &Recipient,
+        record: Id,
+        (id, length): (Id, u32),
+        replaces: bool,
+        tx: &mut Transaction,
+    ) {
+        let obsolete = self.obsolete_outcome(to, record);
+        let is_replaceable = replaces
+            && obsolete.is_none()
+            && self.tracking.records.get(record).is_some_and(|record| self.is_replaceable(to, record));
+        let copy = DeviceCopy { number: to.number, length, is_replaceable, ..DeviceCopy::default() };
+        let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
+        if let Some(outcome) = obsolete {
+            self.withdraw_copy(to, at, outcome, tx);
+        } else if is_replaceable {
+            self.replace_older(to, at, tx);
+        }
+    }
+
+    /// Records that a member gets no copy of a group's original.
+    pub(crate) fn skip_copy(
+        &mut self,
+        number: DeviceNumber,
+        original: Id,
+        outcome: Outcome,
+        _: &mut Transaction,
+    ) {
+        let state = outcome.copy_state().unwrap_or(CopyState::Discarded);
+        self.tracking.records.append(original, None, DeviceCopy { number, state, ..DeviceCopy::default() });
+        self.tracking.withdrawn[state] += 1;
+    }
+
+    /// Deletes a group's original after its last copy. If the group has no members, or has been removed from the
+    /// configuration, it becomes a dead letter instead.
+    pub(crate) fn end_copying(
+        &mut self,
+        group: DeviceNumber,
+        original: Id,
+        has_copies: bool,
+        tx: &mut Transaction,
+    ) {
+        if has_copies {
+            self.tracking.records.end_copying(original, None);
+            self.report_sent(original, tx);
+        } else {
+            self.tracking.records.end_copying(original, Some((group, CopyState::DeadLettered)));
+            let letter = PendingReport::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR);
+            self.renew_report(original, letter, self.now.instant, tx);
+            self.count(group, Counter::DeadLettered, 1, tx);
+        }
+    }
+
+    /// Stores a staged record. Returns the id of the record that the message is a copy in, unless it is a group's original.
+    fn add_record(
+        &mut self,
+        registry: &Registry,
+        to: &Recipient,
+        id: Id,
+        new: NewRecord,
+        commit: &mut Commit,
+    ) -> Option<Id> {
+        let NewRecord { mut record, reply, .. } = new;
+        let is_same = |other: &Record| {
+            other.queue == record.queue && other.put_at == record.put_at && other.key == record.key
+        };
+        let departed = self
+            .tracking
+            .departed_copies(registry, to.number, record.msg_id)
+            .find(|(_, other)| is_same(other));
+        if let Some((at, other)) = departed {
+            record.is_cancelled = other.is_cancelled;
+            self.tracking.records.update(at, |copy| copy.has_returned = true);
+            if !record.is_copying {
+                // A copy that returns continues its record, so that it keeps its age and any cancellation.
+                return Some(at.record);
+            }
+        }
+        let is_original = record.is_copying;
+        self.tracking.requests.add_summary(record.msg_id, reply, commit);
+        self.tracking.records.insert(id, record);
+        (!is_original).then_some(id)
+    }
+}

@@ -1,0 +1,320 @@
+//! A delivery record, its copies, and their stored forms.
+
+use std::fmt;
+use std::ops::{Index, IndexMut, RangeInclusive};
+
+use bytes::{Buf, BufMut};
+use mq_wire::{Chars, MsgId, QName, UserId};
+use store::Id;
+
+use crate::area::common::{DeviceNumber, keys};
+use crate::area::messages::counters::Counter;
+use crate::{DeviceMessage, DeviceName};
+
+pub(super) const FIRST_ID: Id = Id::from_u64(0);
+pub(super) const LAST_ID: Id = Id::from_u64(u64::MAX);
+
+/// The state of one device's copy of a message. The order is part of the stored format.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum CopyState {
+    /// The device does not have it yet.
+    #[default]
+    Waiting,
+    /// It was sent, and the device may have it.
+    InDoubt,
+    /// The device has it.
+    Delivered,
+    /// It expired.
+    Expired,
+    /// A newer message took its place.
+    Replaced,
+    /// The sender or an operator withdrew it.
+    Cancelled,
+    /// It became a dead letter.
+    DeadLettered,
+    /// It went to the device's new gateway.
+    Moved,
+    /// It was purged, displaced by a limit, or not persistent at a restart.
+    Discarded,
+}
+
+impl CopyState {
+    /// Every state, with its name in reports.
+    pub const ALL: [(Self, &str); 9] = [
+        (Self::Waiting, "waiting"),
+        (Self::InDoubt, "in_doubt"),
+        (Self::Delivered, "delivered"),
+        (Self::Expired, "expired"),
+        (Self::Replaced, "replaced"),
+        (Self::Cancelled, "cancelled"),
+        (Self::DeadLettered, "dead_lettered"),
+        (Self::Moved, "moved"),
+        (Self::Discarded, "discarded"),
+    ];
+
+    /// Returns the state of a copy that ended with this outcome. Only a dead letter has a reason code.
+    pub fn after(outcome: Counter, has_reason: bool) -> Self {
+        match outcome {
+            Counter::Delivered => Self::Delivered,
+            Counter::Expired => Self::Expired,
+            Counter::Moved => Self::Moved,
+            Counter::Rejected => Self::DeadLettered,
+            _ if has_reason => Self::DeadLettered,
+            _ => Self::Discarded,
+        }
+    }
+
+    /// Returns the name in reports.
+    pub fn name(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
+
+    /// Returns whether the copy has no outcome yet.
+    pub fn is_pending(self) -> bool {
+        matches!(self, Self::Waiting | Self::InDoubt)
+    }
+}
+
+/// A number of copies for each state.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct CopyCounts([u64; CopyState::ALL.len()]);
+
+impl Index<CopyState> for CopyCounts {
+    type Output = u64;
+
+    fn index(&self, state: CopyState) -> &u64 {
+        &self.0[state as usize]
+    }
+}
+
+impl IndexMut<CopyState> for CopyCounts {
+    fn index_mut(&mut self, state: CopyState) -> &mut u64 {
+        &mut self.0[state as usize]
+    }
+}
+
+/// How a message reached this gateway. The order is part of the stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// From a source or a device.
+    Local,
+    /// From the device's previous gateway, after the move.
+    Forwarded,
+    /// With a moving device, or from a lost history of the store.
+    Imported,
+}
+
+/// The part of a delivery record that all copies share. Its id is that of the message, or of a group's original.
+#[derive(Debug, Clone)]
+pub(super) struct Record {
+    pub(super) msg_id: MsgId,
+    pub(super) address: DeviceName,
+    pub(super) queue: QName,
+    pub(super) user: UserId,
+    pub(super) key: Option<Box<str>>,
+    pub(super) origin: Origin,
+    /// The digits of the descriptor's put date and time, or 0 if it has none.
+    pub(super) put_at: u64,
+    pub(super) arrived_ms: u64,
+    pub(super) finished_ms: Option<u64>,
+    pub(super) is_partial: bool,
+    pub(super) is_copying: bool,
+    pub(super) is_cancelled: bool,
+    pub(super) totals: Totals,
+}
+
+/// The figures that are derived from a record's copies.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Totals {
+    pub(super) counts: CopyCounts,
+    pub(super) next_position: u32,
+    pub(super) uncollected: u32,
+    /// The share of the memory limit that the finished record uses.
+    pub(super) retained_bytes: u64,
+}
+
+impl Record {
+    pub(super) fn new(address: DeviceName, message: &DeviceMessage, origin: Origin, arrived_ms: u64) -> Self {
+        Self {
+            msg_id: message.descriptor.msg_id,
+            address,
+            queue: message.queue,
+            user: message.descriptor.user_identifier,
+            key: None,
+            origin,
+            put_at: put_at(message).unwrap_or(0),
+            arrived_ms,
+            finished_ms: None,
+            is_partial: message.descriptor.msg_flags.is_partial(),
+            is_copying: address.is_class(),
+            is_cancelled: false,
+            totals: Totals::default(),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_copying || self.totals.counts[CopyState::Waiting] + self.totals.counts[CopyState::InDoubt] > 0
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let mut out = self.msg_id.0.to_vec();
+        [self.put_at, self.arrived_ms, self.finished_ms.unwrap_or(0)]
+            .iter()
+            .for_each(|time| out.put_u64(*time));
+        out.put_u8(pack(self.origin as u8, [self.is_partial, self.is_copying, self.is_cancelled]));
+        let key = self.key.as_deref().unwrap_or_default().as_bytes();
+        for text in [self.address.trimmed(), self.queue.trimmed(), self.user.trimmed(), key] {
+            out.put_u8(text.len() as u8);
+            out.put_slice(text);
+        }
+        out
+    }
+
+    pub(super) fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let msg_id = read_msg_id(bytes)?;
+        let [put_at, arrived_ms, finished_ms] = [(); 3].map(|()| bytes.try_get_u64().ok());
+        let (origin, [is_partial, is_copying, is_cancelled]) = unpack(bytes.try_get_u8().ok()?);
+        let [address, queue, user, key] = [(); 4].map(|()| {
+            let length = usize::from(bytes.try_get_u8().ok()?);
+            bytes.split_off(..length)
+        });
+        Some(Self {
+            msg_id,
+            address: DeviceName::from_stored(address?)?,
+            queue: QName(padded(queue?)?),
+            user: padded(user?)?,
+            key: Some(str::from_utf8(key?).ok()?).filter(|key| !key.is_empty()).map(Box::from),
+            origin: *[Origin::Local, Origin::Forwarded, Origin::Imported].get(origin)?,
+            put_at: put_at?,
+            arrived_ms: arrived_ms?,
+            finished_ms: Some(finished_ms?).filter(|at| *at > 0),
+            is_partial,
+            is_copying,
+            is_cancelled,
+            totals: Totals::default(),
+        })
+    }
+}
+
+/// Identifies a copy by its record, and by its position in the order of copying.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct CopyRef {
+    pub(super) record: Id,
+    pub(super) position: u32,
+}
+
+impl CopyRef {
+    /// A reference at or before every copy.
+    pub const MIN: Self = Self { record: FIRST_ID, position: 0 };
+    pub(super) const MAX: Self = Self { record: LAST_ID, position: u32::MAX };
+
+    /// Parses the displayed form.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (record, position) = text.split_once('.')?;
+        Some(Self { record: record.parse().ok()?, position: position.parse().ok()? })
+    }
+
+    pub(super) fn all_in(record: Id) -> RangeInclusive<Self> {
+        Self { record, position: 0 }..=Self { record, position: u32::MAX }
+    }
+
+    pub(super) fn offset(self, offset: usize) -> Self {
+        Self { position: self.position.saturating_add(offset as u32), ..self }
+    }
+
+    pub(super) fn chunk_key(self) -> Vec<u8> {
+        [&keys::delivery(self.record)[..], &self.position.to_be_bytes()].concat()
+    }
+}
+
+impl fmt::Display for CopyRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.record, self.position)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DeviceCopy {
+    pub(super) number: DeviceNumber,
+    pub(super) length: u32,
+    /// A copy in flight stays `Waiting` here, because the delivery mark already records that.
+    pub(super) state: CopyState,
+    pub(super) is_replaceable: bool,
+    /// Whether the copy was withdrawn from an offloaded queue, and its message is still in the store.
+    pub(super) is_uncollected: bool,
+    /// Whether the copy came back from the dead-letter queue or a peer, so that a later one stands for it.
+    pub(super) has_returned: bool,
+}
+
+/// Consecutive copies of one record, which are stored under one key.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    /// The first of the messages' consecutive ids, or `None` for copies that were never written.
+    pub(super) first_id: Option<Id>,
+    pub(super) copies: Vec<DeviceCopy>,
+}
+
+impl Chunk {
+    pub(super) fn id(&self, offset: usize) -> Option<Id> {
+        self.first_id.map(|first| Id::from_u64(first.as_u64().wrapping_add(offset as u64)))
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(8 + 9 * self.copies.len());
+        out.put_u64(self.first_id.map_or(0, Id::as_u64));
+        for copy in &self.copies {
+            out.put_u32(copy.number.0);
+            out.put_u32(copy.length);
+            out.put_u8(pack(copy.state as u8, [copy.is_replaceable, copy.is_uncollected, copy.has_returned]));
+        }
+        out
+    }
+
+    pub(super) fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
+        let first_id = Some(read_id(&mut bytes)?).filter(|id| *id != FIRST_ID);
+        let mut copies = Vec::with_capacity(bytes.len() / 9);
+        while !bytes.is_empty() {
+            let number = DeviceNumber(bytes.try_get_u32().ok()?);
+            let length = bytes.try_get_u32().ok()?;
+            let (state, [is_replaceable, is_uncollected, has_returned]) = unpack(bytes.try_get_u8().ok()?);
+            let (state, _) = *CopyState::ALL.get(state)?;
+            copies.push(DeviceCopy { number, length, state, is_replaceable, is_uncollected, has_returned });
+        }
+        Some(Self { first_id, copies })
+    }
+}
+
+pub(super) fn read_id(bytes: &mut &[u8]) -> Option<Id> {
+    bytes.try_get_u64().ok().map(Id::from_u64)
+}
+
+pub(super) fn read_msg_id(bytes: &mut &[u8]) -> Option<MsgId> {
+    bytes.split_off(..size_of::<MsgId>())?.try_into().ok().map(MsgId)
+}
+
+fn put_at(message: &DeviceMessage) -> Option<u64> {
+    let mut digits =
+        message.descriptor.put_date.as_bytes().iter().chain(message.descriptor.put_time.as_bytes());
+    digits.try_fold(0, |number, digit| Some(number * 10 + u64::from(char::from(*digit).to_digit(10)?)))
+}
+
+/// Packs a code into the low four bits of a byte, and flags into the next three.
+fn pack(code: u8, flags: [bool; 3]) -> u8 {
+    flags.into_iter().zip(4..).fold(code, |byte, (flag, bit)| byte | u8::from(flag) << bit)
+}
+
+fn unpack(byte: u8) -> (usize, [bool; 3]) {
+    (usize::from(byte & 0x0F), [4, 5, 6].map(|bit| byte >> bit & 1 == 1))
+}
+
+fn padded<const N: usize>(text: &[u8]) -> Option<Chars<N>> {
+    let mut bytes = [b' '; N];
+    bytes.get_mut(..text.len())?.copy_from_slice(text);
+    Some(Chars::from_bytes(bytes))
+}

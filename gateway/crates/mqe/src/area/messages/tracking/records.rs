@@ -1,0 +1,288 @@
+//! The table of delivery records and their copies. Its indexes are derived from them at a start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use mq_wire::MsgId;
+use store::{Commit, Id};
+
+use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record, read_id};
+use super::replace::Slot;
+use crate::area::common::{DeviceNumber, keys};
+
+/// The maximum number of copies under one key. Each outcome rewrites them all, and each key costs memory.
+const CHUNK_COPIES_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    all: BTreeMap<Id, Box<Record>>,
+    chunks: BTreeMap<CopyRef, Chunk>,
+    chunks_by_first_id: BTreeMap<Id, CopyRef>,
+    by_msg_id: BTreeSet<(MsgId, Id)>,
+    /// The records that are being copied or have a pending copy.
+    pub(super) open: BTreeSet<(MsgId, Id)>,
+    pub(super) to_groups: BTreeSet<Id>,
+    pub(super) copying: BTreeSet<Id>,
+    /// The pending replaceable copies, and the newest of each slot, which older messages must not follow.
+    pub(super) replaceable: BTreeSet<(Slot, CopyRef)>,
+    /// The withdrawn copies that are still in the store, by device number.
+    pub(super) uncollected: BTreeSet<(DeviceNumber, CopyRef)>,
+    /// The dead-lettered and moved copies, by MsgId and device number.
+    may_return: BTreeSet<(MsgId, DeviceNumber, CopyRef)>,
+    /// Deleted records that still have stored copies. The record is `None` after a restart.
+    deleted: BTreeMap<Id, Option<Box<Record>>>,
+    changed_records: BTreeSet<Id>,
+    changed_chunks: BTreeSet<CopyRef>,
+}
+
+impl Records {
+    pub(super) fn recover(&mut self, mut key: &[u8], mut value: &[u8]) -> Option<()> {
+        let id = read_id(&mut key)?;
+        if key.is_empty() {
+            self.insert(id, Record::read(&mut value)?);
+            self.changed_records.clear();
+            return Some(());
+        }
+        let first = CopyRef { record: id, position: u32::from_be_bytes(key.try_into().ok()?) };
+        let chunk = Chunk::from_bytes(value)?;
+        if !self.all.contains_key(&id) {
+            self.deleted.insert(id, None);
+        }
+        for (offset, copy) in chunk.copies.iter().enumerate() {
+            self.index(first.offset(offset), *copy, true);
+        }
+        self.insert_chunk(first, chunk);
+        Some(())
+    }
+
+    pub(super) fn rebuild_replaceable(&mut self) {
+        let mut replaceable = BTreeSet::new();
+        for (id, record) in self.all.iter().rev() {
+            for (at, _, copy) in self.copies(CopyRef::all_in(*id)).filter(|(.., copy)| copy.is_replaceable) {
+                let slot = Slot::new(copy.number, record);
+                let is_newest = || replaceable.range(slot.copies(false)).next().is_none();
+                if copy.state.is_pending() || (copy.state != CopyState::Replaced && is_newest()) {
+                    replaceable.insert((slot, at));
+                }
+            }
+        }
+        self.replaceable = replaceable;
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.deleted.is_empty()
+    }
+
+    pub(super) fn get(&self, id: Id) -> Option<&Record> {
+        self.all.get(&id).map(Box::as_ref)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Id, &mut Record)> {
+        self.all.iter_mut().map(|(id, record)| (*id, &mut **record))
+    }
+
+    /// Returns the records with a MsgId, from the id `from` on. An application may use a MsgId more than once.
+    pub(super) fn with_msg_id(
+        &self,
+        msg_id: MsgId,
+        from: Id,
+    ) -> impl DoubleEndedIterator<Item = (Id, &Record)> {
+        self.by_msg_id
+            .range((msg_id, from)..=(msg_id, LAST_ID))
+            .filter_map(|(_, id)| Some((*id, self.get(*id)?)))
+    }
+
+    pub(super) fn open_with_msg_id(&self, msg_id: MsgId) -> impl Iterator<Item = &Record> {
+        self.open.range((msg_id, FIRST_ID)..=(msg_id, LAST_ID)).filter_map(|(_, id)| self.get(*id))
+    }
+
+    /// Finds the copy that is stored as this message.
+    pub(super) fn find(&self, id: Id) -> Option<CopyRef> {
+        let (first_id, first) = self.chunks_by_first_id.range(..=id).next_back()?;
+        let offset = id.as_u64() - first_id.as_u64();
+        let is_inside =
+            offset < CHUNK_COPIES_MAX as u64 && offset < self.chunks.get(first)?.copies.len() as u64;
+        is_inside.then(|| first.offset(offset as usize))
+    }
+
+    /// Returns a copy that was written, with the id of its message.
+    pub(super) fn copy(&self, at: CopyRef) -> Option<(Id, DeviceCopy)> {
+        let (first, chunk) = self.chunks.range(CopyRef { position: 0, ..at }..=at).next_back()?;
+        let offset = (at.position - first.position) as usize;
+        chunk.id(offset).zip(chunk.copies.get(offset).copied())
+    }
+
+    /// Iterates over copies of one record, each with the id of its message if it has one.
+    pub(super) fn copies(
+        &self,
+        range: RangeInclusive<CopyRef>,
+    ) -> impl Iterator<Item = (CopyRef, Option<Id>, DeviceCopy)> {
+        let (from, to) = range.into_inner();
+        let earliest = CopyRef { position: from.position.saturating_sub(CHUNK_COPIES_MAX as u32), ..from };
+        let copies = self.chunks.range(earliest..=to).flat_map(|(first, chunk)| {
+            chunk
+                .copies
+                .iter()
+                .enumerate()
+                .map(|(offset, copy)| (first.offset(offset), chunk.id(offset), *copy))
+        });
+        copies.filter(move |(at, _, copy)| *at >= from && !copy.has_returned)
+    }
+
+    /// Returns a message's dead-lettered and moved copies for a range of device numbers.
+    pub(super) fn departed(
+        &self,
+        msg_id: MsgId,
+        numbers: RangeInclusive<DeviceNumber>,
+    ) -> impl Iterator<Item = (DeviceNumber, CopyRef, &Record)> {
+        let range = (msg_id, *numbers.start(), CopyRef::MIN)..=(msg_id, *numbers.end(), CopyRef::MAX);
+        self.may_return.range(range).filter_map(|(_, number, at)| Some((*number, *at, self.get(at.record)?)))
+    }
+
+    pub(super) fn insert(&mut self, id: Id, record: Record) {
+        self.by_msg_id.insert((record.msg_id, id));
+        set_member(&mut self.open, (record.msg_id, id), record.finished_ms.is_none());
+        set_member(&mut self.to_groups, id, record.address.is_class());
+        set_member(&mut self.copying, id, record.is_copying);
+        self.all.insert(id, Box::new(record));
+        self.changed_records.insert(id);
+    }
+
+    pub(super) fn mark_cancelled(&mut self, id: Id) {
+        if self.all.get_mut(&id).is_some_and(|record| !std::mem::replace(&mut record.is_cancelled, true)) {
+            self.changed_records.insert(id);
+        }
+    }
+
+    pub(super) fn take_retained_bytes(&mut self, id: Id) -> u64 {
+        self.all.get_mut(&id).map_or(0, |record| std::mem::take(&mut record.totals.retained_bytes))
+    }
+
+    /// Ends the copying. `failure` is the group's number and the original's outcome, if it ended early.
+    pub(super) fn end_copying(&mut self, id: Id, failure: Option<(DeviceNumber, CopyState)>) {
+        let Some(record) = self.all.get_mut(&id) else { return };
+        record.is_copying = false;
+        self.copying.remove(&id);
+        self.changed_records.insert(id);
+        if let Some((number, state)) = failure {
+            self.append(id, None, DeviceCopy { number, state, ..DeviceCopy::default() });
+        }
+    }
+
+    pub(super) fn append(&mut self, record: Id, id: Option<Id>, copy: DeviceCopy) -> Option<CopyRef> {
+        let at = CopyRef { record, position: self.get(record)?.totals.next_position };
+        let last = self.chunks.range_mut(CopyRef::all_in(record)).next_back();
+        match last
+            .filter(|(_, chunk)| chunk.copies.len() < CHUNK_COPIES_MAX && chunk.id(chunk.copies.len()) == id)
+        {
+            Some((first, chunk)) => {
+                chunk.copies.push(copy);
+                self.changed_chunks.insert(*first);
+            }
+            None => {
+                self.insert_chunk(at, Chunk { first_id: id, copies: vec![copy] });
+                self.changed_chunks.insert(at);
+            }
+        }
+        self.index(at, copy, true);
+        Some(at)
+    }
+
+    pub(super) fn update(&mut self, at: CopyRef, change: impl FnOnce(&mut DeviceCopy)) {
+        let found = self.chunks.range_mut(CopyRef { position: 0, ..at }..=at).next_back();
+        let Some((first, chunk)) = found else { return };
+        let Some(copy) = chunk.copies.get_mut((at.position - first.position) as usize) else { return };
+        let before = *copy;
+        change(copy);
+        let after = *copy;
+        self.changed_chunks.insert(*first);
+        self.index(at, before, false);
+        self.index(at, after, true);
+    }
+
+    /// Adds the changes to `commit`, and passes each record whose own fields have changed to `on_changed`.
+    pub(super) fn save(
+        &mut self,
+        now_ms: u64,
+        commit: &mut Commit,
+        mut on_changed: impl FnMut(Id, &mut Record),
+    ) {
+        while let Some(first) = self.changed_chunks.pop_first() {
+            let Some(chunk) = self.chunks.get(&first) else { continue };
+            commit.set(first.chunk_key(), chunk.to_bytes());
+            if self.get(first.record).is_some_and(|record| record.is_open() == record.finished_ms.is_some()) {
+                self.changed_records.insert(first.record);
+            }
+        }
+        while let Some(id) = self.changed_records.pop_first() {
+            let Some(record) = self.all.get_mut(&id) else { continue };
+            record.finished_ms = (!record.is_open()).then(|| record.finished_ms.unwrap_or(now_ms));
+            set_member(&mut self.open, (record.msg_id, id), record.is_open());
+            commit.set(keys::delivery(id), record.to_bytes());
+            on_changed(id, record);
+        }
+    }
+
+    /// Deletes a finished record. Its copies follow in [`Self::delete_next_chunk`].
+    pub(super) fn delete(&mut self, id: Id, commit: &mut Commit) {
+        let Some(record) = self.all.remove(&id) else { return };
+        self.by_msg_id.remove(&(record.msg_id, id));
+        self.to_groups.remove(&id);
+        self.deleted.insert(id, Some(record));
+        commit.remove(keys::delivery(id));
+    }
+
+    /// Deletes some copies of a deleted record. Returns `false` if there is no such record.
+    pub(super) fn delete_next_chunk(&mut self, commit: &mut Commit) -> bool {
+        let Some(deleted) = self.deleted.first_entry() else { return false };
+        let next = self.chunks.extract_if(CopyRef::all_in(*deleted.key()), |_, _| true).next();
+        let Some((first, chunk)) = next else {
+            deleted.remove();
+            return true;
+        };
+        commit.remove(first.chunk_key());
+        chunk.first_id.and_then(|id| self.chunks_by_first_id.remove(&id));
+        if let Some(record) = deleted.get() {
+            for (offset, copy) in chunk.copies.iter().enumerate() {
+                self.replaceable.remove(&(Slot::new(copy.number, record), first.offset(offset)));
+                self.may_return.remove(&(record.msg_id, copy.number, first.offset(offset)));
+            }
+        }
+        true
+    }
+
+    fn insert_chunk(&mut self, first: CopyRef, chunk: Chunk) {
+        self.chunks_by_first_id.extend(chunk.first_id.map(|id| (id, first)));
+        self.chunks.insert(first, chunk);
+    }
+
+    /// Adds a copy to the totals and indexes, or removes it from them.
+    fn index(&mut self, at: CopyRef, copy: DeviceCopy, is_added: bool) {
+        let Some(record) = self.all.get_mut(&at.record) else { return };
+        let (totals, change) = (&mut record.totals, if is_added { 1 } else { -1 });
+        totals.next_position = totals.next_position.max(at.offset(1).position);
+        if copy.has_returned {
+            return;
+        }
+        totals.counts[copy.state] = totals.counts[copy.state].saturating_add_signed(i64::from(change));
+        if copy.is_uncollected {
+            totals.uncollected = totals.uncollected.saturating_add_signed(change);
+            set_member(&mut self.uncollected, (copy.number, at), is_added);
+        }
+        if matches!(copy.state, CopyState::DeadLettered | CopyState::Moved) && !record.msg_id.is_none() {
+            set_member(&mut self.may_return, (record.msg_id, copy.number, at), is_added);
+        }
+    }
+}
+
+fn set_member<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+    if is_member {
+        set.insert(item);
+    } else {
+        set.remove(&item);
+    }
+}

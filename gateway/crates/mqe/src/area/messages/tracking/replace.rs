@@ -1,0 +1,132 @@
+//! Decides which messages a newer one replaces.
+
+use std::cmp::Ordering;
+use std::ops::RangeInclusive;
+
+use mq_wire::QName;
+use store::Id;
+
+use super::record::{CopyRef, Origin, Record};
+use crate::area::common::{DeviceNumber, matches};
+use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::Recipient;
+use crate::digest;
+
+/// A record with its id, which gives the order of arrival.
+pub(super) type Ranked<'a> = (Id, &'a Record);
+
+/// A device, with digests of a queue and a key. The records resolve collisions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot {
+    number: DeviceNumber,
+    queue: u32,
+    key: u64,
+}
+
+impl Slot {
+    pub(super) fn new(number: DeviceNumber, record: &Record) -> Self {
+        let key = record.key.as_ref().map_or(0, |key| digest(key.as_bytes()));
+        Self { number, queue: digest(record.queue.trimmed()) as u32, key }
+    }
+
+    /// Returns the index range of this slot, or of all slots of its queue.
+    pub(super) fn copies(self, any_key: bool) -> RangeInclusive<(Self, CopyRef)> {
+        let (first, last) = if any_key { (0, u64::MAX) } else { (self.key, self.key) };
+        (Self { key: first, ..self }, CopyRef::MIN)..=(Self { key: last, ..self }, CopyRef::MAX)
+    }
+}
+
+/// Returns whether a message is certainly newer than another. If the order of arrival and the put times disagree, as
+/// after a re-drive or with a wrong clock, neither is.
+pub(super) fn is_newer((id, record): Ranked<'_>, (other_id, other): Ranked<'_>) -> bool {
+    let has_times = record.put_at > 0 && other.put_at > 0;
+    match if has_times { record.put_at.cmp(&other.put_at) } else { Ordering::Equal } {
+        Ordering::Less => false,
+        // A message that came by way of another store may arrive after newer ones.
+        Ordering::Greater => id > other_id || other.origin != Origin::Local,
+        Ordering::Equal => match record.origin {
+            Origin::Local => id > other_id,
+            Origin::Forwarded => id > other_id && other.origin != Origin::Local,
+            Origin::Imported => false,
+        },
+    }
+}
+
+/// Returns whether two messages for a device are versions of the same data.
+pub(super) fn are_versions(record: &Record, other: &Record, is_newest_only: bool) -> bool {
+    record.queue == other.queue
+        && !(record.is_partial || other.is_partial)
+        && (is_newest_only || (record.key.is_some() && record.key == other.key))
+}
+
+impl Messages {
+    pub(super) fn is_newest_only(&self, to: &Recipient, queue: &QName) -> bool {
+        let class = to.matching_class().map(|at| &self.settings.classes.named[at].name);
+        let mut rules = self.tracking.rules.iter().flat_map(|rules| &rules.newest_only);
+        !to.is_group()
+            && rules
+                .any(|(name, pattern)| name.as_ref() == class && matches(pattern.as_bytes(), queue.trimmed()))
+    }
+
+    pub(super) fn is_replaceable(&self, to: &Recipient, record: &Record) -> bool {
+        !record.is_partial && (record.key.is_some() || self.is_newest_only(to, &record.queue))
+    }
+
+    /// Returns the outcome of a message that the device should no longer get. `id` is that of its record.
+    pub(crate) fn obsolete_outcome(&self, to: &Recipient, id: Id) -> Option<Outcome> {
+        let record = self.tracking.records.get(id)?;
+        if record.is_cancelled {
+            return Some(Outcome::Cancelled);
+        }
+        let mut versions = self.versions(to, record).rev();
+        versions.any(|(at, other)| is_newer((at.record, other), (id, record))).then_some(Outcome::Replaced)
+    }
+
+    /// Makes a new copy replaceable, and withdraws the older versions that are waiting.
+    pub(super) fn replace_older(&mut self, to: &Recipient, at: CopyRef, tx: &mut Transaction) {
+        let Some(record) = self.tracking.records.get(at.record) else { return };
+        let slot = Slot::new(to.number, record);
+        for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
+            if !self.withdraw_copy(to, older, Outcome::Replaced, tx) {
+                self.tracking.records.replaceable.remove(&(slot, older));
+            }
+        }
+        self.tracking.records.replaceable.insert((slot, at));
+    }
+
+    /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.
+    pub(crate) fn withdraw_if_obsolete(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) -> bool {
+        let Some(at) = self.tracking.records.find(id) else { return false };
+        let is_own = self.tracking.records.copy(at).is_some_and(|(_, copy)| copy.number == to.number);
+        match self.obsolete_outcome(to, at.record) {
+            Some(outcome) if is_own => !self.withdraw_copy(to, at, outcome, tx),
+            _ => false,
+        }
+    }
+
+    pub(super) fn older_versions(
+        &self,
+        to: &Recipient,
+        new: Ranked<'_>,
+    ) -> impl Iterator<Item = (Slot, CopyRef)> {
+        let older = self.versions(to, new.1).filter(move |(at, other)| is_newer(new, (at.record, other)));
+        older.map(|(at, other)| (Slot::new(to.number, other), at))
+    }
+
+    /// Returns a device's other versions of a message. During a move it returns none, because none can be withdrawn.
+    fn versions(
+        &self,
+        to: &Recipient,
+        record: &Record,
+    ) -> impl DoubleEndedIterator<Item = (CopyRef, &Record)> {
+        let records = &self.tracking.records;
+        let any_key = self.is_newest_only(to, &record.queue);
+        let has_versions = (any_key || record.key.is_some()) && !to.is_held();
+        let range = has_versions.then(|| Slot::new(to.number, record).copies(any_key));
+        let indexed = range.into_iter().flat_map(|range| records.replaceable.range(range));
+        let found = indexed.filter_map(|(_, at)| Some((*at, records.get(at.record)?)));
+        found.filter(move |(_, other)| are_versions(record, other, any_key))
+    }
+}

@@ -1,0 +1,137 @@
+//! Withdraws a waiting message, without loading its device's queue.
+//!
+//! An offloaded message cannot be deleted, because only its entry has its location. It is subtracted from the counts
+//! and marked in its record instead, and is collected when the queue is next loaded.
+
+use std::time::{Duration, Instant};
+
+use store::{Batch, Id};
+
+use super::Tracking;
+use super::record::{CopyRef, CopyState};
+use crate::area::common::DeviceNumber;
+use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
+use crate::area::messages::queue::Entry;
+use crate::area::messages::totals::Usage;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::{Recipient, Registry};
+
+/// The time after which offloaded queues are loaded to delete their withdrawn messages.
+const COLLECTION_DELAY: Duration = Duration::from_secs(600);
+
+impl Tracking {
+    pub(crate) fn is_withdrawn(&self, id: Id) -> bool {
+        let copy = self.records.find(id).and_then(|at| self.records.copy(at));
+        copy.is_some_and(|(_, copy)| matches!(copy.state, CopyState::Replaced | CopyState::Cancelled))
+    }
+
+    /// Deletes a message if it was withdrawn, and returns whether it was.
+    pub(crate) fn collect(&mut self, entry: &Entry, tx: &mut Transaction) -> bool {
+        let Some(at) = self.records.find(entry.id).filter(|_| self.is_withdrawn(entry.id)) else {
+            return false;
+        };
+        self.records.update(at, |copy| copy.is_uncollected = false);
+        tx.delete(entry.id, entry.location);
+        true
+    }
+}
+
+impl Messages {
+    /// Cancels a waiting message that has no record, unless it was sent before.
+    pub(crate) fn cancel_untracked(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) {
+        if self.mailboxes[to.number].queue.find(id).is_some_and(|entry| entry.deliveries() == 0)
+            && self.can_withdraw(to, id)
+            && self.tracking.records.find(id).is_none()
+        {
+            self.finish_id(to, id, Outcome::Cancelled, tx);
+        }
+    }
+
+    /// Gives a copy this outcome if it is waiting. Returns whether it is still pending.
+    pub(super) fn withdraw_copy(
+        &mut self,
+        to: &Recipient,
+        at: CopyRef,
+        outcome: Outcome,
+        tx: &mut Transaction,
+    ) -> bool {
+        let Some((id, copy)) = self.tracking.records.copy(at) else { return false };
+        if copy.state != CopyState::Waiting || !self.can_withdraw(to, id) {
+            return copy.state.is_pending();
+        }
+        let message = self
+            .take_waiting(to, id)
+            .or_else(|| self.take_uncommitted(to, id, tx.unit?))
+            .or_else(|| self.take_offloaded(to, id, copy.length));
+        match message {
+            Some(message) => self.finish(message, outcome, tx),
+            // Only a salvaged store lacks the message.
+            None => self.tracking.records.update(at, |copy| copy.state = CopyState::Discarded),
+        }
+        false
+    }
+
+    /// Returns whether the device certainly lacks a pending message, and neither a move nor a purge has claimed it.
+    pub(super) fn can_withdraw(&self, to: &Recipient, id: Id) -> bool {
+        !to.is_held()
+            && !self.may_have_message(to.number, id)
+            && !self.mailboxes[to.number].is_being_purged(id)
+    }
+
+    /// Returns whether a message is in doubt, or was released while a resend may still be on its way.
+    pub(super) fn may_have_message(&self, number: DeviceNumber, id: Id) -> bool {
+        let mailbox = &self.mailboxes[number];
+        let has_resend =
+            |entry: Entry| mailbox.is_marked(&entry) && entry.deliveries() > self.releases(number, id);
+        mailbox.active.is_some()
+            && (mailbox.doubt(id).is_some() || mailbox.queue.find(id).is_some_and(has_resend))
+    }
+
+    /// Subtracts the withdrawn messages from the summaries that a start has found.
+    pub(crate) fn hide_uncollected(&mut self, registry: &Registry) {
+        for (number, at) in self.tracking.records.uncollected.clone() {
+            match self.tracking.records.copy(at) {
+                Some((id, copy)) if self.offloaded.withdraw(number, id, copy.length) => {
+                    self.subtract_usage(&registry[number], Usage::of_message(copy.length));
+                }
+                _ => self.tracking.records.update(at, |copy| copy.is_uncollected = false),
+            }
+        }
+    }
+
+    /// Deletes the withdrawn messages among a device's loaded entries. `hidden` was subtracted for them.
+    pub(crate) fn collect_loaded(
+        &mut self,
+        device: &Recipient,
+        entries: &mut Vec<Entry>,
+        hidden: Usage,
+        batch: &mut Batch,
+    ) {
+        let number = device.number;
+        let mut tx = Transaction::default();
+        let collected =
+            Usage::of_entries(entries.extract_if(.., |entry| self.tracking.collect(entry, &mut tx)));
+        // A salvaged store may lack some of the messages.
+        let missing =
+            self.tracking.records.uncollected.range((number, CopyRef::MIN)..=(number, CopyRef::MAX));
+        for (_, at) in Vec::from_iter(missing.copied()) {
+            self.tracking.records.update(at, |copy| copy.is_uncollected = false);
+        }
+        self.add_usage(device, hidden.minus(collected), 0);
+        self.commit(tx, batch);
+    }
+
+    pub(super) fn schedule_collection(&mut self, now: Instant) {
+        let due = self.tracking.next_collection.take().unwrap_or(now + COLLECTION_DELAY);
+        if due <= now
+            || self.is_low_on_disk()
+            || self.is_near_total_limit()
+            || self.tracking.retention.is_blocked()
+        {
+            self.offloaded.load_withdrawn();
+        } else if !self.tracking.records.uncollected.is_empty() {
+            self.tracking.next_collection = Some(due);
+        }
+    }
+}

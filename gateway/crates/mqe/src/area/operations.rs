@@ -1,0 +1,23 @@
+//! The public methods of [`Area`]. Each passes a request to the part that owns the state, or connects several parts.
+
+mod admission;
+mod deliveries;
+mod devices;
+mod groups;
+mod history;
+mod logins;
+mod messages;
+mod moves_in;
+mod moves_out;
+mod puts;
+mod recovery;
+mod sessions;
+mod storage;
+mod timers;
+mod views;
+
+pub use admission::{Admission, EnqueueOutcome, Intake};
+pub(crate) use devices::RemovalCheck;
+pub use devices::RemovalMode;
+pub use recovery::unsettled_owners;
+pub use views::{DeviceView, MessageState, MessageView};

@@ -1,0 +1,125 @@
+//! Delivery records, cancellations and summaries (devices.md#delivery-records).
+
+use bytes::Bytes;
+use mq_wire::MsgId;
+use store::{Batch, Commit, Id, UnitId};
+
+use crate::area::Area;
+use crate::area::common::TrackingError;
+use crate::area::messages::{
+    CopyRef, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats, Transaction,
+};
+use crate::{DeviceMessage, DeviceName, Now};
+
+impl Area {
+    /// Enables delivery records, or changes their configuration.
+    #[doc(hidden)]
+    pub fn set_tracking_rules(&mut self, rules: TrackingRules) {
+        self.messages.set_tracking_rules(rules);
+    }
+
+    /// Sets whether new records are suspended, because a program that cannot read them may take over the store.
+    #[doc(hidden)]
+    pub fn suspend_tracking(&mut self, is_suspended: bool) {
+        self.messages.suspend_tracking(is_suspended);
+    }
+
+    /// Describes the delivery of a message.
+    #[doc(hidden)]
+    pub fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
+        self.messages.tracking().delivery(msg_id)
+    }
+
+    /// Iterates over the records of messages to groups whose id is below `before`, newest first.
+    #[doc(hidden)]
+    pub fn group_deliveries(&self, before: Option<Id>) -> impl Iterator<Item = (Id, DeliveryView)> {
+        self.messages.tracking().group_deliveries(before)
+    }
+
+    /// Iterates over the copies of a message from a position on, in the order in which they were made.
+    #[doc(hidden)]
+    pub fn copies(&self, msg_id: MsgId, from: CopyRef) -> impl Iterator<Item = CopyView> {
+        self.messages.copies(msg_id, from)
+    }
+
+    /// Returns whether a stored message must not be taken over by another store: it was withdrawn, or is a copy that
+    /// its group's original will produce again.
+    #[doc(hidden)]
+    pub fn is_redundant(&self, id: Id) -> bool {
+        self.messages.is_redundant(id)
+    }
+
+    /// Returns the figures of the delivery records.
+    #[doc(hidden)]
+    pub fn tracking_stats(&self) -> TrackingStats {
+        self.messages.tracking().stats()
+    }
+
+    /// Checks that the message has a record, which may be one in `unit`, and that the request's user may cancel it.
+    #[doc(hidden)]
+    pub fn check_cancellation(
+        &self,
+        msg_id: MsgId,
+        request: &DeviceMessage,
+        unit: Option<UnitId>,
+    ) -> Result<(), TrackingError> {
+        self.messages.tracking().check_cancellation(msg_id, request, unit)
+    }
+
+    /// Accepts an application's request to cancel a message, as part of `unit`.
+    #[doc(hidden)]
+    pub fn accept_cancellation(
+        &mut self,
+        msg_id: MsgId,
+        request: &DeviceMessage,
+        unit: UnitId,
+    ) -> Result<(), TrackingError> {
+        self.check_cancellation(msg_id, request, Some(unit))?;
+        self.messages.stage_cancellation(msg_id, request, unit);
+        Ok(())
+    }
+
+    /// Starts to withdraw all waiting copies of a message, including those that are yet to be made.
+    #[doc(hidden)]
+    pub fn cancel(&mut self, now: Now, msg_id: MsgId, batch: &mut Batch) -> Result<(), TrackingError> {
+        self.delivery(msg_id)?;
+        let mut tx = Transaction::default();
+        self.messages.begin_cancellation(now, &self.registry, (msg_id, MsgId::NONE), Bytes::new(), &mut tx);
+        self.messages.commit(tx, batch);
+        Ok(())
+    }
+
+    /// Cancels a waiting message that has no record, unless it was sent before. The queue must be loaded.
+    #[doc(hidden)]
+    pub fn cancel_untracked(&mut self, device: &DeviceName, id: Id, batch: &mut Batch) {
+        if let Some(owner) = self.registry.find(device) {
+            let mut tx = Transaction::default();
+            self.messages.cancel_untracked(owner, id, &mut tx);
+            self.messages.commit(tx, batch);
+        }
+    }
+
+    /// Returns whether [`Area::next_summary`] should be called.
+    #[doc(hidden)]
+    pub fn may_have_summary(&self) -> bool {
+        self.messages.tracking().may_have_summary()
+    }
+
+    /// Checks the next request, and returns its summary if that is due.
+    #[doc(hidden)]
+    pub fn next_summary(&mut self) -> Option<DueSummary> {
+        self.messages.next_summary()
+    }
+
+    /// Completes a request in the unit that puts its summary.
+    #[doc(hidden)]
+    pub fn summary_sent(&mut self, summary: &DueSummary, commit: &mut Commit) {
+        self.messages.summary_sent(summary, commit);
+    }
+
+    /// Schedules another attempt at a summary.
+    #[doc(hidden)]
+    pub fn summary_failed(&mut self, summary: &DueSummary) {
+        self.messages.summary_failed(summary);
+    }
+}

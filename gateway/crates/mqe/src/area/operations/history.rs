@@ -1,0 +1,135 @@
+//! What has happened: the events of messages, the notices for operators, and the changes of presence.
+
+use mq_wire::{MsgId, Reason};
+use store::Id;
+use store::history::Event as StoredEvent;
+
+use crate::DeviceName;
+use crate::area::Area;
+use crate::area::common::{DeviceNumber, Notice, SenderMistake};
+use crate::area::messages::{
+    Counter, EventCursor, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey,
+};
+use crate::area::registry::DisconnectReason;
+
+impl Area {
+    /// Records the outcome of a message that was never stored for a device.
+    pub fn note_undelivered(&mut self, msg_id: &MsgId, kind: TraceEventKind) {
+        self.messages.note_unstored(DeviceNumber::NONE, msg_id, kind);
+    }
+
+    /// Records that an exit discarded a device's put, or its copy of a group message.
+    #[doc(hidden)]
+    pub fn note_discarded(&mut self, device: &DeviceName, msg_id: &MsgId) {
+        self.note_undelivered_to(device, msg_id, TraceEventKind::Discarded(None));
+    }
+
+    /// Like [`Self::note_undelivered`], for a message whose device is known.
+    #[doc(hidden)]
+    pub fn note_undelivered_to(&mut self, device: &DeviceName, msg_id: &MsgId, kind: TraceEventKind) {
+        let number = self.registry.find(device).map_or(DeviceNumber::NONE, |found| found.number);
+        self.messages.note_unstored(number, msg_id, kind);
+    }
+
+    /// Records that a device's put was accepted, or refused with a reason code.
+    pub fn note_put(&mut self, device: &DeviceName, msg_id: &MsgId, refused: Option<Reason>) {
+        let outcome = if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken };
+        self.note_undelivered_to(
+            device,
+            msg_id,
+            TraceEventKind::Ended(outcome, refused.and_then(TraceEventKind::reason)),
+        );
+    }
+
+    /// Returns the events of a message that are in the ring buffer, oldest first.
+    pub fn trace(&self, key: TraceKey) -> Vec<TraceEntry> {
+        self.finish_search(self.search_message(key))
+    }
+
+    /// Starts a search for the events of a message.
+    pub fn search_message(&self, key: TraceKey) -> HistorySearch {
+        let is_foreign = matches!(key, TraceKey::Uid(_)) && self.resolve_trace_key(key).is_none();
+        if is_foreign { HistorySearch::default() } else { HistorySearch::for_key(key) }
+    }
+
+    /// Starts a search for the events of a device, if it exists.
+    pub fn search_device(&self, device: &DeviceName) -> Option<HistorySearch> {
+        Some(HistorySearch::for_device(self.registry.find(device)?.number))
+    }
+
+    /// Adds the events in the ring buffer to a search, and returns its results, oldest first.
+    pub fn finish_search(&self, search: HistorySearch) -> Vec<TraceEntry> {
+        self.finish_search_with_totals(search).0
+    }
+
+    /// Like [`Area::finish_search`], and also counts all events of each kind, including those too old to be
+    /// returned.
+    #[doc(hidden)]
+    pub fn finish_search_with_totals(
+        &self,
+        search: HistorySearch,
+    ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
+        self.messages.history().finish_search(search, &self.registry)
+    }
+
+    /// Notes that a search is about to be offered the events drained so far. Finishing it then adds all later ones,
+    /// even if they are drained meanwhile.
+    #[doc(hidden)]
+    pub fn mark_drained(&self, search: &mut HistorySearch) {
+        self.messages.history().mark_drained(search);
+    }
+
+    /// Returns the position after the newest event.
+    #[doc(hidden)]
+    pub fn event_cursor(&self) -> EventCursor {
+        self.messages.history().end
+    }
+
+    /// Returns the next events after a cursor: those that match `search`, or all without one.
+    #[doc(hidden)]
+    pub fn events_after(&self, after: EventCursor, search: Option<&mut HistorySearch>) -> NewEvents {
+        self.messages.history().events_after(after, search, &self.registry)
+    }
+
+    /// Drains the ring buffer if it has at least `count` events or is half full.
+    pub fn take_history(&mut self, count: usize) -> Vec<StoredEvent> {
+        self.messages.take_history(count)
+    }
+
+    /// Returns the store id for a trace key, or `None` for a MsgId or for a uid from another store.
+    pub fn resolve_trace_key(&self, key: TraceKey) -> Option<Id> {
+        match key {
+            TraceKey::Id(id) => Some(id),
+            TraceKey::Uid(uid) => self.messages.is_own(uid).then_some(uid.id),
+            TraceKey::MsgId(_) => None,
+        }
+    }
+
+    /// Returns the time since which the history is complete, and the capacity of the ring buffer.
+    pub fn history_coverage(&self) -> (u64, usize) {
+        (self.messages.history().since_ms, self.messages.history().events_max)
+    }
+
+    /// Returns the notices since the last call, oldest first.
+    pub fn take_notices(&mut self) -> impl Iterator<Item = Notice> + use<> {
+        self.notices.take().into_iter()
+    }
+
+    /// Returns the mistakes of senders since the last call, oldest first.
+    #[doc(hidden)]
+    pub fn take_mistakes(&mut self) -> Vec<SenderMistake> {
+        self.notices.take_mistakes()
+    }
+
+    /// Starts or stops recording changes. While it is on, call [`Self::take_presence_changes`] in every turn.
+    #[doc(hidden)]
+    pub fn watch_presence(&mut self, is_on: bool) {
+        self.registry.presence_changes.watch(is_on);
+    }
+
+    /// Returns the numbers of the devices whose [`Self::presence`] may have changed, in the order of the changes.
+    #[doc(hidden)]
+    pub fn take_presence_changes(&mut self) -> Vec<(u32, Option<DisconnectReason>)> {
+        self.registry.presence_changes.take()
+    }
+}

@@ -1,0 +1,188 @@
+//! Receives devices from other gateways, and the messages that are forwarded for them later.
+
+use mq_wire::QMgrName;
+use store::{Batch, Commit};
+
+use crate::area::Area;
+use crate::area::common::{AreaEffect, DeviceNumber, GroupError, NoticeKind};
+use crate::area::messages::{Route, Transaction};
+use crate::area::moves::{Demand, RequestError};
+use crate::area::registry::{Role, export_has_password};
+use crate::area::sessions::{ImportedSession, PutHistory};
+use crate::peer::{DeliveryState, Handover, Request, Response};
+use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now};
+
+impl Area {
+    /// Handles a list of requests from an authenticated peer. Send the responses only once the current store
+    /// batch and all earlier ones are durable. Returns `None` if a newer connection has fenced this one.
+    pub fn peer_requests(
+        &mut self,
+        now: Now,
+        (from, link): (QMgrName, ConnId),
+        requests: Vec<(DeviceName, Request)>,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) -> Option<Vec<Response>> {
+        if !self.moves.admits_link(from, link) {
+            return None;
+        }
+        self.set_time(now);
+        let gateway = self.settings.gateway;
+        let answers = requests.into_iter().map(|(device, request)| {
+            let answer = self.peer_request(now, from, device, request, batch, out);
+            answer.unwrap_or_else(|reason| Response::Refused(format!("{gateway} refuses: {reason}")))
+        });
+        Some(answers.collect())
+    }
+
+    fn peer_request(
+        &mut self,
+        now: Now,
+        from: QMgrName,
+        device: DeviceName,
+        request: Request,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) -> Result<Response, RequestError> {
+        let demand = self.moves.on_request(now, from, (device, request), &self.registry, &self.messages)?;
+        if let Demand::Begin(id) = demand {
+            self.moves.check_begin(now, device, id)?;
+            if self.known_device(&device).is_err() {
+                self.add_device(device, batch)?;
+            }
+        }
+        let number = self.known_device(&device).map(|device| device.number);
+        match demand {
+            Demand::Respond(response) => Ok(response),
+            Demand::Begin(id) => {
+                let number = number?;
+                self.moves.begin_arrival(now, &self.registry[number], &mut self.messages, from, id)?;
+                self.set_role(now, number, Role::Arriving, Transaction::for_device(number), batch);
+                Ok(Response::Begun)
+            }
+            Demand::Store(batch_number, messages) => {
+                self.accept_batch(now, number?, (from, batch_number), &messages, batch, out)
+            }
+            Demand::End(handover) => {
+                let number = number?;
+                let mut tx = Transaction::for_device(number);
+                if let Some(handover) = handover {
+                    self.import_handover(number, *handover, &mut tx, batch)?;
+                }
+                self.moves.complete_arrival(number);
+                self.set_role(now, number, Role::Home, tx, batch);
+                Ok(Response::Ended)
+            }
+            Demand::Return => {
+                let number = number?;
+                self.set_role(now, number, Role::Returning, Transaction::for_device(number), batch);
+                Ok(Response::Returning)
+            }
+        }
+    }
+
+    /// Stores a batch's messages, the delivery mark for those in doubt, and the receipt in one unit.
+    ///
+    /// A batch is accepted whole or not at all. Only its first message is checked, so it may exceed a limit. A refused batch
+    /// stays at the sender.
+    fn accept_batch(
+        &mut self,
+        now: Now,
+        number: DeviceNumber,
+        (from, batch_number): (QMgrName, u64),
+        received: &[(DeliveryState, DeviceMessage)],
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) -> Result<Response, RequestError> {
+        let (_, first) = received.first().ok_or(RequestError::EmptyBatch)?;
+        let route = self.moves.route_from(from, number);
+        let name = self.registry[number].name;
+        let checked = self.messages.check_message(name, first).and_then(|envelope| {
+            self.messages.plan(now, (&self.registry, &self.registry[number]), (first, envelope), route, None)
+        });
+        let checked = checked.inspect_err(|error| self.record_refusal(now, &name, error, batch));
+        let mut checked = Some(checked.map_err(RequestError::Undelivered)?);
+
+        let to = &self.registry[number];
+        let has_open_unit = self.messages.mailbox(number).uncommitted > 0;
+        let unit = batch.new_unit();
+        let mut tx = Transaction::for_unit(unit);
+        let mut stored = Vec::new();
+        for (delivery, message) in received {
+            let mut plan = checked
+                .take()
+                .unwrap_or_else(|| self.messages.plan_unchecked(now, (&self.registry, to), message, route));
+            // Use the sender's expiry, which includes any age limit applied there.
+            plan.expiry_ms = delivery.expiry_ms;
+            let entry = self.messages.admit(now, (to, plan), unit, &mut tx, batch, &mut self.notices);
+            stored.extend(entry.map(|entry| (entry.id, delivery)));
+        }
+        if let (Route::Moved, Some(&(first, _)), Some(&(last, _))) = (route, stored.first(), stored.last()) {
+            let mailbox = self.messages.mailbox(number);
+            let follows = |end| !has_open_unit && mailbox.oldest_entries(&(end..=first), 2).len() == 1;
+            self.moves.add_incoming(number, first..=last, follows);
+        }
+        for &(id, delivery) in &stored {
+            self.messages.import_releases(number, id, delivery.releases, &mut tx);
+            // Messages are in doubt only as part of a move, which means before END.
+            if let (Route::Moved, Some((device_uid, since_ms))) = (route, delivery.doubt) {
+                self.messages.import_in_doubt(now, to, (id, since_ms), &mut tx);
+                self.moves.add_alias(number, id, device_uid, &mut tx);
+            }
+        }
+        let uids = Vec::from_iter(received.iter().map(|(delivery, _)| delivery.uid));
+        self.moves.acknowledge(number, from, batch_number, uids.clone(), &mut tx);
+        self.commit_unit(now, unit, tx, batch, out);
+        Ok(Response::Last(batch_number, uids))
+    }
+
+    /// Imports the device's state from END. Changes nothing if any part of it cannot be decoded.
+    fn import_handover(
+        &mut self,
+        number: DeviceNumber,
+        handover: Handover,
+        commit: &mut Commit,
+        batch: &Batch,
+    ) -> Result<(), RequestError> {
+        let histories = handover
+            .put_histories
+            .iter()
+            .map(|(incarnation, history)| Ok((*incarnation, PutHistory::from_bytes(history)?)));
+        let histories = histories.collect::<Result<_, DecodeError>>()?;
+        let ImportedSession { id, session, groups } =
+            self.exchange().decode_session(number, &handover.encoded_session)?;
+        if self.groups.refuses_imports && !groups.is_empty() {
+            return Err(GroupError::StoreNotUpgraded.into());
+        }
+        if self.groups.refuses_imports && export_has_password(&handover.access_state) {
+            return Err(RequestError::NoPasswords);
+        }
+        self.registry.import_access_state(number, &handover.access_state, commit)?;
+        self.registry.update(number, commit, |device| {
+            device.highest_incarnation = handover.highest_incarnation;
+            device.active_incarnation = handover.active_incarnation;
+            device.last_session = handover.last_session;
+            device.is_reset = handover.is_reset;
+        });
+        self.registry.set_id(number, id, commit);
+        if handover.last_seen_ms > 0 {
+            self.registry.last_seen.record(number, handover.last_seen_ms);
+        }
+        for group in groups {
+            self.groups.set_members(&self.registry, group, &[number], true, commit);
+        }
+        if let Some(session) = session {
+            self.sessions.import_session(number, session, commit);
+        }
+        self.sessions.replace_put_histories(number, histories, commit);
+        let session_offset = handover.highest_session.0.saturating_sub(self.sessions.highest_session(batch));
+        let peer =
+            self.moves.import_history(number, handover.previous_stores, handover.tombstones, session_offset);
+        self.notices.push(
+            self.registry[number].name,
+            NoticeKind::Moved,
+            format!("it was moved here from gateway {peer}"),
+        );
+        Ok(())
+    }
+}
