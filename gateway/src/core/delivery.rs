@@ -1,5 +1,6 @@
 //! Moves messages between transmission queues, devices and outboxes.
 
+pub(super) mod admit;
 pub(super) mod control;
 pub(super) mod copies;
 pub(super) mod dead_letter;

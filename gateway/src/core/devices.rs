@@ -9,7 +9,7 @@ pub(super) mod permissions;
 pub(super) mod registry;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
-use mqe::area::{Counter, DisconnectReason, EnqueueError, EnqueueOutcome, PutConflict};
+use mqe::area::{Counter, DisconnectReason, EnqueueError, Intake, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
@@ -438,8 +438,11 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        match self.area.accept(turn.mqe_now(), target, message, unit, &mut turn.batch) {
-            Ok(EnqueueOutcome::Stored(_) | EnqueueOutcome::Expired) => Ok(()),
+        match self.store_for_device(*target, message, Intake::Deliver, unit, turn) {
+            Ok(None) => Ok(()),
+            Ok(Some((kind, md, data))) => {
+                self.put_report(Some(target), message.origin_qmgr, kind, (&md, &data), commit, turn).map(drop)
+            }
             // Dead-letter the message, as for messages from MQ, so that a full device that never connects
             // cannot block the sender.
             Err(

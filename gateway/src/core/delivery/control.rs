@@ -2,14 +2,17 @@
 //! (delivery.md).
 
 use bytes::Bytes;
-use mq_wire::{Ccsid, DataDescription, Encoding, Feedback, FormatName, Mqmd, QName, Reason, ReportOptions};
+use mq_wire::{
+    Ccsid, DataDescription, Encoding, Feedback, FormatName, Mqmd, MsgId, QName, Reason, ReportOptions,
+};
 use mqe::DeviceMessage;
-use mqe::area::{CopyCounts, CopyRef, CopyState, DueSummary};
+use mqe::area::{CopyCounts, CopyRef, CopyState, DueSummary, TrackingError};
 use qmgr::ReportKind;
 use serde_json::json;
 use store::{Commit, DiskSpace, UnitId};
 
-use super::transfer::{Refusal, RequestedReport, requested_report};
+use super::admit::{RequestedReport, requested_report};
+use super::transfer::Refusal;
 use crate::audit::{Actor, Entry};
 use crate::core::CopyScan;
 use crate::core::event_loop::{Core, Turn};
@@ -47,11 +50,29 @@ fn cancellation_text(request: &DeviceMessage) -> String {
     as_text(&request.payload[..request.payload.len().min(CANCEL_BYTES_MAX)], description).unwrap_or_default()
 }
 
+fn tracking_refusal(error: TrackingError) -> Refusal {
+    Refusal::undeliverable(error.reason(), &error.to_string())
+}
+
 impl Core {
     /// Returns whether a message to the cancel queue would be accepted now.
     pub(crate) fn would_cancel(&self, request: &DeviceMessage) -> bool {
-        let msg_id = parse_msg_id(&cancellation_text(request));
-        msg_id.is_ok_and(|msg_id| self.area.check_cancellation(msg_id, request, None).is_ok())
+        self.check_cancellation(request, None).is_ok()
+    }
+
+    /// Checks a message to the cancel queue as the next one of `unit`, and returns the MsgId that it cancels.
+    pub(super) fn check_cancellation(
+        &self,
+        request: &DeviceMessage,
+        unit: Option<UnitId>,
+    ) -> Result<MsgId, Refusal> {
+        let msg_id = parse_msg_id(&cancellation_text(request)).map_err(|error| {
+            Refusal::undeliverable(
+                Reason::MSG_ID_ERROR,
+                &format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}"),
+            )
+        })?;
+        self.area.check_cancellation(msg_id, request, unit).map(|()| msg_id).map_err(tracking_refusal)
     }
 
     /// Accepts a message to the cancel queue as part of a unit. Returns the reports that it requests.
@@ -61,26 +82,20 @@ impl Core {
         unit: UnitId,
         turn: &Turn,
     ) -> Result<Vec<RequestedReport>, Refusal> {
-        let parsed = parse_msg_id(&cancellation_text(request));
-        let message_id = parsed.as_ref().ok().map(ToString::to_string);
-        let accepted = match parsed {
-            Ok(msg_id) => self
-                .area
-                .accept_cancellation(msg_id, request, unit)
-                .map_err(|error| (error.reason(), error.to_string())),
-            Err(error) => {
-                Err((Reason::MSG_ID_ERROR, format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}")))
-            }
-        };
+        let message_id = parse_msg_id(&cancellation_text(request)).ok().map(|id| id.to_string());
+        let checked = self.check_cancellation(request, Some(unit));
+        let accepted = checked.and_then(|msg_id| {
+            self.area.accept_cancellation(msg_id, request, unit).map_err(tracking_refusal)
+        });
         let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
         let details = json!({ "message_id": message_id, "queue_manager": request.origin_qmgr.to_string() });
         let entry = Entry::new(actor, "cancel-message", details);
         // Audit it now, because a prepared unit may be committed by another process after a crash.
         self.context.audit.record_access(&match &accepted {
             Ok(()) => entry,
-            Err((_, detail)) => entry.mark_refused(detail),
+            Err(refusal) => entry.mark_refused(&refusal.detail),
         });
-        accepted.map_err(|(reason, detail)| Refusal::undeliverable(reason, &detail))?;
+        accepted?;
         let kinds = [ReportKind::Arrival, ReportKind::Delivery];
         Ok(kinds.into_iter().filter_map(|kind| requested_report(kind, request, turn)).collect())
     }

@@ -13,15 +13,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mq_wire::{MsgId, Reason};
-use mqe::DeviceMessage;
-use mqe::area::{Area, DeferredRefusals, EnqueueOutcome};
-use qmgr::{ReportMessage, report_message};
+use mq_wire::MsgId;
+use mqe::area::{Area, DeferredRefusals};
+use qmgr::ReportMessage;
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
-use super::control::is_cancel_queue;
-use super::transfer::{Disposition, Refusal, report_on_arrival};
-use crate::core::command::{Delivery, MessageKey, RefusalSource, Transfer, TransferResult};
+use super::admit::Puts;
+use super::transfer::Disposition;
+use crate::core::command::{Delivery, MessageKey, Transfer, TransferResult};
 use crate::core::event_loop::{Core, Turn};
 
 const PREFIX: &[u8] = b"gS";
@@ -184,7 +183,7 @@ impl Core {
         let unit = turn.batch.new_unit();
         for transfer in &deliveries {
             self.area.defer_refusals();
-            let disposition = self.deliver_remote(transfer, unit, &mut reports, turn);
+            let disposition = self.deliver(transfer, unit, Puts::Remote(&mut reports), turn);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
             let (key, now) = (transfer.key, self.area.take_refusals());
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
@@ -214,83 +213,6 @@ impl Core {
         (state.highest_used, state.after_durable) = (number, Some(turn.batch.position()));
         state.prepared = Some(PreparedBatch { number, unit, msg_ids });
         PreparedOutcome { number, result, reports }
-    }
-
-    fn deliver_remote(
-        &mut self,
-        transfer: &Transfer,
-        unit: UnitId,
-        reports: &mut Vec<ReportMessage>,
-        turn: &mut Turn,
-    ) -> Result<Disposition, Refusal> {
-        let mut report = |accepted: &EnqueueOutcome, device, message: &DeviceMessage, turn: &Turn| {
-            let reporter = super::reports::reporter(&device).unwrap_or(message.origin_qmgr);
-            reports.extend(report_on_arrival(accepted, message, turn).and_then(|(kind, md, data)| {
-                report_message(turn.qmgr_now(), reporter, kind, &md, &data, md.expiry)
-            }));
-        };
-        let now = turn.mqe_now();
-        let (outcome, device, message) = match &transfer.delivery {
-            Delivery::Device { device, message } => {
-                (self.area.accept(now, device, message, unit, &mut turn.batch), *device, message)
-            }
-            Delivery::Park { device, message, detail } => {
-                let accepted = self.park(device, message, detail, unit, turn)?;
-                if self.parking_causes_report(device, &accepted) {
-                    report(&accepted, *device, message, turn);
-                }
-                return Ok(Disposition::Parked);
-            }
-            Delivery::Outbox { .. } => {
-                return Err(Refusal::undeliverable(
-                    Reason::UNKNOWN_REMOTE_Q_MGR,
-                    "a remote source cannot forward to an outbox",
-                ));
-            }
-            Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
-                for (kind, md, data) in self.accept_cancellation(message, unit, turn)? {
-                    reports.extend(report_message(
-                        turn.qmgr_now(),
-                        message.origin_qmgr,
-                        kind,
-                        &md,
-                        &data,
-                        md.expiry,
-                    ));
-                }
-                return Ok(Disposition::Moved);
-            }
-            Delivery::Queue { message } => {
-                // Only reply tokens are accepted, because a put to the embedded queue manager could not share
-                // a unit of work with the remote one.
-                let Some((device, queue)) = self.tokens.find(&message.queue) else {
-                    let context = "the gateway has no queue for messages of this source";
-                    return Err(Refusal::from_reason(
-                        Reason::UNKNOWN_OBJECT_NAME,
-                        context,
-                        RefusalSource::Destination,
-                    ));
-                };
-                let addressed = DeviceMessage { queue, ..(**message).clone() };
-                (self.area.accept(now, &device, &addressed, unit, &mut turn.batch), device, message)
-            }
-            // The source task writes dead letters and discards messages in the remote unit of work.
-            Delivery::DeadLetter(reason) => {
-                return Ok(Disposition::for_dead_letter(&crate::core::dead_letter(
-                    &transfer.original,
-                    None,
-                    *reason,
-                )));
-            }
-            Delivery::Discard(_) | Delivery::DiscardedByExit => return Ok(Disposition::Discarded),
-            Delivery::Undeliverable { reason, detail } => {
-                return Err(Refusal::undeliverable(*reason, detail));
-            }
-        };
-        let accepted = outcome
-            .map_err(|undelivered| Refusal::from_undelivered(&undelivered, RefusalSource::Destination))?;
-        report(&accepted, device, message, turn);
-        Ok(Disposition::Moved)
     }
 
     /// Resets a source whose queue manager was replaced. A prepared batch is committed, because the old queue

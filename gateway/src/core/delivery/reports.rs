@@ -183,7 +183,7 @@ impl Core {
 
     /// Puts a requested report to the queue manager that its message came from. Fails if the outbox refuses it, and
     /// returns the reason if the embedded queue manager has no place for it.
-    pub(super) fn put_report(
+    pub(in crate::core) fn put_report(
         &mut self,
         device: Option<&DeviceName>,
         origin: QMgrName,

@@ -8,15 +8,14 @@ use mq_wire::{
     Coding, DataDescription, Encoding, Feedback, FormatName, Mqdlh, Mqmd, QMgrName, Reason, ReportOptions,
     UserId, Writer,
 };
-use mqe::area::{Counter, EnqueueError, EnqueueOutcome, TotalLimits, TraceEventKind, Usage};
-use mqe::{DeviceMessage, DeviceName};
-use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome, TransactionalPut};
+use mqe::DeviceName;
+use mqe::area::{Counter, EnqueueError, TotalLimits, TraceEventKind, Usage};
+use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, TransactionalPut};
 use store::{Commit, Id, UnitId};
 
-use super::control::is_cancel_queue;
+use super::admit::Puts;
 use super::dead_letter::keep_shared;
 use super::explanation::explanation_header;
-use super::reports::{reporter, to_mq_even_if_expired};
 use super::tokens::is_reply_token;
 use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
@@ -49,7 +48,7 @@ impl Disposition {
 pub(in crate::core) struct Refusal {
     pub(in crate::core) reason: Reason,
     pub(in crate::core) detail: String,
-    temporary: bool,
+    pub(super) temporary: bool,
     refused_by: RefusalSource,
 }
 
@@ -122,12 +121,14 @@ impl Core {
         let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        while let Some(transfer) = deliveries.front().filter(|_| !has_emitted(&deliveries)) {
+        while !has_emitted(&deliveries)
+            && let Some(transfer) = deliveries.front()
+        {
             let id = Id::from_u64(transfer.key.id);
             // Skip a message that has lost its lock: an application may have retrieved it, so it would be
             // duplicated.
             if self.queue_manager.is_locked(lock_owner, id) {
-                match self.deliver(transfer, unit, &mut commit, turn) {
+                match self.deliver(transfer, unit, Puts::Local(&mut commit), turn) {
                     Ok(disposition) => {
                         result.count(disposition);
                         self.trace_undelivered(transfer, disposition);
@@ -154,14 +155,14 @@ impl Core {
     ) -> TransferResult {
         let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let first = deliveries[0].key.id;
-        let (id, count) =
-            (Id::from_u64(first), deliveries.iter().take_while(|it| it.key.id == first).count());
+        let id = Id::from_u64(first);
+        let count = deliveries.iter().take_while(|it| it.key.id == first).count();
         if self.queue_manager.is_locked(lock_owner, id) {
             let unit = turn.batch.new_unit();
-            let (mut commit, mut dispositions) =
-                (Commit { unit: Some(unit), ..Commit::default() }, Vec::new());
+            let mut commit = Commit { unit: Some(unit), ..Commit::default() };
+            let mut dispositions = Vec::new();
             for transfer in deliveries.range(..count) {
-                match self.deliver(transfer, unit, &mut commit, turn) {
+                match self.deliver(transfer, unit, Puts::Local(&mut commit), turn) {
                     Ok(disposition) => dispositions.push(disposition),
                     Err(refusal) => result.refused.push(refusal.for_message(transfer.key)),
                 }
@@ -203,167 +204,6 @@ impl Core {
             Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),
             None => self.area.note_undelivered(&msg_id, event),
         }
-    }
-
-    pub(in crate::core) fn deliver(
-        &mut self,
-        transfer: &Transfer,
-        unit: UnitId,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) -> Result<Disposition, Refusal> {
-        let Transfer { original, file, shared_body, delivery, .. } = transfer;
-        if let Some(body) = shared_body {
-            turn.batch.share_body(body.clone());
-        }
-        match delivery {
-            Delivery::Device { device, message } => {
-                self.deliver_to_device(device, message, unit, commit, turn)
-            }
-            Delivery::Park { device, message, detail } => {
-                let accepted = self.park(device, message, detail, unit, turn)?;
-                if self.parking_causes_report(device, &accepted) {
-                    self.report_accepted(&accepted, reporter(device), message, commit, turn);
-                }
-                Ok(Disposition::Parked)
-            }
-            Delivery::Outbox { source, message } => self
-                .redrive_to_outbox(source, message, unit, turn)
-                .map(|()| Disposition::Moved)
-                .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusalSource::Destination)),
-            Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
-                for (kind, md, data) in self.accept_cancellation(message, unit, turn)? {
-                    let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-                    self.queue_manager.report_on_behalf(now, None, kind, (&md, &data), commit, batch);
-                }
-                Ok(Disposition::Moved)
-            }
-            Delivery::Queue { message } => self.deliver_to_gateway_queue(message, unit, commit, turn),
-            Delivery::DiscardedByExit => Ok(Disposition::Discarded),
-            Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
-            Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
-                let mut letter = crate::core::dead_letter(original, file.clone(), *reason);
-                letter.explanation.clone_from(&transfer.explanation);
-                if matches!(delivery, Delivery::Discard(_))
-                    || Disposition::for_dead_letter(&letter) == Disposition::Discarded
-                {
-                    let refused = |reason| {
-                        Refusal::from_reason(reason, "its exception report", RefusalSource::ReportQueues)
-                    };
-                    return self
-                        .report_before_discard(&letter, transfer.reporter, commit, turn)
-                        .map(|()| Disposition::Discarded)
-                        .map_err(refused);
-                }
-                let refused = |reason| {
-                    Refusal::from_reason(reason, "the dead-letter queue", RefusalSource::DeadLetterQueue)
-                };
-                self.put_dead_letter(letter, transfer.reporter, commit, turn)
-                    .map(|()| Disposition::DeadLettered)
-                    .map_err(refused)
-            }
-        }
-    }
-
-    /// Parks a message, which was not delivered because of `detail`.
-    pub(in crate::core) fn park(
-        &mut self,
-        device: &DeviceName,
-        message: &DeviceMessage,
-        detail: &str,
-        unit: UnitId,
-        turn: &mut Turn,
-    ) -> Result<EnqueueOutcome, Refusal> {
-        let parked = self.area.park(turn.mqe_now(), device, message, unit, &mut turn.batch);
-        if parked.is_ok() && self.is_gateway_name(device) {
-            self.process.last_park_reason = Some(detail.to_owned());
-        }
-        parked.map_err(|undelivered| {
-            let refusal = Refusal::from_undelivered(&undelivered, RefusalSource::Park);
-            // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
-            let enrols_later = self.area.device(device).is_none() && self.area.may_enrol(device);
-            let is_full = matches!(undelivered, EnqueueError::ParkFull { .. });
-            Refusal { temporary: refusal.temporary || is_full && enrols_later, ..refusal }
-        })
-    }
-
-    fn deliver_to_device(
-        &mut self,
-        device: &DeviceName,
-        message: &DeviceMessage,
-        unit: UnitId,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) -> Result<Disposition, Refusal> {
-        match self.area.accept(turn.mqe_now(), device, message, unit, &mut turn.batch) {
-            Ok(accepted) => {
-                self.report_accepted(&accepted, reporter(device), message, commit, turn);
-                Ok(Disposition::Moved)
-            }
-            Err(undelivered) => Err(Refusal::from_undelivered(&undelivered, RefusalSource::Destination)),
-        }
-    }
-
-    /// Returns whether parking a message generates a report. A message parked under the gateway's own name
-    /// has not arrived yet, so it gets its COA when it is put again.
-    pub(in crate::core) fn parking_causes_report(
-        &self,
-        parked_for: &DeviceName,
-        accepted: &EnqueueOutcome,
-    ) -> bool {
-        *accepted == EnqueueOutcome::Expired || !self.is_gateway_name(parked_for)
-    }
-
-    fn report_accepted(
-        &mut self,
-        accepted: &EnqueueOutcome,
-        reporter: Option<QMgrName>,
-        message: &DeviceMessage,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) {
-        if let Some((kind, md, data)) = report_on_arrival(accepted, message, turn) {
-            let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-            self.queue_manager.report_on_behalf(now, reporter, kind, (&md, &data), commit, batch);
-        }
-    }
-
-    /// Delivers a message addressed to the gateway itself: to a device if the queue is a reply token, and
-    /// otherwise to a local queue of the embedded queue manager. Remote queues are refused, because the
-    /// message could loop back here forever.
-    fn deliver_to_gateway_queue(
-        &mut self,
-        message: &DeviceMessage,
-        unit: UnitId,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) -> Result<Disposition, Refusal> {
-        let refused =
-            |reason| Refusal::from_reason(reason, "a queue of the gateway", RefusalSource::Destination);
-        if let Some((device, queue)) = self.tokens.find(&message.queue) {
-            let message = DeviceMessage { queue, ..message.clone() };
-            return self.deliver_to_device(&device, &message, unit, commit, turn);
-        }
-        let route = self.queue_manager.explain_route(message.queue, QMgrName::BLANK);
-        match route.outcome {
-            RouteOutcome::Local { .. } => {}
-            RouteOutcome::Refused(reason) => return Err(refused(reason)),
-            _ => return Err(refused(Reason::UNKNOWN_OBJECT_NAME)),
-        }
-        let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else {
-            self.report_accepted(&EnqueueOutcome::Expired, None, message, commit, turn);
-            return Ok(Disposition::Discarded);
-        };
-        self.queue_manager
-            .may_put_for(md.user_identifier, message.queue, QMgrName::BLANK)
-            .map_err(refused)?;
-        let put = TransactionalPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body };
-        let putter = gateway_put_identity(Rights::Device);
-        let (now, file) = (turn.qmgr_now(), message.file.clone());
-        self.queue_manager
-            .put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch)
-            .map_err(refused)
-            .map(|_| Disposition::Moved)
     }
 
     /// Commits a unit, and notifies the queue manager, the device store and the outbox.
@@ -408,7 +248,7 @@ impl Core {
     }
 
     /// Puts the exception report that a message requests, so that this transaction may discard the message.
-    fn report_before_discard(
+    pub(super) fn report_before_discard(
         &mut self,
         letter: &DeadLetter,
         reporter: Option<QMgrName>,
@@ -457,33 +297,6 @@ impl Core {
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
     }
-}
-
-/// The kind of a report, with the descriptor and data of its message. The descriptor has the remaining expiry.
-pub(super) type RequestedReport = (ReportKind, Mqmd, Bytes);
-
-/// Returns the report that a message requests on being stored, or on expiring before that.
-pub(super) fn report_on_arrival(
-    accepted: &EnqueueOutcome,
-    message: &DeviceMessage,
-    turn: &Turn,
-) -> Option<RequestedReport> {
-    let kind = match accepted {
-        EnqueueOutcome::Stored(_) => ReportKind::Arrival,
-        EnqueueOutcome::Expired => ReportKind::Expiration,
-    };
-    requested_report(kind, message, turn)
-}
-
-pub(super) fn requested_report(
-    kind: ReportKind,
-    message: &DeviceMessage,
-    turn: &Turn,
-) -> Option<RequestedReport> {
-    kind.is_wanted(&message.descriptor).then(|| {
-        let (md, data) = to_mq_even_if_expired(message, turn.now.wall_ms);
-        (kind, md, data)
-    })
 }
 
 /// Returns the identity for the gateway's own puts, which keep the originator's context.

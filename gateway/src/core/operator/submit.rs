@@ -8,10 +8,11 @@ use qmgr::{LockOwner, QueuePosition, Rights, RouteOutcome, TransactionalPut};
 use store::{BodyFile, Commit, Id, UnitId};
 use tokio::sync::oneshot;
 
+use crate::core::delivery::admit::Puts;
 use crate::core::delivery::dead_letter::keep_shared;
 use crate::core::delivery::transfer::{Refusal, gateway_put_identity};
 use crate::core::event_loop::{Core, Turn};
-use crate::core::{Delivery, LockedBody, RefusalSource, Transfer, is_cancel_queue};
+use crate::core::{Delivery, LockedBody, RefusalSource, Transfer};
 use crate::schema::Problem;
 use crate::settings::group_or_class_address;
 
@@ -146,7 +147,7 @@ impl Core {
 
     /// Predicts the result of [`Self::store_submission`].
     pub(crate) fn predict_submission(
-        &self,
+        &mut self,
         submission: &Submission,
         replaced: QueueEntry,
         turn: &Turn,
@@ -154,7 +155,7 @@ impl Core {
         self.check_removal(replaced, turn)?;
         match submission {
             Submission::Transfers(transfers) => {
-                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery))?;
+                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery, turn))?;
             }
             Submission::Put(put, _) => self.predict_put(put.queue, put.q_mgr, put.body.len())?,
             Submission::Nothing => {}
@@ -202,9 +203,9 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Refusal> {
         match submission {
-            Submission::Transfers(transfers) => {
-                transfers.iter().try_for_each(|transfer| self.deliver(transfer, unit, commit, turn).map(drop))
-            }
+            Submission::Transfers(transfers) => transfers
+                .iter()
+                .try_for_each(|transfer| self.deliver(transfer, unit, Puts::Local(commit), turn).map(drop)),
             Submission::Put(put, file) => {
                 keep_shared(&put.md, &put.body, &mut turn.batch);
                 let (now, queue, putter) = (turn.qmgr_now(), put.queue, gateway_put_identity(Rights::Admin));
@@ -222,26 +223,12 @@ impl Core {
         }
     }
 
-    fn predict_delivery(&self, delivery: &Delivery) -> Result<(), Refusal> {
-        let (device, message) = match delivery {
-            Delivery::Device { device, message } => (*device, message),
-            Delivery::Queue { message } if !is_cancel_queue(&message.queue) => {
-                match self.tokens.find(&message.queue) {
-                    Some((device, _)) => (device, message),
-                    None => return self.predict_put(message.queue, QMgrName::BLANK, message.payload.len()),
-                }
-            }
-            Delivery::Undeliverable { reason, detail } => {
-                return Err(Refusal::undeliverable(*reason, detail));
-            }
-            _ => return Ok(()),
-        };
-        self.area
-            .predict_accept(device, message)
-            .map_err(|error| Refusal::from_undelivered(&error, RefusalSource::Destination))
-    }
-
-    fn predict_put(&self, queue: QName, q_mgr: QMgrName, length: usize) -> Result<(), Refusal> {
+    pub(in crate::core) fn predict_put(
+        &self,
+        queue: QName,
+        q_mgr: QMgrName,
+        length: usize,
+    ) -> Result<(), Refusal> {
         let outcome = match self.queue_manager.explain_route(queue, q_mgr).outcome {
             RouteOutcome::Local { queue } | RouteOutcome::Remote { transmission_queue: queue, .. } => {
                 self.queue_manager.predict_put(queue, length)

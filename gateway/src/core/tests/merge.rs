@@ -245,7 +245,7 @@ fn every_kind_of_owner_is_merged_by_name() {
     lost.send("DEV1", "three");
     lost.put_in_outbox("put");
     lost.write("parked", |core, message, unit, turn| {
-        core.park(&device("UNKNOWN"), &message, "", unit, turn).unwrap();
+        core.area.park(turn.mqe_now(), &device("UNKNOWN"), &message, unit, &mut turn.batch).unwrap();
     });
     lost.put("ORDERS%DEV1", "waiting");
     let token = reply_token(&device("DEV1"), &QName::new("REPLY").unwrap());

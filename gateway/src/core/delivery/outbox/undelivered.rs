@@ -9,6 +9,7 @@
 //! ```
 
 use mq_wire::{Feedback, Mqmd, QMgrName, QName, Reason, ReportOptions};
+use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, report_message};
@@ -172,9 +173,10 @@ impl Core {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let gateway_name = self.context.primary_name();
         let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
-        self.park(&gateway_name, &message, detail, unit, turn)
-            .map(|_| LocalOutcome::Parked)
-            .map_err(|refusal| refusal.reason)
+        self.store_for_device(gateway_name, &message, Intake::Park, unit, turn)
+            .map_err(|error| error.reason())?;
+        self.process.last_park_reason = Some(detail.to_owned());
+        Ok(LocalOutcome::Parked)
     }
 
     /// Puts the exception report that the originator requests, locally or through the outbox, depending on
