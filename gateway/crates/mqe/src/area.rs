@@ -93,7 +93,7 @@ pub struct Area {
 impl Area {
     /// Lends the sessions the parts that their requests act on.
     fn exchange(&mut self) -> Exchange<'_> {
-        let Self { settings, registry, messages, moves, sessions, notices, .. } = self;
-        Exchange { settings, registry, messages, moves, sessions, notices }
+        let Self { settings, registry, messages, groups, moves, sessions, notices, .. } = self;
+        Exchange { settings, registry, messages, groups, moves, sessions, notices }
     }
 }

@@ -25,6 +25,7 @@ mod memory;
 mod misbehaving;
 mod moving;
 mod offload;
+mod order;
 mod pair;
 mod parts;
 mod pending_reports;

@@ -4,14 +4,16 @@
 //! latter are stored.
 
 mod copying;
+mod early;
 mod members;
+mod schedule;
 mod select;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mq_wire::UserId;
-use store::{Commit, DiskSpace};
+use store::{Commit, DiskSpace, Id};
 
 use crate::DeviceName;
 use crate::area::common::{
@@ -20,8 +22,9 @@ use crate::area::common::{
 use crate::area::registry::{Recipient, Registry};
 pub use copying::CopyDecision;
 pub(crate) use copying::CopyStep;
-use copying::Progress;
+use early::EarlyCopies;
 use members::AddedMembers;
+use schedule::Progress;
 pub use select::{GroupView, MemberPage};
 
 /// The configuration of all groups.
@@ -69,8 +72,11 @@ pub(crate) struct Groups {
     rules: GroupRules,
     added: BTreeMap<DeviceName, AddedMembers>,
     pub(crate) refuses_imports: bool,
-    /// The groups that may have messages, each with the progress of the one being copied.
-    copying: BTreeMap<DeviceNumber, Option<Progress>>,
+    /// The groups that may have queued messages.
+    active: BTreeSet<DeviceNumber>,
+    /// The messages whose copying has begun.
+    copying: BTreeMap<Id, Progress>,
+    early: EarlyCopies,
 }
 
 impl Groups {
@@ -80,7 +86,9 @@ impl Groups {
             rules: GroupRules::default(),
             added: BTreeMap::new(),
             refuses_imports: false,
+            active: BTreeSet::new(),
             copying: BTreeMap::new(),
+            early: EarlyCopies::default(),
         }
     }
 
@@ -154,7 +162,7 @@ impl Groups {
                     errors.extend(pattern.map(|pattern| GroupError::MatchesPattern { device, pattern }));
                 }
                 Ok(found) if is_member && disk_space == DiskSpace::Short => {
-                    errors.push(OnboardError::NoRoom { device: found.name }.into())
+                    errors.push(OnboardError::NoRoom { device: found.name }.into());
                 }
                 Ok(found) => numbers.push(found.number),
             }
@@ -174,8 +182,10 @@ impl Groups {
         is_member: bool,
         commit: &mut Commit,
     ) {
-        let copying = registry.find(&group).and_then(|found| self.message_being_copied(found.number));
-        self.change(group, |added| added.set(&group, numbers, is_member, copying, commit));
+        let copying = Vec::from_iter(
+            registry.find(&group).into_iter().flat_map(|found| self.being_copied(found.number)),
+        );
+        self.change(group, |added| added.set(&group, numbers, is_member, &copying, commit));
     }
 
     pub(crate) fn leave_all(&mut self, registry: &Registry, number: DeviceNumber, commit: &mut Commit) {

@@ -16,6 +16,7 @@ mod history;
 mod limits;
 mod mailbox;
 mod offload;
+mod order;
 mod outcome;
 mod park;
 mod purge;

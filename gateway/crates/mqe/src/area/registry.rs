@@ -235,7 +235,7 @@ impl Registry {
         match prefix {
             keys::PASSWORD => _ = self.passwords.insert(number, Password::from_stored(value)?),
             keys::PREVIOUS_TOKEN => {
-                _ = self.previous_tokens.insert(number, TokenDigest(value.try_into().ok()?))
+                _ = self.previous_tokens.insert(number, TokenDigest(value.try_into().ok()?));
             }
             _ => _ = self.bound_ids.insert(number, keys::decode_id(value)?),
         }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use store::{Commit, Id};
 
 use crate::area::common::{AreaEffect, AreaSettings, DeviceNumber, Notices, RecoverError, Table, keys};
+use crate::area::groups::Groups;
 use crate::area::messages::Messages;
 use crate::area::moves::Moves;
 use crate::area::registry::Registry;
@@ -53,6 +54,7 @@ pub(crate) struct Exchange<'a> {
     pub(crate) settings: &'a AreaSettings,
     pub(crate) registry: &'a mut Registry,
     pub(crate) messages: &'a mut Messages,
+    pub(crate) groups: &'a mut Groups,
     pub(crate) moves: &'a mut Moves,
     pub(crate) sessions: &'a mut Sessions,
     pub(crate) notices: &'a mut Notices,

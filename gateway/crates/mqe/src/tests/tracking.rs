@@ -61,7 +61,7 @@ impl Pair {
     }
 }
 
-fn fleet_with(policy: Policy, count: usize) -> Pair {
+pub(super) fn fleet_with(policy: Policy, count: usize) -> Pair {
     let mut pair = Pair::with_policy(policy).with_offloading();
     pair.track(|_| {});
     pair.turn(|area, _, batch, _| (0..count).for_each(|at| area.add_device(device_name(at), batch).unwrap()));
@@ -73,7 +73,7 @@ fn fleet(count: usize) -> Pair {
     fleet_with(Policy::default(), count)
 }
 
-fn all() -> DeviceName {
+pub(super) fn all() -> DeviceName {
     DeviceName::of_class("all").unwrap()
 }
 

@@ -7,7 +7,9 @@
 //! | `dA` number | digest of the previous token, during a rotation |
 //! | `dp` number | format version, and the hash of an imported password as text |
 //! | `dB` number | fan-out: id of the message being copied, first device number that gets no copy, copies made, last name served |
-//! | `dF` chunk address | a bit for each of 64 devices that was added to the group; optionally the id of a message, and the bits when its copying began |
+//! | `dc` number id | the same, for a further message to that group, which has overtaken one with its priority |
+//! | `db` number id | the device has had its turn in the copying of this group message, ahead of the cursor |
+//! | `dF` chunk address | a bit for each of 64 devices that was added to the group; for each message that is being copied, optionally its id and the bits when that began |
 //! | `dH` number id | release count of the message; optionally its count of received but unsettled deliveries, and 1 if the last release was made online |
 //! | `dM` number | delivery mark: time, then pairs of priority and order key; priority 255 marks an id below the mark that was never sent |
 //! | `dS` id | arrival time of the messages from this id on |
@@ -26,7 +28,7 @@
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
 //! | `dZ` number serial | correlation data of one of the device's requests, or a tagged entry with its Response Topic or the further subscriptions |
 //! | `dY` number session | will: a PUT frame without its length prefix, with the delay as its request id |
-//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key |
+//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key; the priority, while it is being copied |
 //! | `dJ` id position | up to 16 of its copies: the first message id, then each copy's device number, length, and state with flags |
 //! | `dj` MsgId | request for a summary or, with the control message's MsgId appended, a cancellation: last record covered, envelope to reply to |
 //! | `di` | records and cancellations of a prepared unit, whose commit removes the key |
@@ -46,6 +48,8 @@ pub(crate) const DEVICE: &[u8] = b"dD";
 pub(crate) const PREVIOUS_TOKEN: &[u8] = b"dA";
 pub(crate) const PASSWORD: &[u8] = b"dp";
 pub(crate) const FAN_OUT: &[u8] = b"dB";
+pub(crate) const FURTHER_FAN_OUT: &[u8] = b"dc";
+pub(crate) const EARLY_COPY: &[u8] = b"db";
 pub(crate) const GROUP_MEMBERS: &[u8] = b"dF";
 pub(crate) const RELEASES: &[u8] = b"dH";
 pub(crate) const MARK: &[u8] = b"dM";
@@ -86,6 +90,14 @@ pub(crate) fn password(number: DeviceNumber) -> Vec<u8> {
 
 pub(crate) fn fan_out(number: DeviceNumber) -> Vec<u8> {
     [FAN_OUT, &number.to_be_bytes()].concat()
+}
+
+pub(crate) fn further_fan_out(number: DeviceNumber, id: Id) -> Vec<u8> {
+    [FURTHER_FAN_OUT, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
+}
+
+pub(crate) fn early_copy(number: DeviceNumber, id: Id) -> Vec<u8> {
+    [EARLY_COPY, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
 }
 
 pub(crate) fn group_members(chunk: u32, group: &DeviceName) -> Vec<u8> {

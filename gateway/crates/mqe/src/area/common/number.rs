@@ -19,6 +19,8 @@ impl DeviceNumber {
     /// The number that no device has.
     pub(crate) const NONE: Self = Self(0);
 
+    pub(crate) const ALL: RangeInclusive<Self> = Self(0)..=Self(u32::MAX);
+
     pub(crate) fn of_owner(owner: OwnerId) -> Option<Self> {
         device_of_owner(owner).map(Self)
     }

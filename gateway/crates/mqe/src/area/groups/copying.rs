@@ -3,21 +3,21 @@
 //! The original is accepted like any other message, into the queue of the group's address. A source therefore transfers one
 //! message, however large the group is.
 //!
-//! The oldest original of all groups then becomes a pending action ([`PendingReport::Copies`]). The caller
+//! In its turn, an original becomes a pending action ([`PendingReport::Copies`]). The caller
 //! reads it and calls `Area::fan_out` until all copies are made. Each step commits its copies in one unit
 //! with the name of the last member served, so that a crash neither skips a member nor gives it two copies.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::BufMut;
 use mq_wire::{QName, Reason};
 use store::{Batch, Id, UnitId};
 
 use super::Groups;
-use crate::area::common::{DeviceNumber, Notices, PendingReport, keys};
+use super::schedule::CopyingState;
+use crate::area::common::{DeviceNumber, Notices, PendingReport};
 use crate::area::messages::{Messages, Outcome, Route, TraceEventKind, Transaction};
 use crate::area::registry::{Recipient, Registry};
-use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
 
 /// The maximum number of copies in one step.
@@ -30,41 +30,10 @@ const SHORT_STEP_INTERVAL: Duration = Duration::from_millis(1);
 const CHECKED_BYTES_PER_COPY: usize = 32 << 10;
 /// The number of bytes written at which a step stops, not counting the first copy.
 const STEP_BYTES_MAX: usize = 1 << 20;
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Progress {
-    id: Id,
-    /// The first device number assigned after the copying began. Devices from this number on get no copy.
-    first_excluded: DeviceNumber,
-    copies: u32,
-    last: Option<DeviceName>,
-    /// Whether the last step stopped at a limit. This is not stored.
-    waits_for_space: bool,
-}
-
-impl Progress {
-    fn to_bytes(self) -> Vec<u8> {
-        let mut out = Vec::new();
-        out.put_u64(self.id.as_u64());
-        out.put_u32(self.first_excluded.0);
-        out.put_u32(self.copies);
-        out.extend(self.last.iter().flat_map(DeviceName::trimmed));
-        out
-    }
-
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        const WHAT: &str = "fan-out";
-        let mut cursor = Cursor::new(bytes);
-        let id = Id::from_u64(cursor.u64(WHAT).ok()?);
-        let first_excluded = DeviceNumber(cursor.u32(WHAT).ok()?);
-        let copies = cursor.u32(WHAT).ok()?;
-        let last = match &bytes[cursor.position()..] {
-            [] => None,
-            name => Some(DeviceName::from_stored(name)?),
-        };
-        Some(Self { id, first_excluded, copies, last, waits_for_space: false })
-    }
-}
+/// The share of a full disk's reserve that early copies may use, because the messages behind them could not drain otherwise.
+const RESERVE_BYTES_MAX: usize = 4 << 20;
+/// The retry delay for an early copy that lacks space.
+const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// The caller's decision about the copy for one member.
 #[doc(hidden)]
@@ -111,37 +80,6 @@ enum Pause {
 }
 
 impl Groups {
-    /// Records that a group may have messages.
-    pub(crate) fn on_message(&mut self, group: DeviceNumber) {
-        self.copying.entry(group).or_default();
-    }
-
-    pub(crate) fn recover_progress(&mut self, group: DeviceNumber, value: &[u8]) -> Option<()> {
-        self.copying.insert(group, Some(Progress::from_bytes(value)?));
-        Some(())
-    }
-
-    /// Forgets the copying of originals that a salvaged store has lost.
-    pub(crate) fn finish_recovery(&mut self, registry: &Registry, messages: &Messages) {
-        for group in &registry.census().groups {
-            self.copying
-                .entry(*group)
-                .or_default()
-                .take_if(|progress| !messages.reports().contains(progress.id));
-        }
-    }
-
-    pub(crate) fn message_being_copied(&self, group: DeviceNumber) -> Option<Id> {
-        Some(self.copying.get(&group)?.as_ref()?.id)
-    }
-
-    /// Returns the groups whose copying waits, with the number of copies made so far.
-    pub(crate) fn blocked(&self, messages: &Messages) -> impl Iterator<Item = (DeviceNumber, u32)> {
-        let copying = self.copying.iter().filter_map(|(group, progress)| Some((*group, progress.as_ref()?)));
-        let blocked = copying.filter(|(_, progress)| messages.reports().is_delayed(progress.id));
-        blocked.map(|(group, progress)| (group, progress.copies))
-    }
-
     /// Returns up to `max` members that the next steps of a message will serve, unless the group changes first.
     pub(crate) fn next_recipients(
         &self,
@@ -150,58 +88,79 @@ impl Groups {
         address: &DeviceName,
         max: usize,
     ) -> Vec<DeviceName> {
-        let Some(progress) = self.copying.values().flatten().find(|progress| progress.id == id) else {
+        let early =
+            self.early.requested(id).filter_map(|number| registry.get(number)).map(|device| device.name);
+        let mut names = Vec::from_iter(early.take(max));
+        if let (Some(progress), Some(group)) = (self.copying.get(&id), self.get(address)) {
+            let page = group.members(registry, Some(id), progress.last, max).members;
+            let is_due = |number| number < progress.first_excluded && !self.early.is_served(id, number);
+            names.extend(
+                page.into_iter().filter(|(_, number)| is_due(DeviceNumber(*number))).map(|(name, _)| name),
+            );
+        }
+        let mut seen = BTreeSet::new();
+        names.into_iter().filter(|name| seen.insert(*name)).take(max).collect()
+    }
+
+    /// Makes the next copies of a message: first the early ones, and then those at the cursor. Returns the devices that have
+    /// waited for this.
+    pub(crate) fn copy(&mut self, mut step: CopyStep<'_>) -> Vec<DeviceNumber> {
+        let original = step.original;
+        let Some(group) = step.registry.find(&step.address).map(|group| group.number) else {
             return Vec::new();
         };
-        let page = self.get(address).map(|group| group.members(registry, Some(id), progress.last, max));
-        let members = page.unwrap_or_default().members.into_iter();
-        members
-            .filter(|(_, number)| DeviceNumber(*number) < progress.first_excluded)
-            .map(|(name, _)| name)
-            .collect()
-    }
-
-    /// Returns the group with the oldest message, unless one is being copied. Messages are copied one at a
-    /// time, so that a member of several groups gets them in order.
-    pub(crate) fn next_to_begin(&self, messages: &Messages) -> Option<DeviceNumber> {
-        // Any other delay means that the original is unreadable, which must not block the other groups.
-        let is_active =
-            |progress: &Progress| progress.waits_for_space || !messages.reports().is_delayed(progress.id);
-        if self.copying.values().flatten().any(is_active) {
-            return None;
+        let released = self.copy_early(group, &mut step);
+        let is_overtaken = self.current(step.messages).is_some_and(|(current, _)| current != original);
+        match self.copying.get_mut(&original) {
+            // Its pending action stays with the caller, until `request_step` makes it due again.
+            Some(progress) if is_overtaken && !progress.is_unreadable(original, step.messages) => {
+                progress.state = CopyingState::Interrupted;
+                step.messages.restart_back_off(original);
+            }
+            Some(_) => self.copy_in_turn(step),
+            None => {}
         }
-        let idle = self.copying.iter().filter(|(_, progress)| progress.is_none());
-        let oldest = idle.filter_map(|(group, _)| Some((messages.mailbox(*group).queue.first_id()?, *group)));
-        oldest.min().map(|(_, group)| group)
+        released
     }
 
-    /// Begins the copying of the next message, if it is its turn.
-    pub(crate) fn begin_next(&mut self, registry: &Registry, messages: &mut Messages, batch: &mut Batch) {
-        // Forget idle groups, because every turn visits the others.
-        self.copying
-            .retain(|group, progress| progress.is_some() || messages.mailbox(*group).message_count() > 0);
-        let Some(group) = self.next_to_begin(messages) else { return };
-        let Some(id) = messages.mailbox(group).queue.first_id() else { return };
-        let mut tx = Transaction::default();
-        messages.finish_id(&registry[group], id, Outcome::Copying, &mut tx);
-        let progress = Progress {
-            id,
-            first_excluded: registry.next_number(),
-            copies: 0,
-            last: None,
-            waits_for_space: false,
-        };
-        tx.set(keys::fan_out(group), progress.to_bytes());
-        self.copying.insert(group, Some(progress));
-        messages.commit(tx, batch);
+    fn copy_early(&mut self, group: DeviceNumber, step: &mut CopyStep<'_>) -> Vec<DeviceNumber> {
+        let CopyStep { now, original, registry, .. } = *step;
+        let is_pending = self.is_pending(original, step.messages);
+        let is_low_on_disk = step.messages.is_low_on_disk();
+        if !is_low_on_disk {
+            self.early.reserve_bytes = 0;
+        }
+        let mut done = Vec::new();
+        let mut delay = Duration::ZERO;
+        for number in Vec::from_iter(self.early.requested(original).take(STEP_COPIES_MAX)) {
+            let is_owed = |member: &&Recipient| {
+                is_pending
+                    && !self.early.is_served(original, number)
+                    && self.owes_copy(registry, group, original, member)
+            };
+            if let Some(member) = registry.get(number).filter(is_owed) {
+                let before = step.batch.bytes();
+                let served = if self.early.reserve_bytes < RESERVE_BYTES_MAX {
+                    step.serve(member, true)
+                } else {
+                    Err(Pause::ForSpace)
+                };
+                if let Err(pause) = served {
+                    delay = delay.max(if let Pause::For(delay) = pause { delay } else { SPACE_RETRY });
+                    continue;
+                }
+                self.early.reserve_bytes += if is_low_on_disk { step.batch.bytes() - before } else { 0 };
+                self.early.set_served(original, number, step.tx);
+            }
+            done.push(number);
+        }
+        self.early.end_step(original, &done, now.instant + delay);
+        done
     }
 
-    /// Makes the next copies of a message. Returns `false` if it is not being copied.
-    pub(crate) fn copy(&mut self, mut step: CopyStep<'_>) -> bool {
+    fn copy_in_turn(&mut self, mut step: CopyStep<'_>) {
         let CopyStep { now, original, address, registry, .. } = step;
-        let Some(number) = registry.find(&address).map(|group| group.number) else { return false };
-        let progress = self.copying.get(&number).copied().flatten();
-        let Some(mut progress) = progress.filter(|progress| progress.id == original) else { return false };
+        let Some(mut progress) = self.copying.remove(&original) else { return };
         let short_step =
             (step.message.payload.len() / CHECKED_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
         let max = if step.is_busy { short_step } else { STEP_COPIES_MAX };
@@ -211,8 +170,10 @@ impl Groups {
         let page = page.unwrap_or_default();
         let served = page.members.into_iter().try_for_each(|(name, member)| {
             let member = &registry[DeviceNumber(member)];
-            if member.number < progress.first_excluded && !member.is_retiring() {
-                step.serve(member)?;
+            if self.early.forget_served(original, member.number..=member.number, step.tx) {
+                progress.copies += 1;
+            } else if member.number < progress.first_excluded && !member.is_retiring() {
+                step.serve(member, false)?;
                 progress.copies += 1;
             }
             progress.last = Some(name);
@@ -224,28 +185,30 @@ impl Groups {
             pause = Some(step.short_pause());
         }
         let CopyStep { tx, messages, bytes, .. } = step;
-        progress.waits_for_space = matches!(pause, Some(Pause::ForSpace));
-        self.copying.insert(number, pause.as_ref().map(|_| progress));
         match pause {
             Some(Pause::For(delay)) => {
-                messages.renew_report(original, PendingReport::Copies, now.instant + delay, tx)
+                progress.state = CopyingState::Running;
+                messages.renew_report(original, PendingReport::Copies, now.instant + delay, tx);
             }
             Some(Pause::ForSpace) => {
+                progress.state = CopyingState::WaitingForSpace;
                 if bytes.is_some() {
                     messages.restart_back_off(original);
                 }
                 messages.report_failed(original, now.instant);
             }
             None => {
-                tx.remove(keys::fan_out(number));
-                // Forget the former members.
-                self.change(address, |added| added.remove_empty_chunks(&address, tx));
-                messages.end_copying(number, original, progress.copies > 0 && group_exists, tx);
-                return true;
+                tx.remove(progress.key);
+                if self.being_copied(progress.group).next().is_none() {
+                    self.change(address, |added| added.remove_empty_chunks(&address, tx));
+                }
+                let has_copies =
+                    self.early.forget_served(original, DeviceNumber::ALL, tx) || progress.copies > 0;
+                return messages.end_copying(progress.group, original, has_copies && group_exists, tx);
             }
         }
-        tx.set(keys::fan_out(number), progress.to_bytes());
-        true
+        progress.save(original, tx);
+        self.copying.insert(original, progress);
     }
 }
 
@@ -255,7 +218,7 @@ impl CopyStep<'_> {
     }
 
     /// Decides about the copy for one member, and writes it.
-    fn serve(&mut self, member: &Recipient) -> Result<(), Pause> {
+    fn serve(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
@@ -265,9 +228,10 @@ impl CopyStep<'_> {
             return Ok(());
         }
         let mut copy = copy_for_device(self.message, &self.address, &member.name);
+        let route = Route::Copy { original: self.original, is_early };
         match (self.prepare)(&member.name, &mut copy) {
-            CopyDecision::Store => self.write(member, &copy, None),
-            CopyDecision::Refuse(reason) => self.write(member, &copy, Some(reason)),
+            CopyDecision::Store => self.write(member, &copy, route, None),
+            CopyDecision::Refuse(reason) => self.write(member, &copy, route, Some(reason)),
             CopyDecision::Skip => {
                 self.messages.note_unstored(
                     member.number,
@@ -288,11 +252,14 @@ impl CopyStep<'_> {
         &mut self,
         member: &Recipient,
         copy: &DeviceMessage,
+        route: Route,
         mut refusal: Option<Reason>,
     ) -> Result<(), Pause> {
-        let Self { now, original, unit, registry, .. } = *self;
-        let route = Route::Copy(original);
-        let checked = self.messages.check_message(member.name, copy);
+        let Self { now, unit, registry, .. } = *self;
+        let checked = match route {
+            Route::Copy { is_early: true, .. } => self.messages.check_content(member.name, copy),
+            _ => self.messages.check_message(member.name, copy),
+        };
         let plan = match checked.and_then(|envelope| {
             self.messages.plan(now, (registry, member), (copy, envelope), route, Some(unit))
         }) {

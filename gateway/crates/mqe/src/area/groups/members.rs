@@ -20,28 +20,29 @@ pub(super) struct AddedMembers {
     count: u64,
 }
 
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default)]
 struct Chunk {
     bits: u64,
-    /// A message, and the bits when its copying began.
-    snapshot: Option<(Id, u64)>,
+    /// Messages, each with the bits when its copying began.
+    snapshots: Box<[(Id, u64)]>,
 }
 
 impl Chunk {
     /// Returns the recipients of the message that is being copied, or without one, the current members.
-    fn bits_for(self, copying: Option<Id>) -> u64 {
-        self.snapshot.filter(|(id, _)| Some(*id) == copying).map_or(self.bits, |(_, bits)| bits)
+    fn bits_for(&self, copying: Option<Id>) -> u64 {
+        self.snapshots.iter().find(|(id, _)| Some(*id) == copying).map_or(self.bits, |(_, bits)| *bits)
     }
 
-    fn to_bytes(self) -> Vec<u8> {
-        let snapshot = self.snapshot.into_iter().flat_map(|(id, bits)| [id.as_u64(), bits]);
-        [self.bits].into_iter().chain(snapshot).flat_map(u64::to_be_bytes).collect()
+    fn to_bytes(&self) -> Vec<u8> {
+        let snapshots = self.snapshots.iter().flat_map(|(id, bits)| [id.as_u64(), *bits]);
+        [self.bits].into_iter().chain(snapshots).flat_map(u64::to_be_bytes).collect()
     }
 
     fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
         let bits = bytes.try_get_u64().ok()?;
-        let snapshot = (bytes.len() == 16).then(|| (Id::from_u64(bytes.get_u64()), bytes.get_u64()));
-        bytes.is_empty().then_some(Self { bits, snapshot })
+        let snapshots =
+            (0..bytes.len() / 16).map(|_| (Id::from_u64(bytes.get_u64()), bytes.get_u64())).collect();
+        bytes.is_empty().then_some(Self { bits, snapshots })
     }
 }
 
@@ -68,13 +69,13 @@ impl AddedMembers {
         })
     }
 
-    /// Adds or removes devices. `copying` is the message to this group that is being copied.
+    /// Adds or removes devices. `copying` has the messages to this group that are being copied.
     pub(super) fn set(
         &mut self,
         group: &DeviceName,
         numbers: &[DeviceNumber],
         is_member: bool,
-        copying: Option<Id>,
+        copying: &[Id],
         commit: &mut Commit,
     ) {
         let mut masks = BTreeMap::<u32, u64>::new();
@@ -83,21 +84,27 @@ impl AddedMembers {
             let old = self.chunks.remove(&index).unwrap_or_default();
             self.count -= u64::from(old.bits.count_ones());
             let bits = if is_member { old.bits | mask } else { old.bits & !mask };
-            if bits == 0 && copying.is_none() {
+            if bits == 0 && copying.is_empty() {
                 commit.remove(keys::group_members(index, group));
             } else {
-                let chunk = Chunk { bits, snapshot: copying.map(|id| (id, old.bits_for(copying))) };
+                let chunk = Chunk {
+                    bits,
+                    snapshots: copying.iter().map(|id| (*id, old.bits_for(Some(*id)))).collect(),
+                };
                 commit.set(keys::group_members(index, group), chunk.to_bytes());
                 self.insert(index, chunk);
             }
         }
     }
 
-    /// Removes the chunks that were kept only for a message whose copying has ended.
+    /// Removes what was kept only for the messages that were being copied.
     pub(super) fn remove_empty_chunks(&mut self, group: &DeviceName, commit: &mut Commit) {
         self.chunks.retain(|index, chunk| {
             if chunk.bits == 0 {
                 commit.remove(keys::group_members(*index, group));
+            } else if std::mem::take(&mut chunk.snapshots).len() > 1 {
+                // An older version reads at most one.
+                commit.set(keys::group_members(*index, group), chunk.to_bytes());
             }
             chunk.bits != 0
         });

@@ -9,9 +9,10 @@ use super::Messages;
 use super::counters::Counter;
 use super::history::TraceEventKind;
 use super::limits::Room;
+use super::order::UNKNOWN_PRIORITY;
 use super::outcome::Outcome;
 use super::queue::{Entry, LENGTH_MAX};
-use super::tracking::{NewRecord, ignored_request};
+use super::tracking::{CopyRules, NewRecord, ignored_request};
 use super::transaction::Transaction;
 use crate::area::common::{DeviceNumber, EnqueueError, NonPersistent, Notices};
 use crate::area::registry::{Recipient, Registry};
@@ -29,8 +30,8 @@ pub(crate) const REPORTS_TAG: u64 = 1;
 pub(crate) enum Route {
     /// From a source, a device or an operator.
     New,
-    /// A member's copy of the group message with this id.
-    Copy(Id),
+    /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it.
+    Copy { original: Id, is_early: bool },
     /// From the previous gateway of a device that has moved here.
     Forwarded,
     /// With a device that is moving here.
@@ -74,7 +75,7 @@ impl Plan<'_> {
     /// Returns the number of bytes that the message shares with one that is stored.
     pub(super) fn shared_bytes(&self) -> u64 {
         let body = self.message.payload.len();
-        if matches!(self.route, Route::Copy(_)) && body >= SHARED_BYTES_MIN { body as u64 } else { 0 }
+        if matches!(self.route, Route::Copy { .. }) && body >= SHARED_BYTES_MIN { body as u64 } else { 0 }
     }
 }
 
@@ -89,6 +90,15 @@ impl Messages {
             // Check this first, because a permanent refusal needs disk space for its dead letter.
             return Err(EnqueueError::NoRoom { device });
         }
+        self.check_content(device, message)
+    }
+
+    /// Like [`Self::check_message`], whatever the disk space.
+    pub(crate) fn check_content(
+        &self,
+        device: DeviceName,
+        message: &DeviceMessage,
+    ) -> Result<Bytes, EnqueueError> {
         if message.queue.is_blank() || !message.queue.is_valid() {
             let name = message.queue.to_string();
             return Err(EnqueueError::BadQueueName { device, name });
@@ -189,7 +199,7 @@ impl Messages {
                     notices.add_mistake(mistake);
                 }
             }
-            Route::Copy(_) => {}
+            Route::Copy { .. } => {}
             // The other store may have had one body for many devices, and counted it once.
             Route::Forwarded | Route::Moved | Route::Merged => batch.deduplicate_next(),
         }
@@ -199,9 +209,15 @@ impl Messages {
         if let Some(record) = plan.record {
             self.tracking.stage_record(to.number, &entry, record, unit);
         }
-        if let Route::Copy(original) = plan.route {
+        if let Route::Copy { original, .. } = plan.route {
             let replaces = plan.refusal.is_none() && !entry.is_expired(now.wall_ms);
-            self.add_copy(to, original, (entry.id, entry.length()), replaces, tx);
+            self.add_copy(
+                to,
+                original,
+                (entry.id, entry.length()),
+                CopyRules { replaces, is_new: false },
+                tx,
+            );
         }
         if let Some(reason) = plan.refusal
             && let Some(refused) = self.take_uncommitted(to, entry.id, unit)
@@ -243,6 +259,12 @@ impl Messages {
         self.arrivals.record(stored.id, now.wall_ms);
         let event = if to.is_parked() { TraceEventKind::Parked } else { TraceEventKind::Stored };
         self.history.record_first(to.number, stored.id, &message.descriptor.msg_id, event);
+        // An original is stored without its priority, so that an older version copies the originals in the order of arrival.
+        let priority = match plan.record {
+            _ if !to.is_group() => priority,
+            Some(_) => message.priority(),
+            None => UNKNOWN_PRIORITY,
+        };
         Entry::new(stored.id, stored.place, priority, plan.length() as u32, expiry_ms, persistent)
             .with_reports(reports)
     }

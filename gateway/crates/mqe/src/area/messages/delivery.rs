@@ -24,6 +24,8 @@ use crate::area::registry::Recipient;
 
 /// The maximum number of delivery marks removed in one step.
 const STEP_MAX: usize = 1_000;
+/// The maximum number of messages that a delivery mark lists as overtaken by copies of group messages.
+const UNSENT_MAX: usize = 256;
 
 impl Messages {
     /// Records that a device has a connection. Its responses wait for the latest change to any device, which also covers its
@@ -35,6 +37,7 @@ impl Messages {
     /// Records that a device's last connection has closed. The messages sent on it stay in doubt.
     pub(crate) fn on_disconnected(&mut self, number: DeviceNumber) {
         self.mailboxes[number].active().last_change = None;
+        self.mailboxes[number].queue.drop_ranks();
         self.residents.mark_recent(number);
         self.shrink_if_idle(number);
     }
@@ -50,6 +53,10 @@ impl Messages {
     ) -> Entry {
         let number = to.number;
         self.change_queue(number, |queue| queue.remove(entry.id));
+        if self.mailboxes[number].queue.first_id() < Some(entry.id) && self.rank(entry.id) < entry.id {
+            // Beyond this limit, a restart treats the overtaken messages as in doubt, which is safe.
+            self.mailboxes[number].except_passed(&entry, UNSENT_MAX);
+        }
         entry.count_delivery();
         self.history.record(number, entry.id, TraceEventKind::HandedOut);
         let time_left =
@@ -114,12 +121,8 @@ impl Messages {
         };
         self.restore_in_doubt(now, to, entry, since_ms);
         let mailbox = &mut self.mailboxes[to.number];
-        let mark = &mut mailbox.active.get_or_insert_default().delivery_mark;
-        let highest = mark.highest_by_priority.iter().find(|(priority, _)| *priority == entry.priority);
-        let passed = Id::from_u64(highest.map_or(0, |(_, highest)| highest + 1))..=id;
-        let unsent = mailbox.queue.first_entries_within(&passed, usize::MAX);
-        mark.unsent_ids
-            .extend(unsent.filter(|unsent| unsent.priority == entry.priority).map(|unsent| unsent.id));
+        mailbox.except_passed(&entry, usize::MAX);
+        let mark = &mut mailbox.active().delivery_mark;
         mark.raise(entry.priority, id);
         mark.last_delivery_ms = mark.last_delivery_ms.max(since_ms);
         tx.changes_of(to.number).mark = true;

@@ -75,8 +75,9 @@ impl Messages {
         outcome: Outcome,
         tx: &mut Transaction,
     ) -> usize {
-        let entries = self.change_queue(owner.number, |queue| {
-            Vec::from_iter(std::iter::from_fn(|| queue.pop_first()).take(max))
+        let entries = self.change_ranked(owner.number, |queue, rank_of| {
+            let pop = || queue.next(&[], rank_of, |_| false).and_then(|next| queue.remove(next.id));
+            Vec::from_iter(std::iter::from_fn(pop).take(max))
         });
         entries.iter().for_each(|entry| self.finish(Taken::new(owner, *entry), outcome, tx));
         entries.len()
@@ -137,10 +138,16 @@ impl Messages {
         number: DeviceNumber,
         change: impl FnOnce(&mut SubQueue) -> T,
     ) -> T {
+        let queue = &mut self.mailboxes[number].queue;
+        let before = queue.bytes();
+        let result = change(queue);
+        self.on_queue_changed(number, before);
+        result
+    }
+
+    pub(super) fn on_queue_changed(&mut self, number: DeviceNumber, bytes_before: u64) {
         let mailbox = &mut self.mailboxes[number];
-        self.residents.index_bytes -= mailbox.queue.bytes();
-        let result = change(&mut mailbox.queue);
-        self.residents.index_bytes += mailbox.queue.bytes();
+        self.residents.index_bytes = self.residents.index_bytes - bytes_before + mailbox.queue.bytes();
         // The sweep must still visit a device for its offloaded messages.
         if mailbox.sweep_due_s != NEVER
             && mailbox.queue.expiring_count() == 0
@@ -148,6 +155,5 @@ impl Messages {
         {
             self.expiry.reschedule(number, mailbox, None);
         }
-        result
     }
 }

@@ -108,11 +108,12 @@ impl Messages {
         let is_moving = to.is_held() && to.role() != Role::Away;
         let room = if is_moving { None } else { Some(self.find_own_room(now, to, plan, bytes)?) };
         let mut excluded = room.as_ref().map_or_else(Usage::default, |room| room.freed.total);
-        if matches!(plan.route, Route::Copy(_)) {
+        if matches!(plan.route, Route::Copy { .. }) {
             // The originals could otherwise use up the capacity that their own copies need.
             excluded = excluded.plus(self.totals.of(Category::Groups));
         }
-        if !self.may_exceed_total(plan) {
+        // The messages that wait for an early copy may be the ones that fill the gateway.
+        if !matches!(plan.route, Route::Copy { is_early: true, .. }) && !self.may_exceed_total(plan) {
             self.check_total_limits(bytes, plan.shared_bytes(), excluded)?;
         }
         Ok(room)
@@ -152,7 +153,7 @@ impl Messages {
     ) {
         match error {
             EnqueueError::Disabled { .. } => {
-                self.count_refusal(Some(to.number), Counter::RefusedDisabled, tx)
+                self.count_refusal(Some(to.number), Counter::RefusedDisabled, tx);
             }
             EnqueueError::NotInMemory { .. } => self.offloaded.request_load(to.number),
             EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } => {
@@ -190,7 +191,7 @@ impl Messages {
                 self.chores.displacing.insert(number);
                 break;
             }
-            let Some(entry) = self.change_queue(number, SubQueue::pop_lowest_priority) else { break };
+            let Some(entry) = self.change_ranked(number, SubQueue::pop_lowest_priority) else { break };
             self.finish(Taken::new(to, entry), Outcome::Displaced, &mut tx);
         }
         self.commit(tx, batch);

@@ -228,6 +228,16 @@ impl Mailbox {
         self.active.as_ref().is_some_and(|active| active.delivery_mark.covers(entry.priority, entry.id))
     }
 
+    /// Lists the waiting messages that the delivery mark would pass on its way to `entry` as never sent, up to `max` in all.
+    pub(super) fn except_passed(&mut self, entry: &Entry, max: usize) {
+        let mark = &mut self.active.get_or_insert_default().delivery_mark;
+        let highest = mark.highest_by_priority.iter().find(|(priority, _)| *priority == entry.priority);
+        let passed = Id::from_u64(highest.map_or(0, |(_, highest)| highest + 1))..=entry.id;
+        let unsent = self.queue.first_entries_within(&passed, max.saturating_sub(mark.unsent_ids.len()));
+        mark.unsent_ids
+            .extend(unsent.filter(|unsent| unsent.priority == entry.priority).map(|unsent| unsent.id));
+    }
+
     pub(crate) fn is_unused(&self) -> bool {
         self.message_count() == 0
             && self.bytes == 0

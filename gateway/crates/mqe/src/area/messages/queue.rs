@@ -1,7 +1,7 @@
 //! The index of a device's waiting messages, ordered by descending priority and then by id. It uses 24 bytes
 //! per message, 16 more for one that can expire, and no heap memory for an empty queue.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut};
@@ -19,7 +19,10 @@ pub(crate) const DELIVERIES_MAX: u8 = 7;
 /// bucket.
 const SINGLE_REMOVALS_MAX: usize = 8;
 
-/// The index entry of a stored message. Its id is also its order key.
+/// The number of new messages at which the ranks of a queue are dropped.
+const UNRANKED_MAX: usize = 100_000;
+
+/// The index entry of a stored message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) id: Id,
@@ -124,7 +127,22 @@ struct PriorityBuckets {
     lower: Option<Box<Vec<PriorityBucket>>>,
     /// The expiry times of the messages that have one, in id order.
     expiries: Option<Box<VecDeque<(Id, u64)>>>,
+    /// The order of the copies of group messages, once it has been needed.
+    ranks: Option<Box<Ranks>>,
 }
+
+/// The copies of group messages in a queue. A copy is ranked at the id of its original, which is lower than its own. Any
+/// other message is ranked at its own id.
+#[derive(Debug, Clone, Default)]
+struct Ranks {
+    /// The priority, rank and id of each copy. Some may have left the queue.
+    copies: BTreeSet<(u8, Id, Id)>,
+    /// The priority and id of the messages whose rank has not been looked up.
+    unranked: Vec<(u8, Id)>,
+}
+
+/// Returns the rank of a message. It is `None` if there are no copies.
+pub(crate) type RankOf<'a> = Option<&'a dyn Fn(Id) -> Id>;
 
 /// A device's queue of waiting messages.
 #[derive(Debug, Clone, Default)]
@@ -222,15 +240,20 @@ impl SubQueue {
     pub(super) fn insert_with_capacity(&mut self, entry: Entry, count: usize) {
         let Entry { id, expiry_ms, location, packed, priority } = entry;
         let lane = PriorityBucket { slots: VecDeque::new(), priority };
-        let lanes = self
-            .0
-            .get_or_insert_with(|| Box::new(PriorityBuckets { first: lane, lower: None, expiries: None }));
+        let lanes = self.0.get_or_insert_with(|| {
+            Box::new(PriorityBuckets { first: lane, lower: None, expiries: None, ranks: None })
+        });
         insert_in_order(
             &mut lanes.bucket_for(priority).slots,
             Slot { id, location, packed },
             count,
             |slot| slot.id,
         );
+        if let Some(ranks) = &mut lanes.ranks {
+            ranks.unranked.push((priority, id));
+        }
+        // The ranks are built again if nothing has asked for them in a long time.
+        lanes.ranks.take_if(|ranks| ranks.unranked.len() > UNRANKED_MAX);
         if expiry_ms != 0 {
             let expiries = lanes.expiries.get_or_insert_default();
             insert_in_order(expiries, (id, expiry_ms), 1, |(id, _)| *id);
@@ -243,17 +266,40 @@ impl SubQueue {
         first.slots.front().map(|slot| self.entry(first.priority, slot))
     }
 
-    /// Returns the next message to deliver. Within each priority, ids in `ahead` come first. Messages for
-    /// which `is_skipped` is true are skipped.
-    pub(crate) fn next(
-        &self,
+    /// Returns the next message to deliver. Within each priority, ids in `ahead` come first, and then the lowest rank.
+    /// Messages for which `is_skipped` is true are skipped.
+    pub(super) fn next(
+        &mut self,
         ahead: &[RangeInclusive<Id>],
+        rank_of: RankOf<'_>,
         is_skipped: impl Fn(Id) -> bool,
     ) -> Option<Entry> {
-        self.buckets().find_map(|lane| {
-            let mut slots = ahead.iter().flat_map(|ids| lane.slots_in_range(ids)).chain(&lane.slots);
-            slots.find(|slot| !is_skipped(slot.id)).map(|slot| self.entry(lane.priority, slot))
+        let is_skipped = |slot: &Slot| is_skipped(slot.id);
+        let lane = self.buckets().find(|lane| !lane.slots.iter().all(is_skipped))?;
+        let first_ahead =
+            ahead.iter().flat_map(|ids| lane.slots_in_range(ids)).find(|slot| !is_skipped(slot));
+        match first_ahead {
+            Some(slot) => Some(self.entry(lane.priority, slot)),
+            None => self.first_in(lane.priority, rank_of, is_skipped),
+        }
+    }
+
+    /// Returns the message with the lowest id of each priority, among those that are not skipped.
+    pub(crate) fn heads(&self, is_skipped: impl Fn(Id) -> bool) -> impl Iterator<Item = (u8, Id)> {
+        self.buckets().filter_map(move |lane| {
+            Some((lane.priority, lane.slots.iter().find(|slot| !is_skipped(slot.id))?.id))
         })
+    }
+
+    /// Returns some entries, among which are the `max` with the lowest ranks. One may appear twice.
+    pub(super) fn lowest_ranked(&mut self, max: usize, rank_of: RankOf<'_>) -> Vec<Entry> {
+        let mut entries =
+            Vec::from_iter(self.first_entries_within(&(Id::from_u64(0)..=Id::from_u64(u64::MAX)), max));
+        for priority in Vec::from_iter(self.buckets().map(|lane| lane.priority)) {
+            let copies = self.first_copies(priority, max, rank_of, |_| false);
+            entries.extend(copies.into_iter().filter_map(|(_, id)| self.find(id)));
+        }
+        entries
     }
 
     /// Returns the first `max` entries within `ids` for each priority.
@@ -283,12 +329,11 @@ impl SubQueue {
     }
 
     /// Removes the oldest message of the lowest priority, among those that were never sent.
-    pub(super) fn pop_lowest_priority(&mut self) -> Option<Entry> {
-        let first_unsent = |lane: &PriorityBucket| {
-            lane.slots.iter().find(|slot| slot.packed >> DELIVERIES_SHIFT == 0).map(|slot| slot.id)
-        };
-        let id = self.buckets().filter_map(first_unsent).last()?;
-        self.remove(id)
+    pub(super) fn pop_lowest_priority(&mut self, rank_of: RankOf<'_>) -> Option<Entry> {
+        let was_sent = |slot: &Slot| slot.packed >> DELIVERIES_SHIFT > 0;
+        let lowest = self.buckets().filter(|lane| !lane.slots.iter().all(was_sent)).last()?.priority;
+        let oldest = self.first_in(lowest, rank_of, was_sent)?;
+        self.remove(oldest.id)
     }
 
     /// Finds a message by id.
@@ -297,13 +342,9 @@ impl SubQueue {
     }
 
     /// Updates the location of a message, and returns whether it was found.
-    pub(super) fn set_location(&mut self, priority: u8, id: Id, location: Location) -> bool {
-        let lane = self.buckets_mut().find(|lane| lane.priority == priority);
-        let Some((lane, at)) = lane.and_then(|lane| lane.position(id).map(|at| (lane, at))) else {
-            return false;
-        };
-        lane.slots[at].location = location;
-        true
+    pub(super) fn set_location(&mut self, id: Id, location: Location) -> bool {
+        let slot = self.buckets_mut().find_map(|lane| lane.position(id).map(|at| &mut lane.slots[at]));
+        slot.map(|slot| slot.location = location).is_some()
     }
 
     pub(crate) fn remove(&mut self, id: Id) -> Option<Entry> {
@@ -365,12 +406,69 @@ impl SubQueue {
         self.buckets().flat_map(|lane| lane.slots.iter().map(|slot| self.entry(lane.priority, slot)))
     }
 
+    /// Frees the memory for the order of the copies.
+    pub(super) fn drop_ranks(&mut self) {
+        self.0.iter_mut().for_each(|lanes| lanes.ranks = None);
+    }
+
     /// Frees unused capacity.
     pub(super) fn shrink(&mut self) {
         self.buckets_mut().for_each(|lane| lane.slots.shrink_to_fit());
         if let Some(expiries) = self.0.as_deref_mut().and_then(|lanes| lanes.expiries.as_deref_mut()) {
             expiries.shrink_to_fit();
         }
+    }
+
+    /// Returns the first message of one priority in the order of the ranks.
+    fn first_in(
+        &mut self,
+        priority: u8,
+        rank_of: RankOf<'_>,
+        is_skipped: impl Fn(&Slot) -> bool,
+    ) -> Option<Entry> {
+        let lane = self.buckets().find(|lane| lane.priority == priority)?;
+        let oldest = lane.slots.iter().find(|slot| !is_skipped(slot))?.id;
+        let copy = self.first_copies(priority, 1, rank_of, is_skipped).pop();
+        self.find(copy.filter(|(rank, _)| *rank < oldest).map_or(oldest, |(_, id)| id))
+    }
+
+    /// Returns the rank and id of the first `max` copies of one priority. It may omit a copy that is alone in the queue.
+    fn first_copies(
+        &mut self,
+        priority: u8,
+        max: usize,
+        rank_of: RankOf<'_>,
+        is_skipped: impl Fn(&Slot) -> bool,
+    ) -> Vec<(Id, Id)> {
+        let is_single = self.len() == 1;
+        let (Some(rank_of), Some(lanes), false) = (rank_of, self.0.as_deref_mut(), is_single) else {
+            return Vec::new();
+        };
+        let mut ranks = lanes.ranks.take().unwrap_or_else(|| {
+            let unranked = self.iter().map(|entry| (entry.priority, entry.id)).collect();
+            Box::new(Ranks { unranked, ..Ranks::default() })
+        });
+        let ranked = ranks.unranked.drain(..).map(|(priority, id)| (priority, rank_of(id), id));
+        ranks.copies.extend(ranked.filter(|(_, rank, id)| rank < id));
+        let mut first = Vec::new();
+        let mut gone = Vec::new();
+        let lane = self.buckets().find(|lane| lane.priority == priority);
+        let copies = ranks.copies.range((priority, Id::from_u64(0), Id::from_u64(0))..);
+        for copy @ &(_, rank, id) in copies.take_while(|(other, ..)| *other == priority) {
+            match lane.and_then(|lane| lane.slots.get(lane.position(id)?)) {
+                None => gone.push(*copy),
+                Some(slot) if is_skipped(slot) => {}
+                Some(_) => first.push((rank, id)),
+            }
+            if first.len() == max {
+                break;
+            }
+        }
+        gone.iter().for_each(|copy| _ = ranks.copies.remove(copy));
+        if let Some(lanes) = &mut self.0 {
+            lanes.ranks = Some(ranks);
+        }
+        first
     }
 
     fn buckets(&self) -> impl Iterator<Item = &PriorityBucket> {

@@ -30,7 +30,7 @@ impl Messages {
             keys::IDENTITIES => self.identities = keys::decode_identities(value).map_err(unreadable)?,
             keys::ARRIVAL => self.arrivals.recover(key, value).ok_or_else(unknown)?,
             keys::ORPHAN_COUNTERS => {
-                self.orphan_counters.counts = Counts::from_bytes(value).ok_or_else(unknown)?
+                self.orphan_counters.counts = Counts::from_bytes(value).ok_or_else(unknown)?;
             }
             keys::PENDING_REPORT => {
                 let id = key[2..].try_into().map(u64::from_be_bytes).map_err(|_| unknown())?;
@@ -54,17 +54,17 @@ impl Messages {
         let mailbox = &mut self.mailboxes[number];
         match &key[..2] {
             keys::MARK => {
-                mailbox.active().delivery_mark = DeliveryMark::from_bytes(value).map_err(unreadable)?
+                mailbox.active().delivery_mark = DeliveryMark::from_bytes(value).map_err(unreadable)?;
             }
             keys::COUNTERS => mailbox.counts = Counts::from_bytes(value).ok_or_else(unknown)?,
             keys::TOMBSTONE => _ = mailbox.active().tombstones.insert(id),
             keys::RELEASES => {
                 _ = self
                     .attempts
-                    .insert((number, id), DeliveryAttempts::from_bytes(value).ok_or_else(unknown)?)
+                    .insert((number, id), DeliveryAttempts::from_bytes(value).ok_or_else(unknown)?);
             }
             keys::PARKED => {
-                self.parked.add(number, id, value.try_into().map(u64::from_be_bytes).map_err(|_| unknown())?)
+                self.parked.add(number, id, value.try_into().map(u64::from_be_bytes).map_err(|_| unknown())?);
             }
             keys::PURGE => {
                 mailbox.active().purge = Some(Box::new(PendingPurge::from_bytes(value).map_err(unreadable)?));
@@ -110,7 +110,7 @@ impl Messages {
             if tx.kills.len() >= DISCARD_BATCH_MAX {
                 self.commit(std::mem::take(&mut tx), batch);
             }
-            let entry = recovered_entry(message);
+            let entry = self.recovered_entry_of(&registry[number], message);
             let is_in_doubt =
                 self.mailboxes[number].is_marked(&entry) && !was_skipped(number, self.uid(entry.id));
             if !self.tracking.collect(&entry, &mut tx) {
@@ -130,7 +130,7 @@ impl Messages {
                 let Some(number) = DeviceNumber::of_owner(message.owner) else { continue };
                 // A salvaged store may lack the device.
                 let Some(to) = registry.get(number) else { continue };
-                self.add_to_unit(to, recovered_entry(message), 0, prepared.unit);
+                self.add_to_unit(to, self.recovered_entry_of(to, message), 0, prepared.unit);
             }
             self.tracking.recover_staged(prepared)?;
         }
@@ -138,6 +138,14 @@ impl Messages {
         self.record_identity(batch.start(), &mut tx);
         self.commit(tx, batch);
         Ok(())
+    }
+
+    fn recovered_entry_of(&self, owner: &Recipient, message: &RecoveredMessage) -> Entry {
+        let mut entry = recovered_entry(message);
+        if owner.is_group() {
+            entry.priority = self.tracking.priority(entry.id);
+        }
+        entry
     }
 
     /// Returns a message to the state that it had. `remaining` is the number of its owner's messages from this one on.

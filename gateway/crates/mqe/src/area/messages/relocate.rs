@@ -8,19 +8,17 @@ use crate::area::common::DeviceNumber;
 
 impl Messages {
     /// Records the new location of a live message. Returns whether no reference to the old location remains.
-    pub(crate) fn relocate(&mut self, &MovedMessage { owner, id, priority, to, .. }: &MovedMessage) -> bool {
+    pub(crate) fn relocate(&mut self, &MovedMessage { owner, id, to, .. }: &MovedMessage) -> bool {
         let Some(number) = DeviceNumber::of_owner(owner) else { return true };
         if self.reports.locate(id, to) {
             return true;
         }
         let mailbox = &mut self.mailboxes[number];
-        if mailbox.queue.set_location(priority, id, to) {
+        if mailbox.queue.set_location(id, to) {
             return true;
         }
         let purge = mailbox.active.as_mut().and_then(|active| active.purge.as_mut());
-        if purge
-            .is_some_and(|purge| purge.remaining.iter_mut().any(|queue| queue.set_location(priority, id, to)))
-        {
+        if purge.is_some_and(|purge| purge.remaining.iter_mut().any(|queue| queue.set_location(id, to))) {
             return true;
         }
         if let Some(doubt) = mailbox.doubt_mut(id) {

@@ -202,6 +202,14 @@ impl Messages {
         }
     }
 
+    /// Makes a pending report due now. With `is_held`, also one that the caller was given, and has put aside.
+    pub(crate) fn expedite_report(&mut self, id: Id, is_held: bool) {
+        if is_held && let Some(entry) = self.reports.all.get_mut(&id) {
+            entry.due.get_or_insert(self.now.instant);
+        }
+        self.reports.expedite(id, self.now.instant);
+    }
+
     pub(crate) fn restart_back_off(&mut self, id: Id) {
         self.reports.all.entry(id).and_modify(|entry| entry.tries = 0);
     }

@@ -114,9 +114,14 @@ impl Messages {
     pub(crate) fn next_waiting(&mut self, number: DeviceNumber, picker: Picker<'_>) -> Option<Entry> {
         let mailbox = &mut self.mailboxes[number];
         loop {
-            let next = mailbox
-                .candidates(picker.is_selective)
-                .next(picker.ahead, |id| self.delays.contains(number, id))?;
+            let Mailbox { queue, active, .. } = mailbox;
+            let candidates = match active.as_mut().and_then(|active| active.selection.as_mut()) {
+                Some(selection) if picker.is_selective => &mut selection.candidates,
+                _ => queue,
+            };
+            let is_delayed = |id| self.delays.contains(number, id);
+            let next =
+                self.tracking.with_ranks(|rank_of| candidates.next(picker.ahead, rank_of, is_delayed))?;
             if !picker.is_selective {
                 return Some(next);
             }

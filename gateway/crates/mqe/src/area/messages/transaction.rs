@@ -83,7 +83,7 @@ impl Messages {
             match mailbox.active.as_ref().map(|active| &active.delivery_mark) {
                 _ if !changes.mark => {}
                 Some(mark) if !mark.highest_by_priority.is_empty() => {
-                    commit.set(keys::delivery_mark(*number), mark.to_bytes())
+                    commit.set(keys::delivery_mark(*number), mark.to_bytes());
                 }
                 _ => commit.remove(keys::delivery_mark(*number)),
             }

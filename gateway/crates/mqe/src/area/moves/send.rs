@@ -9,6 +9,7 @@ use store::{Id, Location};
 use super::Moves;
 use super::error::FreezeError;
 use crate::area::common::DeviceNumber;
+use crate::area::groups::Groups;
 use crate::area::messages::{Mailbox, Messages};
 use crate::area::registry::{Recipient, Registry, Role};
 use crate::peer::{DeliveryState, Request, Response};
@@ -22,6 +23,8 @@ const MESSAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 1024 * 1024;
 /// The maximum retry delay. The back-off starts at 1/32 of it.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(8);
+/// The interval at which a move checks for the copy of a group message that it waits for.
+const COPY_RETRY: Duration = Duration::from_millis(50);
 const OLDER_PEER_HINT: &str = "; if that gateway is older than version 0.1.4, it cannot take the device's groups: \
     upgrade it, or use --abandon and `groups remove`";
 
@@ -80,43 +83,60 @@ impl Moves {
         &mut self,
         now: Now,
         device: &Recipient,
-        messages: &Messages,
+        (registry, messages, groups): (&Registry, &mut Messages, &mut Groups),
         budget: &mut BatchBudget,
     ) -> Option<Request<(Id, Location)>> {
         let number = device.number;
         self.schedule(number, None);
         let state = &self.states[&number];
-        let mailbox = messages.mailbox(number);
         if state.role == Role::Away && device.is_retiring() {
             // The device's messages are being deleted here, so none of them may also reach the peer.
             return None;
         }
         let Some(last) = state.progress.last_batch else { return Some(Request::Ask) };
-        let up_to = |last| Some(Id::from_u64(0)..=last);
         let flush = state.progress.flush.as_deref().filter(|_| state.progress.is_flushing(now.instant));
-        let (first, rest) = match (state.role, state.progress.newest_id_at_begin) {
+        let (first, last_rank) = match (state.role, state.progress.newest_id_at_begin) {
             (Role::Abandoning, _) => return Some(Request::Abandon(state.id)),
             (Role::Regaining, _) => return Some(Request::Abandon(state.id.previous())),
             (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(state.id)),
-            (Role::Frozen, Some(newest)) => (&state.transferred, up_to(newest)),
+            (Role::Frozen, Some(newest)) => (&state.transferred, Some(newest)),
             (Role::Returning, Some(_)) => (&state.incoming, None),
-            (Role::Away, _) if flush.is_some() => {
-                (&state.transferred, flush.and_then(|flush| up_to(flush.last_id)))
-            }
+            (Role::Away, _) if flush.is_some() => (&state.transferred, flush.map(|flush| flush.last_id)),
             (Role::Away, _) if state.progress.paused_until > Some(now.instant) => {
                 self.schedule(number, state.progress.paused_until);
                 return None;
             }
-            (Role::Away, _) => (&state.transferred, up_to(Id::from_u64(u64::MAX))),
+            (Role::Away, _) => (&state.transferred, Some(Id::from_u64(u64::MAX))),
             _ => return None,
         };
-        let mut groups = first.iter().chain(&rest).map(|ids| mailbox.oldest_entries(ids, budget.messages));
-        let Some(entries) = groups.find(|entries| !entries.is_empty()) else {
+        let mut ahead = first.iter().map(|ids| messages.mailbox(number).oldest_entries(ids, budget.messages));
+        let mut entries = ahead.find(|entries| !entries.is_empty()).unwrap_or_default();
+        if entries.is_empty()
+            && let Some(last_rank) = last_rank
+        {
+            // The peer delivers in the order in which it receives, so no message may leave before an earlier group message.
+            entries = messages.lowest_ranked(number, last_rank, budget.messages);
+            let outstanding = groups.outstanding(device, registry, messages);
+            let blocked = entries
+                .iter()
+                .enumerate()
+                .find_map(|(at, entry)| Some((at, outstanding.before(entry, messages)?)));
+            if let Some((at, original)) = blocked {
+                groups.request_copy(original, number, now.instant);
+                entries.truncate(at);
+                if at == 0 {
+                    self.schedule(number, Some(now.instant + COPY_RETRY));
+                    return None;
+                }
+            }
+        }
+        if entries.is_empty() {
             if flush.is_some() {
                 return Some(self.state_mut(number).progress.flush.as_mut()?.next_request());
             }
             return (state.role != Role::Away).then_some(Request::End(state.id, None));
-        };
+        }
+        let mailbox = messages.mailbox(number);
         let mut batch = Vec::new();
         for entry in entries {
             let uid = messages.uid(entry.id);

@@ -76,7 +76,7 @@ impl Area {
             );
         }
         self.moves.remove_device(number, device, &mut tx);
-        self.groups.leave_all(&self.registry, number, &mut tx);
+        self.groups.remove_device(&self.registry, number, &mut tx);
         self.messages.remove_recipient(number, &mut tx);
         self.registry.remove(number, &mut tx);
         self.messages.commit(tx, batch);

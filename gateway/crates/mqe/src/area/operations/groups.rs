@@ -122,7 +122,7 @@ impl Area {
     ) {
         let unit = batch.new_unit();
         let mut tx = Transaction::for_unit(unit);
-        let is_copying = self.groups.copy(CopyStep {
+        let released = self.groups.copy(CopyStep {
             now,
             original: id,
             address,
@@ -137,17 +137,19 @@ impl Area {
             batch,
             bytes: None,
         });
-        if is_copying {
-            self.commit_unit(now, unit, tx, batch, out);
+        // A step that has written no record needs no unit.
+        if tx.changes.is_empty() && tx.kills.is_empty() {
+            tx.unit = None;
         }
+        self.commit_unit(now, unit, tx, batch, out);
+        self.exchange().end_copy_waits(&released, now, batch, out);
     }
 
     /// Returns the number of messages to a group or class that have not been copied to all members yet.
     pub fn pending_fan_outs(&self, class: &str) -> usize {
         let group = DeviceName::of_class(class).ok().and_then(|address| self.registry.find(&address));
         group.map_or(0, |group| {
-            self.messages.mailbox(group.number).queue.len()
-                + usize::from(self.groups.message_being_copied(group.number).is_some())
+            self.messages.mailbox(group.number).queue.len() + self.groups.being_copied(group.number).count()
         })
     }
 

@@ -96,7 +96,7 @@ impl Area {
         };
         match authentication {
             Authentication::NewestToken if self.registry.previous_token(number).is_some() => {
-                self.store_access_state(number, state, None, batch)
+                self.store_access_state(number, state, None, batch);
             }
             Authentication::EnrolmentKey(token) => {
                 self.store_access_state(

@@ -117,6 +117,7 @@ impl Area {
     /// Schedules a retry for a pending report that could not be sent.
     pub fn report_failed(&mut self, id: Id, now: Instant) {
         self.messages.report_failed(id, now);
+        self.groups.on_unreadable(id, now);
     }
 
     pub(super) fn parked_number(&self, name: &DeviceName) -> Result<DeviceNumber, OnboardError> {

@@ -140,8 +140,8 @@ impl Area {
                 self.moves.retry_later(now, number, reason.to_string());
                 continue;
             }
-            let mut request =
-                self.moves.next_request(now, &self.registry[number], &self.messages, &mut budget);
+            let parts = (&self.registry, &mut self.messages, &mut self.groups);
+            let mut request = self.moves.next_request(now, &self.registry[number], parts, &mut budget);
             if let Some(Request::End(_, handover)) = &mut request
                 && self.registry[number].role() == Role::Frozen
             {
@@ -173,7 +173,7 @@ impl Area {
             Some(Consequence::Acknowledged(uids)) => self.finish_transferred(number, &uids, batch),
             Some(Consequence::Departed) => self.complete_departure(now, number, peer, batch),
             Some(Consequence::NewRole(role)) => {
-                self.set_role(now, number, role, Transaction::for_device(number), batch)
+                self.set_role(now, number, role, Transaction::for_device(number), batch);
             }
         }
         self.moves.reschedule(now, &self.registry[number], &self.messages);

@@ -99,7 +99,13 @@ impl Area {
             keys::PASSWORD | keys::PREVIOUS_TOKEN | keys::ID => {
                 self.registry.recover_key(prefix, number, value).ok_or_else(unknown)
             }
-            keys::FAN_OUT => self.groups.recover_progress(number, value).ok_or_else(unknown),
+            keys::FAN_OUT | keys::FURTHER_FAN_OUT => {
+                self.groups.recover_progress(key, number, value).ok_or_else(unknown)
+            }
+            keys::EARLY_COPY => {
+                self.groups.recover_early_copy(Id::from_u64(suffix), number);
+                Ok(())
+            }
             keys::MOVE_STATE if is_device => {
                 let role = self.moves.recover_state(number, value).map_err(unreadable)?;
                 self.registry.set_role(number, role);

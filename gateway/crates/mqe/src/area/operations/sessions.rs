@@ -43,10 +43,10 @@ impl Area {
                 refuse(conn, request, ErrorCode::UNKNOWN_DEVICE, text, out);
             }
             Err(EnrolError::RateLimited) => {
-                refuse_temporarily(conn, request, "too many new devices in one minute", out)
+                refuse_temporarily(conn, request, "too many new devices in one minute", out);
             }
             Err(EnrolError::NoDiskSpace) => {
-                refuse_temporarily(conn, request, "the gateway has no disk space for a new device", out)
+                refuse_temporarily(conn, request, "the gateway has no disk space for a new device", out);
             }
         }
     }

@@ -27,7 +27,7 @@ impl Area {
         let times = [
             self.sessions.next_timeout(now),
             self.messages.next_timeout(&self.registry),
-            self.groups.next_to_begin(&self.messages).map(|_| now),
+            self.groups.next_timeout(&self.messages),
             self.moves.next_check(now),
             self.next_removal_check(),
         ];
@@ -43,14 +43,16 @@ impl Area {
         self.messages.continue_displacing(&self.registry, batch);
         self.continue_removals(now, batch, out);
         self.messages.continue_tracking(now, &self.registry, batch);
-        self.groups.begin_next(&self.registry, &mut self.messages, batch);
+        self.groups.advance(&self.registry, &mut self.messages, batch);
         self.messages.remove_obsolete_marks(batch);
         self.messages.evict_idle_devices(now, &self.registry);
         self.expire_parked(now, batch);
         let mut tx = Transaction::default();
         self.sessions.save_disconnect_times(&mut tx);
         self.moves.check(now, self.sweep_paused_until().is_none(), &mut tx);
+        let released = self.groups.request_early_steps(&self.registry, &mut self.messages, &mut tx, out);
         self.messages.commit(tx, batch);
+        self.exchange().end_copy_waits(&released, now, batch, out);
         self.messages.emit_due_reports(now.instant, out);
     }
 

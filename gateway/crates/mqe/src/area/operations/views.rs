@@ -189,7 +189,7 @@ impl Area {
             Some(_) => (doubt.entry, MessageState::Rejected),
             None => (doubt.entry, MessageState::InDoubt),
         });
-        let waiting = mailbox.queue.iter().map(move |entry| {
+        let waiting = self.messages.in_order(number).map(move |entry| {
             let is_delayed = self.messages.is_delayed(number, entry.id);
             (entry, if is_delayed { MessageState::Deferred } else { MessageState::Waiting })
         });

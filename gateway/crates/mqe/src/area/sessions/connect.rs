@@ -117,6 +117,7 @@ impl Exchange<'_> {
             suspected_poison: None,
             waiting_get: None,
             is_selective: false,
+            waits_for_copy: false,
             busy_sequence: None,
             puts_in_flight: 0,
             put_digests: BTreeMap::new(),

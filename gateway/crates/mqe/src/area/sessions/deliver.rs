@@ -15,6 +15,8 @@ use crate::{ConnId, Now, RequestId, Uid};
 
 /// The maximum number of expired messages that one GET removes while searching for deliverable ones.
 const EXPIRED_MAX: usize = 1_000;
+/// How long a GET waits for the copy of a group message at least, so that a device that polls finds the messages behind it.
+const COPY_WAIT: Duration = Duration::from_secs(2);
 
 /// The number and total size of the messages that a GET requests.
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +52,7 @@ impl Exchange<'_> {
         let messages = window.messages.clamp(1, limits.window_messages_max);
         let window = Window { messages, bytes: window.bytes.min(limits.window_bytes_max), ..window };
         let GetResult { sent, has_more } = self.deliver_window(number, now, window, batch, out);
+        let wait = if self.waits_for_copy(number) { wait.max(COPY_WAIT) } else { wait };
         if sent > 0 || has_more || wait.is_zero() {
             self.push_end_frame(number, window.request, sent, out);
         } else if let Some(link) = self.sessions.link_mut(number) {
@@ -106,6 +109,24 @@ impl Exchange<'_> {
     pub(crate) fn ready_count(&self, number: DeviceNumber) -> usize {
         let is_selective = self.sessions.link(number).is_some_and(|link| link.is_selective);
         self.messages.ready_count(&self.registry[number], is_selective)
+    }
+
+    /// Continues the delivery to devices whose next message has waited for the copy of a group message.
+    pub(crate) fn end_copy_waits(
+        &mut self,
+        numbers: &[DeviceNumber],
+        now: Now,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) {
+        for number in numbers {
+            self.sessions.links_mut(*number).for_each(|link| link.waits_for_copy = false);
+            self.offer(*number, now, batch, out);
+        }
+    }
+
+    pub(super) fn waits_for_copy(&self, number: DeviceNumber) -> bool {
+        self.sessions.link(number).is_some_and(|link| link.waits_for_copy)
     }
 
     /// Completes a waiting GET with no messages.
@@ -169,7 +190,7 @@ impl Exchange<'_> {
         }
         let conn = link.conn;
         // Resend in the original delivery order.
-        resends.sort_by_key(|entry| (Reverse(entry.priority), entry.id));
+        resends.sort_by_key(|entry| (Reverse(entry.priority), self.messages.rank(entry.id)));
         for entry in resends {
             out.push(self.message_effect(
                 number,
@@ -232,6 +253,8 @@ impl Exchange<'_> {
         let picker = Picker { ahead: self.moves.transferred_ids(number), is_selective };
         let mut tx = Transaction::for_device(number);
         let mut delivered = Vec::new();
+        let outstanding = self.groups.outstanding(device, self.registry, self.messages);
+        let mut waits_for_copy = false;
         let mut needs_check = false;
         let mut bytes = 0;
         let mut expired = 0;
@@ -253,6 +276,11 @@ impl Exchange<'_> {
             if needs_check || (!delivered.is_empty() && bytes > u64::from(window.bytes)) {
                 break;
             }
+            if let Some(original) = outstanding.before(&next, self.messages) {
+                self.groups.request_copy(original, number, now.instant);
+                waits_for_copy = true;
+                break;
+            }
             let selected_qos =
                 if is_selective { self.messages.deselect(number, next.id).flatten() } else { None };
             // MQTT and HTTP sessions get no resend timer, because MQTT allows a resend only on a new
@@ -271,6 +299,7 @@ impl Exchange<'_> {
                 break;
             }
         }
+        self.sessions.link_mut(number).into_iter().for_each(|link| link.waits_for_copy = waits_for_copy);
         if is_hosted && !delivered.is_empty() {
             self.sessions.hosted.save(number, &mut tx);
         }
@@ -289,7 +318,10 @@ impl Exchange<'_> {
         out: &mut Vec<AreaEffect>,
     ) {
         let Some(link) = self.sessions.link(number) else { return };
-        let waiting = u32::try_from(self.ready_count(number)).unwrap_or(u32::MAX);
+        // A device would otherwise ask again at once, for as long as the copy cannot be made.
+        let is_stalled = given == 0 && link.waits_for_copy;
+        let waiting =
+            if is_stalled { 0 } else { u32::try_from(self.ready_count(number)).unwrap_or(u32::MAX) };
         let in_doubt = u32::try_from(self.messages.mailbox(number).in_doubt_count()).unwrap_or(u32::MAX);
         self.respond(number, (link.conn, request), Frame::End { given, waiting, in_doubt }, out);
     }

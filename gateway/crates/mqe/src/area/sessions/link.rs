@@ -37,6 +37,8 @@ pub(crate) struct Link {
     pub(crate) waiting_get: Option<WaitingGet>,
     /// Whether the connection takes only the messages that its subscriptions match.
     pub(crate) is_selective: bool,
+    /// Whether the next message waits for the copy of an earlier group message.
+    pub(super) waits_for_copy: bool,
     /// The put that got a BUSY response and has not been repeated yet.
     pub(super) busy_sequence: Option<Sequence>,
     /// The number of admitted puts that have no response yet.

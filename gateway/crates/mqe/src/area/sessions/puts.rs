@@ -332,7 +332,7 @@ impl Exchange<'_> {
             None => {}
             // Blocking later puts until this one is repeated would block them for ever.
             Some(PutStatus::Duplicate(outcome)) => {
-                self.put_answer((conn, request), sequence, outcome, None, out)
+                self.put_answer((conn, request), sequence, outcome, None, out);
             }
             Some(_) => {
                 self.sessions.link_of_mut(conn).map(|link| link.end_put(sequence));

@@ -83,7 +83,11 @@ impl Exchange<'_> {
     fn next_deadline(&self, number: DeviceNumber) -> Option<Instant> {
         let link = self.sessions.link(number);
         let mut wait = link.and_then(|link| link.waiting_get).map(|get| get.deadline);
-        if wait.is_some() && self.ready_count(number) > 0 && self.in_doubt_capacity(number) > 0 {
+        if wait.is_some()
+            && !self.waits_for_copy(number)
+            && self.ready_count(number) > 0
+            && self.in_doubt_capacity(number) > 0
+        {
             wait = wait.min(Some(self.messages.now().instant));
         }
         let is_resumed = link.is_some_and(|link| link.resumed);

@@ -3,8 +3,8 @@
 use super::ENDED;
 use super::world::{A, B, World};
 use crate::area::{CopyState, Role};
-use crate::tests::pair::device_name;
-use crate::tests::tracking::version;
+use crate::tests::pair::{Pair, device_name};
+use crate::tests::tracking::{all, version};
 
 /// Queues two messages with different keys at A, and runs some steps of a move to B.
 fn move_after_steps(steps: usize) -> World {
@@ -49,5 +49,28 @@ fn abandoned_move_applies_what_it_held_back() {
         } else {
             assert!(steps > super::SENT);
         }
+    }
+}
+
+#[test]
+fn group_message_keeps_its_place_in_a_move() {
+    for is_copied_first in [false, true] {
+        let mut world = World::new();
+        let old = &mut world.gateways[A];
+        old.track(|_| {});
+        old.send(device_name(0), &[version(1, "a")]);
+        old.send(all(), &[version(2, "b")]);
+        old.send(device_name(0), &[version(3, "c")]);
+        if is_copied_first {
+            old.run_for(0);
+        }
+        world.start_move(A, B).unwrap();
+        world.gateways[A].sync_all();
+        while world.step(A, B) {
+            world.gateways.iter_mut().for_each(Pair::sync_all);
+        }
+        world.gateways[A].run_for(1);
+        world.finish();
+        assert_eq!(world.gateways[B].loaded_queue(0), [1, 2, 3]);
     }
 }

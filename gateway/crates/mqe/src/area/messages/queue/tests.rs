@@ -34,7 +34,7 @@ fn heap_bytes(queue: &SubQueue) -> usize {
 /// overhead and the deque's spare capacity.
 #[test]
 fn memory_per_message_is_bounded() {
-    assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<PriorityBuckets>()), (24, 8, 56));
+    assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<PriorityBuckets>()), (24, 8, 64));
     for (count, max_bytes) in [(1, 120), (2, 72), (10, 34), (100, 28), (10_000, 27)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 0)));
@@ -147,7 +147,7 @@ fn queue_matches_sorted_list_model() {
                 assert!(expired.len() == 20 || !list.values().any(|entry| entry.is_expired(step)));
                 if let Some(sample) = sample.filter(|sample| list.contains_key(&key(sample))) {
                     let location = Location { segment: 2, ..sample.location };
-                    assert!(queue.set_location(sample.priority, sample.id, location));
+                    assert!(queue.set_location(sample.id, location));
                     list.insert(key(&sample), Entry { location, ..sample });
                 }
             }

@@ -90,7 +90,9 @@ impl Messages {
     /// Returns the id and length of each message that this one will replace.
     fn replaced_by(&self, to: &Recipient, plan: &Plan<'_>) -> Vec<(Id, u32)> {
         let new = match plan.route {
-            Route::Copy(original) => self.tracking.records.get(original).map(|record| (original, record)),
+            Route::Copy { original, .. } => {
+                self.tracking.records.get(original).map(|record| (original, record))
+            }
             _ => plan.record.as_ref().map(|new| (LAST_ID, &new.record)),
         };
         let Some(new @ (_, record)) = new else { return Vec::new() };

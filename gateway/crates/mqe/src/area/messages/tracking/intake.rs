@@ -45,6 +45,14 @@ enum Staged {
     Cancellation { msg_id: MsgId, request_id: MsgId, reply: Bytes },
 }
 
+/// How a copy joins its record.
+pub(crate) struct CopyRules {
+    /// Whether it withdraws the older versions.
+    pub(crate) replaces: bool,
+    /// Whether it arrived as a message of its own, instead of being made from a group's original.
+    pub(crate) is_new: bool,
+}
+
 impl Staged {
     fn write(&self, out: &mut Vec<u8>) {
         let reply = match self {
@@ -196,7 +204,7 @@ impl Messages {
             Route::Forwarded => Origin::Forwarded,
             Route::Moved | Route::Merged => Origin::Imported,
             // A copy is part of its original's record.
-            Route::Copy(_) => return Ok(None),
+            Route::Copy { .. } => return Ok(None),
         };
         // A message that is parked under the gateway's name arrives only when it is put again.
         if self.tracking.rules.is_none()
@@ -237,7 +245,13 @@ impl Messages {
                     let found = stored.binary_search_by_key(&id, |stored| stored.entry.id);
                     let is_expired = found.is_ok_and(|at| stored[at].entry.is_expired(now.wall_ms));
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
-                        self.add_copy(to, record, (id, length), !is_expired, tx);
+                        self.add_copy(
+                            to,
+                            record,
+                            (id, length),
+                            CopyRules { replaces: !is_expired, is_new: true },
+                            tx,
+                        );
                     }
                 }
                 Staged::Cancellation { msg_id, request_id, reply } => {
@@ -247,20 +261,22 @@ impl Messages {
         }
     }
 
-    /// Adds a written copy to a record. Unless it is obsolete itself, a copy that `replaces` withdraws the older versions.
+    /// Adds a written copy to a record. An obsolete one is withdrawn at once.
     pub(crate) fn add_copy(
         &mut self,
         to: &Recipient,
         record: Id,
         (id, length): (Id, u32),
-        replaces: bool,
+        CopyRules { replaces, is_new }: CopyRules,
         tx: &mut Transaction,
     ) {
         let obsolete = self.obsolete_outcome(to, record);
         let is_replaceable = replaces
             && obsolete.is_none()
             && self.tracking.records.get(record).is_some_and(|record| self.is_replaceable(to, record));
-        let copy = DeviceCopy { number: to.number, length, is_replaceable, ..DeviceCopy::default() };
+        let is_return = is_new && record != id;
+        let copy =
+            DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
         if let Some(outcome) = obsolete {
             self.withdraw_copy(to, at, outcome, tx);

@@ -9,6 +9,7 @@ use store::Id;
 
 use crate::area::common::{DeviceNumber, keys};
 use crate::area::messages::counters::Counter;
+use crate::area::messages::order::UNKNOWN_PRIORITY;
 use crate::{DeviceMessage, DeviceName};
 
 pub(super) const FIRST_ID: Id = Id::from_u64(0);
@@ -124,6 +125,8 @@ pub(super) struct Record {
     pub(super) is_partial: bool,
     pub(super) is_copying: bool,
     pub(super) is_cancelled: bool,
+    /// The priority of a message to a group. Only the record's own key stores it.
+    pub(super) priority: u8,
     pub(super) totals: Totals,
 }
 
@@ -152,6 +155,7 @@ impl Record {
             is_partial: message.descriptor.msg_flags.is_partial(),
             is_copying: address.is_class(),
             is_cancelled: false,
+            priority: message.priority(),
             totals: Totals::default(),
         }
     }
@@ -195,6 +199,7 @@ impl Record {
             is_partial,
             is_copying,
             is_cancelled,
+            priority: UNKNOWN_PRIORITY,
             totals: Totals::default(),
         })
     }
@@ -250,6 +255,8 @@ pub(super) struct DeviceCopy {
     pub(super) is_uncollected: bool,
     /// Whether the copy came back from the dead-letter queue or a peer, so that a later one stands for it.
     pub(super) has_returned: bool,
+    /// Whether this is such a later copy, which is ranked as a new message.
+    pub(super) is_return: bool,
 }
 
 /// Consecutive copies of one record, which are stored under one key.
@@ -271,7 +278,10 @@ impl Chunk {
         for copy in &self.copies {
             out.put_u32(copy.number.0);
             out.put_u32(copy.length);
-            out.put_u8(pack(copy.state as u8, [copy.is_replaceable, copy.is_uncollected, copy.has_returned]));
+            out.put_u8(pack(
+                copy.state as u8,
+                [copy.is_replaceable, copy.is_uncollected, copy.has_returned, copy.is_return],
+            ));
         }
         out
     }
@@ -282,9 +292,18 @@ impl Chunk {
         while !bytes.is_empty() {
             let number = DeviceNumber(bytes.try_get_u32().ok()?);
             let length = bytes.try_get_u32().ok()?;
-            let (state, [is_replaceable, is_uncollected, has_returned]) = unpack(bytes.try_get_u8().ok()?);
+            let (state, [is_replaceable, is_uncollected, has_returned, is_return]) =
+                unpack(bytes.try_get_u8().ok()?);
             let (state, _) = *CopyState::ALL.get(state)?;
-            copies.push(DeviceCopy { number, length, state, is_replaceable, is_uncollected, has_returned });
+            copies.push(DeviceCopy {
+                number,
+                length,
+                state,
+                is_replaceable,
+                is_uncollected,
+                has_returned,
+                is_return,
+            });
         }
         Some(Self { first_id, copies })
     }
@@ -304,13 +323,13 @@ fn put_at(message: &DeviceMessage) -> Option<u64> {
     digits.try_fold(0, |number, digit| Some(number * 10 + u64::from(char::from(*digit).to_digit(10)?)))
 }
 
-/// Packs a code into the low four bits of a byte, and flags into the next three.
-fn pack(code: u8, flags: [bool; 3]) -> u8 {
+/// Packs a code into the low four bits of a byte, and flags into the others.
+fn pack<const N: usize>(code: u8, flags: [bool; N]) -> u8 {
     flags.into_iter().zip(4..).fold(code, |byte, (flag, bit)| byte | u8::from(flag) << bit)
 }
 
-fn unpack(byte: u8) -> (usize, [bool; 3]) {
-    (usize::from(byte & 0x0F), [4, 5, 6].map(|bit| byte >> bit & 1 == 1))
+fn unpack<const N: usize>(byte: u8) -> (usize, [bool; N]) {
+    (usize::from(byte & 0x0F), std::array::from_fn(|at| byte >> (4 + at) & 1 == 1))
 }
 
 fn padded<const N: usize>(text: &[u8]) -> Option<Chars<N>> {

@@ -39,7 +39,8 @@ impl Records {
     pub(super) fn recover(&mut self, mut key: &[u8], mut value: &[u8]) -> Option<()> {
         let id = read_id(&mut key)?;
         if key.is_empty() {
-            self.insert(id, Record::read(&mut value)?);
+            let record = Record::read(&mut value)?;
+            self.insert(id, Record { priority: value.first().copied().unwrap_or(record.priority), ..record });
             self.changed_records.clear();
             return Some(());
         }
@@ -222,7 +223,9 @@ impl Records {
             let Some(record) = self.all.get_mut(&id) else { continue };
             record.finished_ms = (!record.is_open()).then(|| record.finished_ms.unwrap_or(now_ms));
             set_member(&mut self.open, (record.msg_id, id), record.is_open());
-            commit.set(keys::delivery(id), record.to_bytes());
+            let mut value = record.to_bytes();
+            value.extend(record.is_copying.then_some(record.priority));
+            commit.set(keys::delivery(id), value);
             on_changed(id, record);
         }
     }

@@ -229,7 +229,7 @@ impl Messages {
                 Some(to) => _ = self.withdraw_copy(to, at, Outcome::Cancelled, tx),
                 // Only a salvaged store lacks the device of a pending copy.
                 None if copy.state.is_pending() => {
-                    self.tracking.on_finished(copy.number, id, CopyState::Discarded, false)
+                    self.tracking.on_finished(copy.number, id, CopyState::Discarded, false);
                 }
                 None => {}
             }

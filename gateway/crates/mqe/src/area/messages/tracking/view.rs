@@ -8,6 +8,8 @@ use super::record::{CopyCounts, CopyRef, CopyState, FIRST_ID, LAST_ID, Record};
 use crate::DeviceName;
 use crate::area::common::TrackingError;
 use crate::area::messages::Messages;
+use crate::area::messages::order::UNKNOWN_PRIORITY;
+use crate::area::messages::queue::RankOf;
 
 /// The maximum number of addresses in a view.
 const ADDRESSES_MAX: usize = 10;
@@ -72,6 +74,35 @@ pub struct TrackingStats {
 }
 
 impl Tracking {
+    /// Returns whether new messages to groups get records, without which their copies cannot be ranked.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.rules.is_some() && !self.is_suspended
+    }
+
+    pub(crate) fn has_record(&self, id: Id) -> bool {
+        self.records.get(id).is_some()
+    }
+
+    pub(crate) fn has_group_records(&self) -> bool {
+        !self.records.to_groups.is_empty()
+    }
+
+    /// Returns the priority of a group's original.
+    pub(crate) fn priority(&self, original: Id) -> u8 {
+        self.records.get(original).map_or(UNKNOWN_PRIORITY, |record| record.priority)
+    }
+
+    pub(crate) fn rank(&self, id: Id) -> Id {
+        let at = if self.has_group_records() { self.records.find(id) } else { None };
+        let at = at.filter(|at| self.records.copy(*at).is_some_and(|(_, copy)| !copy.is_return));
+        at.map_or(id, |at| at.record)
+    }
+
+    pub(crate) fn with_ranks<T>(&self, action: impl FnOnce(RankOf<'_>) -> T) -> T {
+        let rank_of = |id| self.rank(id);
+        action(self.has_group_records().then_some(&rank_of))
+    }
+
     pub(crate) fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
         let mut records = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
         let mut view = self.record_view(records.next().ok_or_else(|| self.missing_record(msg_id))?);
