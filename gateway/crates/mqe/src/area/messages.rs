@@ -48,6 +48,7 @@ pub use attempts::SuspectView;
 use counters::OrphanCounters;
 pub use counters::{Counter, Counters, DeferredRefusals};
 use delays::Delays;
+pub(crate) use delivery::Resumption;
 use evict::OffloadedQueues;
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 use history::History;

@@ -168,6 +168,23 @@ fn message_in_doubt_stays_until_it_is_released() {
 }
 
 #[test]
+fn message_in_doubt_is_withdrawn_when_the_device_resumes_without_it() {
+    for does_gateway_crash in [false, true] {
+        let mut pair = fleet(1);
+        pair.send(device_name(0), &[version(1, "a"), version(2, "b")]);
+        pair.reconnect(Decision::Hold);
+        if does_gateway_crash {
+            pair.crash_gateway();
+        }
+        pair.send(device_name(0), &[version(3, "a")]);
+        pair.cancel(2);
+        pair.reconnect(Decision::Hold);
+        assert_eq!([pair.states(1), pair.states(2)], [[Replaced], [Cancelled]]);
+        assert_eq!(pair.queued(0), [3]);
+    }
+}
+
+#[test]
 fn message_that_a_lost_store_may_have_is_never_withdrawn() {
     let mut pair = fleet(1);
     pair.send(device_name(0), &[version(1, "a")]);

@@ -45,10 +45,18 @@ pub(crate) struct DeliveryAttempts {
     is_suspected: bool,
     /// The remaining in-doubt time of a suspected poison message, kept so that a new connection does not
     /// restart it. Not stored.
-    pub(super) remaining_time: Option<Duration>,
+    remaining_time: Option<Duration>,
+    /// Whether an MQTT or HTTP device is known to lack the message, although it was sent. Not stored.
+    pub(super) is_absent: bool,
 }
 
 impl DeliveryAttempts {
+    /// Records a new delivery, and returns the in-doubt time that remains from the previous one.
+    pub(super) fn on_sent(&mut self) -> Option<Duration> {
+        self.is_absent = false;
+        self.remaining_time.take()
+    }
+
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Some(Self {
             releases: *bytes.first()?,
@@ -221,7 +229,7 @@ impl Messages {
         }
     }
 
-    fn attempts_of(&self, number: DeviceNumber, id: Id) -> DeliveryAttempts {
+    pub(super) fn attempts_of(&self, number: DeviceNumber, id: Id) -> DeliveryAttempts {
         self.attempts.get(&(number, id)).copied().unwrap_or_default()
     }
 

@@ -11,6 +11,7 @@ use mq_wire::Reason;
 use store::{Batch, Commit, Id, Location};
 
 use super::Messages;
+use super::attempts::DeliveryAttempts;
 use super::counters::Counter;
 use super::finish::Taken;
 use super::history::TraceEventKind;
@@ -26,6 +27,16 @@ use crate::area::registry::Recipient;
 const STEP_MAX: usize = 1_000;
 /// The maximum number of messages that a delivery mark lists as overtaken by copies of group messages.
 const UNSENT_MAX: usize = 256;
+
+/// What a device's new session says about the messages in doubt.
+#[derive(Clone, Copy)]
+pub(crate) struct Resumption<'a> {
+    pub(crate) is_hosted: bool,
+    /// Whether the device has lost its earlier state, which may have had the messages.
+    pub(crate) has_new_store: bool,
+    /// Selects the messages that stay in doubt.
+    pub(crate) is_in_flight: &'a dyn Fn(Id) -> bool,
+}
 
 impl Messages {
     /// Records that a device has a connection. Its responses wait for the latest change to any device, which also covers its
@@ -59,8 +70,7 @@ impl Messages {
         }
         entry.count_delivery();
         self.history.record(number, entry.id, TraceEventKind::HandedOut);
-        let time_left =
-            self.attempts.get_mut(&(number, entry.id)).and_then(|attempts| attempts.remaining_time.take());
+        let time_left = self.attempts.get_mut(&(number, entry.id)).and_then(DeliveryAttempts::on_sent);
         let deadline = self.in_doubt_age_max(to).map(|limit| now.instant + time_left.unwrap_or(limit));
         let ActiveState { in_doubt, delivery_mark, .. } = self.mailboxes[number].active();
         let sent_at = resends.then_some(now.instant);
@@ -167,6 +177,7 @@ impl Messages {
         &mut self,
         device: &Recipient,
         id: Id,
+        is_hosted: bool,
         tx: &mut Transaction,
         notices: &mut Notices,
     ) {
@@ -175,47 +186,39 @@ impl Messages {
         }
         self.count_release(device, id, true, tx, notices);
         if self.mailboxes[device.number].is_unsettled(id) {
-            self.requeue(device, id);
-            self.withdraw_if_obsolete(device, id, tx);
+            // On a native connection, a resend may still be on its way.
+            self.requeue(device, id, is_hosted, tx);
         }
     }
 
-    /// Requeues the unsettled messages that `is_in_flight` does not select, because the device has resumed without them.
-    /// Returns their ids.
+    /// Requeues the unsettled messages that a device has resumed without.
     pub(crate) fn requeue_unsettled(
         &mut self,
         device: &Recipient,
-        is_hosted: bool,
-        is_in_flight: impl Fn(Id) -> bool,
-    ) -> Vec<Id> {
+        resumption: Resumption<'_>,
+        tx: &mut Transaction,
+        notices: &mut Notices,
+    ) {
+        let Resumption { is_hosted, has_new_store, is_in_flight } = resumption;
         let in_doubt = self.mailboxes[device.number].in_doubt();
         let unsettled =
             in_doubt.filter(|doubt| doubt.reject_reason.is_none() && !is_in_flight(doubt.entry.id));
         let unsettled = Vec::from_iter(unsettled.copied());
         for doubt in &unsettled {
             self.save_time_in_doubt(device.number, doubt, is_hosted);
-            self.requeue(device, doubt.entry.id);
+            if has_new_store {
+                self.tracking.on_possibly_delivered(doubt.entry.id);
+            }
+            self.requeue(device, doubt.entry.id, is_hosted && !has_new_store, tx);
         }
-        unsettled.iter().map(|doubt| doubt.entry.id).collect()
-    }
-
-    /// Reports that the device's previous store may have messages that were requeued.
-    pub(crate) fn note_possibly_delivered(
-        &mut self,
-        device: &Recipient,
-        ids: &[Id],
-        tx: &mut Transaction,
-        notices: &mut Notices,
-    ) {
-        if ids.is_empty() {
-            return;
+        if has_new_store && !unsettled.is_empty() {
+            self.count(device.number, Counter::PossiblyBoth, unsettled.len() as u64, tx);
+            let ids = Vec::from_iter(unsettled.iter().map(|doubt| doubt.entry.id.to_string())).join(" ");
+            let text = format!(
+                "it connected with a new store; the previous store may also have these messages: {ids}"
+            );
+            notices.push(device.name, NoticeKind::PossiblyBoth, text);
         }
-        self.count(device.number, Counter::PossiblyBoth, ids.len() as u64, tx);
-        ids.iter().for_each(|id| self.tracking.on_possibly_delivered(*id));
-        let ids = Vec::from_iter(ids.iter().map(Id::to_string)).join(" ");
-        let text =
-            format!("it connected with a new store; the previous store may also have these messages: {ids}");
-        notices.push(device.name, NoticeKind::PossiblyBoth, text);
     }
 
     /// Lowers the delivery mark after the device has reported on every message. Rejected messages stay in doubt until they
@@ -309,12 +312,16 @@ impl Messages {
         device.policy(&self.settings.classes).in_doubt_age_max
     }
 
-    /// Returns an in-doubt message to its original position in the queue.
-    fn requeue(&mut self, device: &Recipient, id: Id) {
-        if let Some(Taken { entry, .. }) = self.take_in_doubt(device, id) {
-            self.enqueue(device.number, entry);
-            self.history.record(device.number, id, TraceEventKind::WaitsAgain);
+    /// Returns an in-doubt message to its original position in the queue, or withdraws it if it was cancelled or replaced
+    /// meanwhile. `is_absent` says that the device lacks it, although the delivery mark still covers it.
+    fn requeue(&mut self, device: &Recipient, id: Id, is_absent: bool, tx: &mut Transaction) {
+        let Some(Taken { entry, .. }) = self.take_in_doubt(device, id) else { return };
+        self.enqueue(device.number, entry);
+        self.history.record(device.number, id, TraceEventKind::WaitsAgain);
+        if is_absent {
+            self.attempts.entry((device.number, id)).or_default().is_absent = true;
         }
+        self.withdraw_if_obsolete(device, id, tx);
     }
 
     /// Returns whether a device reports on a message that exists and may have been sent to it. Other reports are counted,

@@ -8,7 +8,7 @@ use store::Batch;
 use super::link::Link;
 use super::{Exchange, Sessions};
 use crate::area::common::{AreaEffect, DeviceNumber, refuse, refuse_after_durable};
-use crate::area::messages::{Counter, Transaction};
+use crate::area::messages::{Counter, Resumption, Transaction};
 use crate::area::registry::{Credential, Device, DisconnectReason, Role};
 use crate::frame::{ErrorCode, Frame, Hello, Refusal, RejectOutcome, Welcome};
 use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
@@ -207,7 +207,6 @@ impl Exchange<'_> {
         // Process refusals before the delivery mark is cleared, because the mark shows which of the messages
         // were sent.
         let mut rejection_effects = Vec::new();
-        let mut released = Vec::new();
         for (reported, refusal) in refused {
             let uid = to_local(reported);
             if let Refusal::Deferred(delay_ms) = refusal {
@@ -221,7 +220,6 @@ impl Exchange<'_> {
                 }
             } else if self.messages.is_own(uid) {
                 self.messages.count_release(&self.registry[number], uid.id, false, &mut tx, self.notices);
-                released.push(uid.id);
             }
         }
         self.messages.dead_letter_exhausted(&self.registry[number], &mut tx, self.notices);
@@ -231,13 +229,9 @@ impl Exchange<'_> {
         let late = self.messages.remove_tombstones(number, |_| true, &mut tx);
         self.messages.count(number, Counter::Late, late, &mut tx);
         self.messages.reset_mark(number, &mut tx);
-        let requeued = self.messages.requeue_unsettled(device, false, |_| false);
-        if incarnation != active_incarnation || had_slots {
-            self.messages.note_possibly_delivered(device, &requeued, &mut tx, self.notices);
-        }
-        for id in released {
-            self.messages.withdraw_if_obsolete(device, id, &mut tx);
-        }
+        let has_new_store = incarnation != active_incarnation || had_slots;
+        let resumption = Resumption { is_hosted: false, has_new_store, is_in_flight: &|_| false };
+        self.messages.requeue_unsettled(device, resumption, &mut tx, self.notices);
         self.moves.on_resumed(number, self.messages, &mut tx);
         self.messages.commit(tx, batch);
         self.respond(number, (conn, request), Frame::Resumed { ended }, out);

@@ -13,8 +13,8 @@ use crate::area::messages::{Entry, InDoubtMessage, Outcome, Picker, Transaction}
 use crate::frame::{Frame, MessageHead};
 use crate::{ConnId, Now, RequestId, Uid};
 
-/// The maximum number of expired messages that one GET removes while searching for deliverable ones.
-const EXPIRED_MAX: usize = 1_000;
+/// The maximum number of expired or obsolete messages that one GET removes while searching for deliverable ones.
+const ENDED_MAX: usize = 1_000;
 /// How long a GET waits for the copy of a group message at least, so that a device that polls finds the messages behind it.
 const COPY_WAIT: Duration = Duration::from_secs(2);
 
@@ -30,7 +30,7 @@ pub(crate) struct Window {
 #[derive(Debug, Clone, Copy, Default)]
 struct GetResult {
     sent: u32,
-    /// Whether the search stopped at [`EXPIRED_MAX`] or at an unchecked message, so that deliverable messages
+    /// Whether the search stopped at [`ENDED_MAX`] or at an unchecked message, so that deliverable messages
     /// may remain and the device should ask again.
     has_more: bool,
 }
@@ -257,14 +257,18 @@ impl Exchange<'_> {
         let mut waits_for_copy = false;
         let mut needs_check = false;
         let mut bytes = 0;
-        let mut expired = 0;
+        let mut ended = 0;
         while delivered.len() < capacity
-            && expired < EXPIRED_MAX
+            && ended < ENDED_MAX
             && let Some(next) = self.messages.next_waiting(number, picker)
         {
             if next.is_expired(now.wall_ms) {
                 self.messages.finish_id(device, next.id, Outcome::Expired, &mut tx);
-                expired += 1;
+                ended += 1;
+                continue;
+            }
+            if self.messages.withdraw_if_obsolete(device, next.id, &mut tx) {
+                ended += 1;
                 continue;
             }
             bytes += u64::from(next.length());
@@ -307,7 +311,7 @@ impl Exchange<'_> {
         for &(request, entry) in &delivered {
             out.push(self.message_effect(number, (conn, request), self.messages.uid(entry.id), entry, now));
         }
-        GetResult { sent: repeated + delivered.len() as u32, has_more: needs_check || expired == EXPIRED_MAX }
+        GetResult { sent: repeated + delivered.len() as u32, has_more: needs_check || ended == ENDED_MAX }
     }
 
     fn push_end_frame(

@@ -27,7 +27,7 @@ use super::link::Link;
 use super::puts::PutHistory;
 use super::{Exchange, Sessions};
 use crate::area::common::{DeviceNumber, NoticeKind, keys};
-use crate::area::messages::{Outcome, Transaction};
+use crate::area::messages::{Outcome, Resumption, Transaction};
 use crate::frame::Put;
 use crate::{ConnId, DeviceId, Incarnation, Sequence, SessionId, Uid};
 pub use selection::{SelectionUpdate, UnmatchedMessages};
@@ -272,10 +272,9 @@ impl Exchange<'_> {
         }
         let device = &self.registry[number];
         self.messages.remove_tombstones(number, |id| !session.has_slot(id), tx);
-        let requeued = self.messages.requeue_unsettled(device, true, |id| session.has_slot(id));
-        if discard {
-            self.messages.note_possibly_delivered(device, &requeued, tx, self.notices);
-        }
+        let resumption =
+            Resumption { is_hosted: true, has_new_store: discard, is_in_flight: &|id| session.has_slot(id) };
+        self.messages.requeue_unsettled(device, resumption, tx, self.notices);
         self.messages.prune_attempts(number, tx);
         self.moves.on_resumed(number, self.messages, tx);
     }

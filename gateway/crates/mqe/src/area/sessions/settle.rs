@@ -103,7 +103,8 @@ impl Exchange<'_> {
             self.messages.delay(number, uid, delay_ms);
         }
         if self.check_store(number, uid, tx) {
-            self.messages.release(&self.registry[number], uid.id, tx, self.notices);
+            let is_hosted = self.sessions.links(number).all(|link| link.protocol.is_some());
+            self.messages.release(&self.registry[number], uid.id, is_hosted, tx, self.notices);
         }
     }
 

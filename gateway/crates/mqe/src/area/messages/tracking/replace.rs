@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use mq_wire::QName;
 use store::Id;
 
-use super::record::{CopyRef, Origin, Record};
+use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use crate::area::common::{DeviceNumber, matches};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -99,11 +99,10 @@ impl Messages {
     /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.
     pub(crate) fn withdraw_if_obsolete(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) -> bool {
         let Some(at) = self.tracking.records.find(id) else { return false };
-        let is_own = self.tracking.records.copy(at).is_some_and(|(_, copy)| copy.number == to.number);
-        match self.obsolete_outcome(to, at.record) {
-            Some(outcome) if is_own => !self.withdraw_copy(to, at, outcome, tx),
-            _ => false,
-        }
+        let Some(outcome) = self.obsolete_outcome(to, at.record) else { return false };
+        let is_waiting =
+            |(_, copy): (Id, DeviceCopy)| copy.number == to.number && copy.state == CopyState::Waiting;
+        self.tracking.records.copy(at).is_some_and(is_waiting) && !self.withdraw_copy(to, at, outcome, tx)
     }
 
     pub(super) fn older_versions(

@@ -82,8 +82,10 @@ impl Messages {
     /// Returns whether a message is in doubt, or was released while a resend may still be on its way.
     pub(super) fn may_have_message(&self, number: DeviceNumber, id: Id) -> bool {
         let mailbox = &self.mailboxes[number];
-        let has_resend =
-            |entry: Entry| mailbox.is_marked(&entry) && entry.deliveries() > self.releases(number, id);
+        let has_resend = |entry: Entry| {
+            let attempts = self.attempts_of(number, id);
+            mailbox.is_marked(&entry) && entry.deliveries() > attempts.releases && !attempts.is_absent
+        };
         mailbox.active.is_some()
             && (mailbox.doubt(id).is_some() || mailbox.queue.find(id).is_some_and(has_resend))
     }
