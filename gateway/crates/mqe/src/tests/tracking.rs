@@ -152,6 +152,29 @@ fn full_device_accepts_a_replacement() {
 }
 
 #[test]
+fn replacement_never_displaces_itself() {
+    let sized = |mut message: DeviceMessage, priority, bytes| {
+        message.descriptor.priority = priority;
+        message.payload = format!("{:0bytes$}", super::pair::message_number(&message.payload)).into();
+        message
+    };
+    for (other_priority, expected) in [(9, vec![2, 1]), (0, vec![3])] {
+        for is_offloaded in [false, true] {
+            let when_full = crate::area::QueueFullPolicy::DropOldest;
+            let mut pair = fleet_with(Policy { bytes_max: 10_000, when_full, ..Policy::default() }, 1);
+            pair.send(device_name(0), &[version(1, "a"), sized(message(2, 0), other_priority, 6_000)]);
+            if is_offloaded {
+                pair.wait_until_offloaded();
+            }
+            pair.send(all(), &[sized(version(3, "a"), 0, 5_000)]);
+            (0..3).for_each(|_| pair.run_for(1));
+            assert_eq!(pair.loaded_queue(0), expected);
+            assert_eq!(pair.states(3), [if expected == [3] { Waiting } else { DeadLettered }]);
+        }
+    }
+}
+
+#[test]
 fn message_in_doubt_stays_until_it_is_released() {
     let mut pair = fleet(1);
     pair.send(device_name(0), &[version(1, "a"), version(2, "b")]);

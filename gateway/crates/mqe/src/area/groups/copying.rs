@@ -15,7 +15,7 @@ use store::{Batch, Id, UnitId};
 
 use super::Groups;
 use super::schedule::CopyingState;
-use crate::area::common::{DeviceNumber, Notices, PendingReport};
+use crate::area::common::{DeviceNumber, EnqueueError, Notices, PendingReport};
 use crate::area::messages::{Messages, Outcome, Route, TraceEventKind, Transaction};
 use crate::area::registry::{Recipient, Registry};
 use crate::{DeviceMessage, DeviceName, Now};
@@ -32,6 +32,8 @@ const CHECKED_BYTES_PER_COPY: usize = 32 << 10;
 const STEP_BYTES_MAX: usize = 1 << 20;
 /// The share of a full disk's reserve that early copies may use, because the messages behind them could not drain otherwise.
 const RESERVE_BYTES_MAX: usize = 4 << 20;
+/// The retry delay for a copy whose member's queue must be loaded first.
+const LOAD_RETRY: Duration = Duration::from_millis(5);
 /// The retry delay for an early copy that lacks space.
 const SPACE_RETRY: Duration = Duration::from_secs(1);
 
@@ -266,6 +268,9 @@ impl CopyStep<'_> {
             Ok(plan) => plan,
             Err(error) => {
                 self.messages.on_refused(now, member, &error, self.tx, self.notices);
+                if matches!(error, EnqueueError::NotInMemory { .. }) {
+                    return Err(Pause::For(LOAD_RETRY));
+                }
                 if error.is_temporary() {
                     return Err(Pause::ForSpace);
                 }

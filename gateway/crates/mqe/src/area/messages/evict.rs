@@ -136,6 +136,8 @@ struct OffloadedQueue {
     last: Id,
     /// The earliest expiry time among the entries.
     next_expiry_ms: Option<u64>,
+    /// At least the highest priority among the entries.
+    highest_priority: u8,
     /// Whether the entries are being purged.
     is_purging: bool,
     loading: bool,
@@ -160,6 +162,7 @@ impl OffloadedQueue {
             first,
             last,
             next_expiry_ms: (next_expiry_ms != 0).then_some(next_expiry_ms),
+            highest_priority: if messages == 0 { 0 } else { 9 },
             is_purging: false,
             loading: false,
         }
@@ -196,6 +199,14 @@ impl OffloadedQueues {
     /// Returns whether a device's entries are being loaded, or are queued for that.
     pub(super) fn is_load_pending(&self, number: DeviceNumber) -> bool {
         self.is_loading(number) || self.background_loads.contains(&number)
+    }
+
+    /// Returns whether a message with this priority may be displaced before one of the offloaded ones.
+    pub(super) fn may_outrank(&self, number: DeviceNumber, priority: u8) -> bool {
+        let was_any_sent = self.deliveries.range(number.messages()).next().is_some();
+        self.queues
+            .get(&number)
+            .is_some_and(|offloaded| offloaded.highest_priority > priority || was_any_sent)
     }
 
     pub(super) fn has_expired(&self, number: DeviceNumber, wall_ms: u64) -> bool {
@@ -477,6 +488,8 @@ impl Messages {
         let empty = OffloadedQueue::new(&Summary { first, last, ..Summary::EMPTY });
         let offloaded = self.offloaded.queues.entry(number).or_insert(empty);
         offloaded.parts = offloaded.parts.saturating_add(1);
+        offloaded.highest_priority =
+            offloaded.highest_priority.max(queue.first().map_or(0, |entry| entry.priority));
         offloaded.count += queue.len();
         offloaded.bytes += Usage::of_entries(queue.iter()).bytes;
         offloaded.last = offloaded.last.max(last);

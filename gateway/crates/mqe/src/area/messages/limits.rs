@@ -10,7 +10,7 @@ use super::admission::{Plan, Route};
 use super::counters::Counter;
 use super::finish::Taken;
 use super::outcome::Outcome;
-use super::queue::SubQueue;
+use super::queue::{Entry, SubQueue};
 use super::totals::{Category, Usage};
 use super::tracking::Freed;
 use super::transaction::Transaction;
@@ -224,7 +224,12 @@ impl Messages {
             room.freed = self.freed(to, plan, &expired);
             room.overflow = limit_error(&room.freed);
         }
-        let refusal = if self.displaces(to) && bytes <= to.policy(&self.settings.classes).bytes_max {
+        let mut displaces = self.displaces(to) && bytes <= to.policy(&self.settings.classes).bytes_max;
+        if displaces && room.overflow.is_some() && !room.freed.replaced.is_empty() {
+            // If it displaced itself, the device would have neither version. Refusing it keeps the old one.
+            displaces = self.survives_displacement(to, plan, &room.freed)?;
+        }
+        let refusal = if displaces {
             self.class_limit_error(to, bytes, room.freed.class)
         } else {
             room.overflow.clone()
@@ -238,6 +243,31 @@ impl Messages {
             }
             Some(refusal) => Err(refusal),
         }
+    }
+
+    /// Returns whether a message fits beside those that it cannot displace: the ones with a higher priority, and the ones that
+    /// were sent.
+    fn survives_displacement(
+        &self,
+        to: &Recipient,
+        plan: &Plan<'_>,
+        freed: &Freed,
+    ) -> Result<bool, EnqueueError> {
+        let policy = to.policy(&self.settings.classes);
+        let priority = policy.priority_of(plan.message.priority());
+        if self.offloaded.may_outrank(to.number, priority) {
+            return Err(EnqueueError::NotInMemory { device: to.name });
+        }
+        let mailbox = &self.mailboxes[to.number];
+        let stays = |entry: &Entry| {
+            (entry.priority > priority || entry.deliveries() > 0)
+                && freed.replaced.iter().all(|(id, _)| *id != entry.id)
+        };
+        let in_doubt = mailbox.in_doubt().map(|doubt| doubt.entry);
+        let kept = Usage::of_entries(
+            mailbox.queue.iter().chain(self.uncommitted_of(to.number)).chain(in_doubt).filter(stays),
+        );
+        Ok(kept.messages < policy.messages_max.into() && kept.bytes + plan.length() <= policy.bytes_max)
     }
 
     fn displaces(&self, to: &Recipient) -> bool {

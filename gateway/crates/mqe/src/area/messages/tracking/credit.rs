@@ -19,7 +19,7 @@ use crate::area::registry::Recipient;
 #[derive(Debug, Default)]
 pub(crate) struct Freed {
     /// The id and length of those that the new message itself replaces.
-    replaced: Vec<(Id, u32)>,
+    pub(crate) replaced: Vec<(Id, u32)>,
     pub(crate) device: Usage,
     pub(crate) class: Usage,
     pub(crate) total: Usage,
