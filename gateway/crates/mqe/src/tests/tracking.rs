@@ -259,6 +259,54 @@ fn redriven_copy_continues_its_record() {
 }
 
 #[test]
+fn records_guard_retries_while_dead_letters_exist() {
+    let mut pair = fleet(1);
+    pair.send(
+        all(),
+        &[version(1, "a"), with_property(2, "mqe_track", Value::Boolean(true)), version(3, "c")],
+    );
+    pair.run_for(0);
+    pair.reconnect(Decision::Reject);
+    pair.cancel(2);
+    pair.offer(device_name(0), &version(5, "a")).unwrap();
+    pair.reconnect(Decision::Store);
+    pair.area.set_dead_letters(true);
+    let wait = |pair: &mut Pair| {
+        pair.advance(Duration::from_secs(2 * RETENTION_S));
+        (0..3).for_each(|_| pair.run_for(1));
+    };
+    wait(&mut pair);
+    pair.close_at_device(0);
+    pair.run_until_idle();
+    // The source refused version 4, so it has no record.
+    for letter in [
+        version(1, "a"),
+        with_property(2, "mqe_track", Value::Boolean(true)),
+        version(3, "c"),
+        version(4, "a"),
+    ] {
+        pair.turn(|area, now, batch, out| {
+            let unit = batch.new_unit();
+            let admission =
+                area.plan(now, device_name(0), &letter, crate::area::Intake::Retry, Some(unit)).unwrap();
+            area.apply(now, admission, unit, batch);
+            let mut commit = Commit { unit: Some(unit), ..Commit::default() };
+            area.seal_unit(now, unit, &mut commit);
+            batch.commit(commit);
+            area.on_commit(now, unit, batch, out);
+        });
+    }
+    assert_eq!(
+        [1, 2, 3, 4].map(|number| pair.states(number)),
+        [[Replaced], [Cancelled], [Waiting], [Replaced]]
+    );
+    pair.cancel(3);
+    pair.area.set_dead_letters(false);
+    wait(&mut pair);
+    assert_eq!(pair.area.tracking_stats().records, 0);
+}
+
+#[test]
 fn prepared_unit_takes_effect_only_when_it_commits() {
     for (will_commit, expected) in [(true, vec![3]), (false, vec![1, 2])] {
         let mut pair = fleet(1);

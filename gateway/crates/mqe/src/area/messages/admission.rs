@@ -29,7 +29,7 @@ pub(crate) const REPORTS_TAG: u64 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     /// From a source, a device or an operator.
-    New,
+    New { is_retry: bool },
     /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it.
     Copy { original: Id, is_early: bool },
     /// From the previous gateway of a device that has moved here.
@@ -65,7 +65,7 @@ impl Plan<'_> {
     /// Returns whether the message is counted as accepted and expired, instead of being stored. An expired copy is stored
     /// anyway, so that it expires normally and gets its report.
     fn is_expired(&self, now: Now) -> bool {
-        self.route == Route::New && self.expiry_ms != 0 && self.expiry_ms <= now.wall_ms
+        matches!(self.route, Route::New { .. }) && self.expiry_ms != 0 && self.expiry_ms <= now.wall_ms
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -137,7 +137,7 @@ impl Messages {
             return Ok(plan);
         }
         plan.record = match self.plan_record(now, registry, to, message, route) {
-            Err(error) if route == Route::New => return Err(EnqueueError::Tracking(error)),
+            Err(error) if matches!(route, Route::New { .. }) => return Err(EnqueueError::Tracking(error)),
             // Another store has accepted the message with these options.
             record => record.ok().flatten(),
         };
@@ -190,7 +190,7 @@ impl Messages {
             self.make_room(now, to, (room, &plan), tx, notices);
         }
         match plan.route {
-            Route::New => {
+            Route::New { .. } => {
                 // Another queue manager may have held it meanwhile.
                 if plan.record.as_ref().is_some_and(|record| record.is_returning) {
                     batch.deduplicate(message.payload.clone());
@@ -215,7 +215,7 @@ impl Messages {
                 to,
                 original,
                 (entry.id, entry.length()),
-                CopyRules { replaces, is_new: false },
+                CopyRules { replaces, is_new: false, is_outdated: false },
                 tx,
             );
         }

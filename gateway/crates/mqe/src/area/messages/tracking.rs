@@ -129,6 +129,10 @@ impl Messages {
         self.tracking.rules = Some(rules);
     }
 
+    pub(crate) fn set_dead_letters(&mut self, may_exist: bool) {
+        self.tracking.retention.has_dead_letters = may_exist || self.reports.len() > 0;
+    }
+
     pub(crate) fn suspend_tracking(&mut self, is_suspended: bool) {
         self.tracking.is_suspended = is_suspended;
     }

@@ -26,6 +26,8 @@ pub enum EnqueueOutcome {
 pub enum Intake {
     /// See [`Area::accept`].
     Deliver,
+    /// The same, for a dead letter. It is known to be old, so it never follows a version that was put later.
+    Retry,
     /// See [`Area::park`].
     Park,
     /// See [`Area::merge_message`].
@@ -61,7 +63,11 @@ impl Area {
         if to.is_group() && intake != Intake::Merge {
             self.groups.check_sender(device, message.descriptor.user_identifier)?;
         }
-        let route = if intake == Intake::Merge { Route::Merged } else { Route::New };
+        let route = if intake == Intake::Merge {
+            Route::Merged
+        } else {
+            Route::New { is_retry: intake == Intake::Retry }
+        };
         let plan = self.messages.plan(now, (&self.registry, to), (message, envelope), route, unit)?;
         Ok(Admission { number: to.number, new, plan })
     }

@@ -24,6 +24,13 @@ impl Area {
         self.messages.suspend_tracking(is_suspended);
     }
 
+    /// Sets whether a dead-letter queue may hold messages for devices. While one may, the records that stop the retry of a
+    /// cancelled or replaced message outlive their retention time.
+    #[doc(hidden)]
+    pub fn set_dead_letters(&mut self, may_exist: bool) {
+        self.messages.set_dead_letters(may_exist);
+    }
+
     /// Describes the delivery of a message.
     #[doc(hidden)]
     pub fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {

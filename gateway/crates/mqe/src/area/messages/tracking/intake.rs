@@ -30,6 +30,8 @@ pub(crate) struct NewRecord {
     reply: Bytes,
     /// Whether the message is a copy that was dead-lettered or moved away before. Not stored.
     pub(crate) is_returning: bool,
+    /// Whether it is a retried dead letter, and the device has a later version. Not stored.
+    pub(super) is_outdated: bool,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +53,8 @@ pub(crate) struct CopyRules {
     pub(crate) replaces: bool,
     /// Whether it arrived as a message of its own, instead of being made from a group's original.
     pub(crate) is_new: bool,
+    /// Whether it is known to be replaced already.
+    pub(crate) is_outdated: bool,
 }
 
 impl Staged {
@@ -83,7 +87,12 @@ impl Staged {
                 id: read_id(bytes)?,
                 number: DeviceNumber(bytes.try_get_u32().ok()?),
                 length: bytes.try_get_u32().ok()?,
-                new: Box::new(NewRecord { record: Record::read(bytes)?, reply, is_returning: false }),
+                new: Box::new(NewRecord {
+                    record: Record::read(bytes)?,
+                    reply,
+                    is_returning: false,
+                    is_outdated: false,
+                }),
             }),
             1 => Some(Self::Cancellation {
                 msg_id: read_msg_id(bytes)?,
@@ -200,7 +209,7 @@ impl Messages {
         route: Route,
     ) -> Result<Option<Box<NewRecord>>, TrackingError> {
         let origin = match route {
-            Route::New => Origin::Local,
+            Route::New { .. } => Origin::Local,
             Route::Forwarded => Origin::Forwarded,
             Route::Moved | Route::Merged => Origin::Imported,
             // A copy is part of its original's record.
@@ -225,7 +234,8 @@ impl Messages {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
             let record = Record { key: options.key, ..Record::new(to.name, message, origin, now.wall_ms) };
-            Box::new(NewRecord { record, reply, is_returning })
+            let is_outdated = route == Route::New { is_retry: true } && self.has_later_version(to, &record);
+            Box::new(NewRecord { record, reply, is_returning, is_outdated })
         }))
     }
 
@@ -244,14 +254,10 @@ impl Messages {
                     let stored = self.uncommitted(unit);
                     let found = stored.binary_search_by_key(&id, |stored| stored.entry.id);
                     let is_expired = found.is_ok_and(|at| stored[at].entry.is_expired(now.wall_ms));
+                    let rules =
+                        CopyRules { replaces: !is_expired, is_new: true, is_outdated: new.is_outdated };
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
-                        self.add_copy(
-                            to,
-                            record,
-                            (id, length),
-                            CopyRules { replaces: !is_expired, is_new: true },
-                            tx,
-                        );
+                        self.add_copy(to, record, (id, length), rules, tx);
                     }
                 }
                 Staged::Cancellation { msg_id, request_id, reply } => {
@@ -267,10 +273,10 @@ impl Messages {
         to: &Recipient,
         record: Id,
         (id, length): (Id, u32),
-        CopyRules { replaces, is_new }: CopyRules,
+        CopyRules { replaces, is_new, is_outdated }: CopyRules,
         tx: &mut Transaction,
     ) {
-        let obsolete = self.obsolete_outcome(to, record);
+        let obsolete = self.obsolete_outcome(to, record).or(is_outdated.then_some(Outcome::Replaced));
         let is_replaceable = replaces
             && obsolete.is_none()
             && self.tracking.records.get(record).is_some_and(|record| self.is_replaceable(to, record));

@@ -136,6 +136,8 @@ pub(super) struct Totals {
     pub(super) counts: CopyCounts,
     pub(super) next_position: u32,
     pub(super) uncollected: u32,
+    /// The number of copies in the index of replaceable ones.
+    pub(super) replaceable: u32,
     /// The share of the memory limit that the finished record uses.
     pub(super) retained_bytes: u64,
 }
@@ -158,6 +160,13 @@ impl Record {
             priority: message.priority(),
             totals: Totals::default(),
         }
+    }
+
+    /// Returns whether the retry of a dead letter may need this record: to find that the message was cancelled or replaced, or
+    /// that it is older than this one.
+    pub(super) fn guards_retries(&self) -> bool {
+        let has_letters = self.totals.counts[CopyState::DeadLettered] > 0;
+        self.totals.replaceable > 0 || (has_letters && (self.is_cancelled || self.key.is_some()))
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -67,7 +67,20 @@ impl Records {
                 }
             }
         }
-        self.replaceable = replaceable;
+        replaceable.into_iter().for_each(|(slot, at)| self.set_replaceable(slot, at, true));
+    }
+
+    /// Adds a copy to the versions that later ones replace and earlier ones must not follow, or removes it.
+    pub(super) fn set_replaceable(&mut self, slot: Slot, at: CopyRef, is_member: bool) {
+        let has_changed = if is_member {
+            self.replaceable.insert((slot, at))
+        } else {
+            self.replaceable.remove(&(slot, at))
+        };
+        if has_changed && let Some(record) = self.all.get_mut(&at.record) {
+            record.totals.replaceable =
+                record.totals.replaceable.saturating_add_signed(if is_member { 1 } else { -1 });
+        }
     }
 
     pub(super) fn len(&self) -> usize {

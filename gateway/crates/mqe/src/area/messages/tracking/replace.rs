@@ -84,16 +84,21 @@ impl Messages {
         versions.any(|(at, other)| is_newer((at.record, other), (id, record))).then_some(Outcome::Replaced)
     }
 
+    /// Returns whether a device has, or has had, a version that was put after this one.
+    pub(super) fn has_later_version(&self, to: &Recipient, record: &Record) -> bool {
+        record.put_at > 0 && self.versions(to, record).any(|(_, other)| other.put_at > record.put_at)
+    }
+
     /// Makes a new copy replaceable, and withdraws the older versions that are waiting.
     pub(super) fn replace_older(&mut self, to: &Recipient, at: CopyRef, tx: &mut Transaction) {
         let Some(record) = self.tracking.records.get(at.record) else { return };
         let slot = Slot::new(to.number, record);
         for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
             if !self.withdraw_copy(to, older, Outcome::Replaced, tx) {
-                self.tracking.records.replaceable.remove(&(slot, older));
+                self.tracking.records.set_replaceable(slot, older, false);
             }
         }
-        self.tracking.records.replaceable.insert((slot, at));
+        self.tracking.records.set_replaceable(slot, at, true);
     }
 
     /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.

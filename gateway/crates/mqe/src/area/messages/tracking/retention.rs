@@ -1,6 +1,7 @@
 //! Deletes finished records when they are old, or use too much memory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use store::{Commit, Id};
 
@@ -26,6 +27,13 @@ pub(super) struct Retention {
     finished: [VecDeque<Finished>; 2],
     /// The records that were due for deletion, but still needed.
     postponed: VecDeque<Finished>,
+    /// The records that are past their time, but guard the retries of dead letters. They may use half of the memory limit.
+    guards: BTreeMap<Finished, u64>,
+    guard_bytes: u64,
+    /// The guard that was examined last.
+    cursor: Option<Finished>,
+    /// Whether a dead-letter queue may hold messages for devices.
+    pub(super) has_dead_letters: bool,
     bytes: u64,
 }
 
@@ -64,20 +72,49 @@ impl Tracking {
             self.delete_unless_needed(finished, commit);
         }
         let has_progress = self.retention.postponed.len() < postponed;
+        self.review_guards(bytes_max / 2, commit);
         for _ in 0..STEP_MAX {
             if self.records.delete_next_chunk(commit) {
                 continue;
             }
-            let is_full = self.retention.bytes > bytes_max;
+            let is_full = self.retention.bytes + self.retention.guard_bytes > bytes_max;
             let is_due = |queue: &&mut VecDeque<Finished>| {
                 queue.front().is_some_and(|(at_ms, _)| is_full || *at_ms <= cutoff_ms)
             };
             match self.retention.finished.iter_mut().find(is_due).and_then(VecDeque::pop_front) {
+                Some(finished) if self.is_guard(finished) => {
+                    let bytes = self.records.take_retained_bytes(finished.1);
+                    self.retention.bytes -= bytes;
+                    self.retention.guard_bytes += bytes;
+                    self.retention.guards.insert(finished, bytes);
+                }
                 Some(finished) => self.delete_unless_needed(finished, commit),
                 None => return has_progress,
             }
         }
         true
+    }
+
+    fn is_guard(&self, (at_ms, id): Finished) -> bool {
+        let guards = |record: &Record| record.finished_ms == Some(at_ms) && record.guards_retries();
+        self.retention.has_dead_letters && self.records.get(id).is_some_and(guards)
+    }
+
+    /// Deletes the oldest guards above their memory limit, and some of those that are no longer needed.
+    fn review_guards(&mut self, bytes_max: u64, commit: &mut Commit) {
+        let after = self.retention.cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        let next = Vec::from_iter(
+            self.retention.guards.range((after, Bound::Unbounded)).take(STEP_MAX).map(|(guard, _)| *guard),
+        );
+        self.retention.cursor = next.get(STEP_MAX - 1).copied();
+        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard)));
+        loop {
+            let is_full = self.retention.guard_bytes > bytes_max;
+            let oldest = if is_full { self.retention.guards.keys().next().copied() } else { None };
+            let Some(guard) = unneeded.pop().or(oldest) else { return };
+            self.retention.guard_bytes -= self.retention.guards.remove(&guard).unwrap_or(0);
+            self.delete_unless_needed(guard, commit);
+        }
     }
 
     fn delete_unless_needed(&mut self, (at_ms, id): Finished, commit: &mut Commit) {
