@@ -356,6 +356,16 @@ impl Core {
         Ok(self.store.close()?)
     }
 
+    fn run_area_timers(&mut self, turn: &mut Turn) {
+        let queue = self.queue_manager.dead_letter_queue();
+        let letters =
+            queue.and_then(|queue| self.queue_manager.messages_after(turn.qmgr_now(), queue, None).ok());
+        // The gateway does not know what the dead-letter queue of a remote source holds.
+        let may_exist = letters.into_iter().flatten().next().is_some() || !self.context.outboxes.is_empty();
+        self.area.set_dead_letters(may_exist);
+        self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
+    }
+
     pub(super) fn begin_turn(&mut self) -> Turn {
         self.measure_stored_bytes();
         self.area.suspend_tracking(!self.is_store_upgraded());
@@ -473,7 +483,7 @@ impl Core {
             self.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
         }
         if due(self.area.poll_timeout()) {
-            self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
+            self.run_area_timers(turn);
         }
         let maintain = now >= self.last_maintenance + MAINTENANCE_INTERVAL;
         if maintain || self.stopped {
@@ -492,7 +502,7 @@ impl Core {
             if std::mem::replace(&mut self.clock_jumps_seen, jumps) != jumps {
                 // Run the device store's timers now, so that it does not pause its sweep for a clock jump
                 // that was just held back or accepted.
-                self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
+                self.run_area_timers(turn);
                 self.area.resume_sweep();
             }
             let since = now.duration_since(self.process.started);

@@ -35,6 +35,7 @@ impl Core {
     pub(in crate::core) fn deliver(
         &mut self,
         transfer: &Transfer,
+        intake: Intake,
         unit: UnitId,
         mut puts: Puts<'_>,
         turn: &mut Turn,
@@ -42,7 +43,7 @@ impl Core {
         if let Some(body) = &transfer.shared_body {
             turn.batch.share_body(body.clone());
         }
-        if let Some(Offer { device, message, intake }) = self.offer_in(&transfer.delivery) {
+        if let Some(Offer { device, message, intake }) = self.offer_in(&transfer.delivery, intake) {
             let report = self.store_for_device(device, &message, intake, unit, turn);
             let report = report.map_err(|error| self.refusal_by_store(&error, device, intake))?;
             self.send_reports(report, reporter(&device), &message, &mut puts, turn);
@@ -82,13 +83,13 @@ impl Core {
         }
     }
 
-    /// Runs the checks of [`Self::deliver`] for a local unit, and stores nothing.
+    /// Runs the checks of [`Self::deliver`] for a retry, and stores nothing.
     pub(in crate::core) fn predict_delivery(
         &mut self,
         delivery: &Delivery,
         turn: &Turn,
     ) -> Result<(), Refusal> {
-        if let Some(Offer { device, message, intake }) = self.offer_in(delivery) {
+        if let Some(Offer { device, message, intake }) = self.offer_in(delivery, Intake::Retry) {
             let planned = self.area.plan(turn.mqe_now(), device, &message, intake, None);
             return planned.map(drop).map_err(|error| self.refusal_by_store(&error, device, intake));
         }
@@ -128,10 +129,10 @@ impl Core {
 
     /// Returns what a delivery stores for a device. A message to the gateway itself is for a device if its queue is a reply
     /// token.
-    fn offer_in<'a>(&self, delivery: &'a Delivery) -> Option<Offer<'a>> {
+    fn offer_in<'a>(&self, delivery: &'a Delivery, intake: Intake) -> Option<Offer<'a>> {
         match delivery {
             Delivery::Device { device, message } => {
-                Some(Offer { device: *device, message: Cow::Borrowed(message), intake: Intake::Deliver })
+                Some(Offer { device: *device, message: Cow::Borrowed(message), intake })
             }
             Delivery::Park { device, message, .. } => {
                 Some(Offer { device: *device, message: Cow::Borrowed(message), intake: Intake::Park })
@@ -139,7 +140,7 @@ impl Core {
             Delivery::Queue { message } => {
                 let (device, queue) = self.tokens.find(&message.queue)?;
                 let message = Cow::Owned(DeviceMessage { queue, ..(**message).clone() });
-                Some(Offer { device, message, intake: Intake::Deliver })
+                Some(Offer { device, message, intake })
             }
             _ => None,
         }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::MsgId;
-use mqe::area::{Area, DeferredRefusals};
+use mqe::area::{Area, DeferredRefusals, Intake};
 use qmgr::ReportMessage;
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
@@ -183,7 +183,7 @@ impl Core {
         let unit = turn.batch.new_unit();
         for transfer in &deliveries {
             self.area.defer_refusals();
-            let disposition = self.deliver(transfer, unit, Puts::Remote(&mut reports), turn);
+            let disposition = self.deliver(transfer, Intake::Deliver, unit, Puts::Remote(&mut reports), turn);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
             let (key, now) = (transfer.key, self.area.take_refusals());
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());

@@ -9,7 +9,7 @@ use mq_wire::{
     UserId, Writer,
 };
 use mqe::DeviceName;
-use mqe::area::{Counter, EnqueueError, TotalLimits, TraceEventKind, Usage};
+use mqe::area::{Counter, EnqueueError, Intake, TotalLimits, TraceEventKind, Usage};
 use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, TransactionalPut};
 use store::{Commit, Id, UnitId};
 
@@ -128,7 +128,7 @@ impl Core {
             // Skip a message that has lost its lock: an application may have retrieved it, so it would be
             // duplicated.
             if self.queue_manager.is_locked(lock_owner, id) {
-                match self.deliver(transfer, unit, Puts::Local(&mut commit), turn) {
+                match self.deliver(transfer, Intake::Deliver, unit, Puts::Local(&mut commit), turn) {
                     Ok(disposition) => {
                         result.count(disposition);
                         self.trace_undelivered(transfer, disposition);
@@ -162,7 +162,7 @@ impl Core {
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             let mut dispositions = Vec::new();
             for transfer in deliveries.range(..count) {
-                match self.deliver(transfer, unit, Puts::Local(&mut commit), turn) {
+                match self.deliver(transfer, Intake::Deliver, unit, Puts::Local(&mut commit), turn) {
                     Ok(disposition) => dispositions.push(disposition),
                     Err(refusal) => result.refused.push(refusal.for_message(transfer.key)),
                 }

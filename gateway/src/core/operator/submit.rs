@@ -3,7 +3,7 @@
 
 use mq_wire::{QMgrName, QName, Reason};
 use mqe::DeviceName;
-use mqe::area::Role;
+use mqe::area::{Intake, Role};
 use qmgr::{LockOwner, QueuePosition, Rights, RouteOutcome, TransactionalPut};
 use store::{BodyFile, Commit, Id, UnitId};
 use tokio::sync::oneshot;
@@ -133,7 +133,8 @@ impl Core {
         replaced.map_or(Ok(()), |entry| self.check_removal(entry, turn))?;
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        if let Err(refusal) = self.write_submission(submission, unit, &mut commit, turn) {
+        let intake = if replaced.is_some() { Intake::Retry } else { Intake::Deliver };
+        if let Err(refusal) = self.write_submission(submission, intake, unit, &mut commit, turn) {
             self.back_out_unit(unit, turn);
             return Err(refusal.into());
         }
@@ -198,14 +199,15 @@ impl Core {
     fn write_submission(
         &mut self,
         submission: Submission,
+        intake: Intake,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Refusal> {
         match submission {
-            Submission::Transfers(transfers) => transfers
-                .iter()
-                .try_for_each(|transfer| self.deliver(transfer, unit, Puts::Local(commit), turn).map(drop)),
+            Submission::Transfers(transfers) => transfers.iter().try_for_each(|transfer| {
+                self.deliver(transfer, intake, unit, Puts::Local(commit), turn).map(drop)
+            }),
             Submission::Put(put, file) => {
                 keep_shared(&put.md, &put.body, &mut turn.batch);
                 let (now, queue, putter) = (turn.qmgr_now(), put.queue, gateway_put_identity(Rights::Admin));
