@@ -7,7 +7,7 @@ use mqe::area::{Area, AreaSettings, PendingReport, device_of_owner};
 use mqe::outbox::{Outbox, is_outbox};
 use mqe::{DeviceName, StoreIdentity};
 use qmgr::{QueueOrigin, StoredQueues};
-use store::{Batch, Journal, Location, OpenOptions, Record, RecoveredMessage, Store};
+use store::{Batch, Id, Journal, Location, OpenOptions, Record, RecoveredMessage, Store};
 
 use super::report::Outcome;
 use crate::clock;
@@ -67,7 +67,9 @@ impl StoreCopy {
         let (mut lost, shared): (Vec<_>, Vec<_>) = recovered.messages.into_iter().partition(is_lost);
         // The remote queue manager may have committed a prepared batch.
         lost.extend(recovered.prepared.into_iter().flat_map(|unit| unit.messages));
-        lost.sort_unstable_by_key(|message| (message.order, message.id));
+        lost.sort_by_cached_key(|message| {
+            (area.original_of(message.id).map_or(message.order, Id::as_u64), message.id)
+        });
         Ok(Self { journal, area, outbox, queues, tokens, lost, shared })
     }
 

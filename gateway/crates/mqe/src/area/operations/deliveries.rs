@@ -31,6 +31,12 @@ impl Area {
         self.messages.set_dead_letters(may_exist);
     }
 
+    /// Returns the group message that a stored message is a copy of, and whose place in the order it has.
+    #[doc(hidden)]
+    pub fn original_of(&self, id: Id) -> Option<Id> {
+        Some(self.messages.rank(id)).filter(|rank| *rank != id)
+    }
+
     /// Describes the delivery of a message.
     #[doc(hidden)]
     pub fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
