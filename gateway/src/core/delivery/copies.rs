@@ -28,12 +28,20 @@ const STOPPED_RETRY: Duration = Duration::from_secs(10);
 /// The exits' outcomes for the next members of one message.
 pub(crate) type CopyOutcomes = BTreeMap<DeviceName, ChainOutcome>;
 
-/// The state of the exits for the message that is being copied.
+/// The state of the exits for the messages that are being copied.
 #[derive(Debug, Default)]
 pub(in crate::core) struct CopyExits {
-    outcomes: Option<(Id, CopyOutcomes)>,
+    /// The outcomes for each original. They outlast the steps of other messages, so that an exit sees each copy once.
+    pages: BTreeMap<Id, Page>,
     /// The reason why the copying waits, for `status`.
     pub(in crate::core) problem: Option<Advice>,
+}
+
+#[derive(Debug, Default)]
+struct Page {
+    outcomes: CopyOutcomes,
+    /// Whether a step has reached a member without an outcome.
+    is_exhausted: bool,
 }
 
 /// Returns a member's copy as the exits see it. It shares the original's data.
@@ -75,14 +83,26 @@ impl Core {
         // An expired copy is never delivered, so it must not wait for an exit.
         let chain =
             chain.filter(|chain| chain.receives_copies() && message.to_mq(turn.now.wall_ms).is_some());
-        let outcomes = self.copy_exits.outcomes.take().filter(|(original, _)| *original == id);
-        if let (Some(chain), None) = (chain, &outcomes) {
+        let mut page = self.copy_exits.pages.remove(&id);
+        if let Some(chain) = chain
+            && page.as_ref().is_none_or(|page| page.is_exhausted)
+        {
+            let mut known = page.unwrap_or_default().outcomes;
+            let mut members = self.area.next_recipients(id, &address, PAGE_MEMBERS);
+            self.set_copy_outcomes(
+                id,
+                members.iter().filter_map(|member| known.remove_entry(member)).collect(),
+            );
+            members.retain(|member| !self.copy_exits.pages[&id].outcomes.contains_key(member));
             let original = turn.batch.with_offered_place(record);
-            return self.run_copy_exits(chain, (id, address), &message, original);
+            return self.run_copy_exits(chain, (id, address), &message, members, original);
         }
-        let (mut problem, mut is_exhausted) = (None, false);
+        // A reload may have removed the exits.
+        page.take_if(|page| page.is_exhausted);
+        let was_begun = self.area.pending_report(id).is_some();
+        let mut problem = None;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
-            let Some((_, outcomes)) = &outcomes else { return CopyDecision::Store };
+            let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {
                 Some(ChainOutcome::Passed { message: Some(passed), .. }) => {
                     let changed =
@@ -105,7 +125,7 @@ impl Core {
                     CopyDecision::Wait(retry_after.unwrap_or(STOPPED_RETRY))
                 }
                 _ => {
-                    is_exhausted = true;
+                    *is_exhausted = true;
                     CopyDecision::NextStep
                 }
             }
@@ -119,29 +139,37 @@ impl Core {
             &mut turn.area_effects,
         );
         let has_more = self.area.pending_report(id) == Some(PendingReport::Copies);
-        self.cached_original = has_more.then(|| (id, turn.batch.with_offered_place(record)));
-        let outcomes = outcomes.filter(|_| has_more && !is_exhausted && problem.is_none());
-        self.copy_exits = CopyExits { outcomes, problem };
+        if has_more {
+            self.cached_original = Some((id, turn.batch.with_offered_place(record)));
+        }
+        if has_more && problem.is_none() {
+            self.copy_exits.pages.extend(page.map(|page| (id, page)));
+        }
+        // A step that only made early copies of a queued message says nothing about the one that is being copied.
+        if was_begun {
+            self.copy_exits.problem = problem;
+        }
     }
 
     /// Stores the result of [`Self::run_copy_exits`] for the next steps.
     pub(super) fn set_copy_outcomes(&mut self, id: Id, outcomes: CopyOutcomes) {
-        self.copy_exits.outcomes = Some((id, outcomes));
+        self.copy_exits.pages.entry(id).or_default().outcomes.extend(outcomes);
     }
 
-    /// Spawns a job that runs the exits for the next members, and returns the original with their outcomes.
+    /// Spawns a job that runs the exits for some members, and returns the original with their outcomes.
     fn run_copy_exits(
         &self,
         chain: Arc<Chain>,
         (id, address): (Id, DeviceName),
         message: &DeviceMessage,
+        members: Vec<DeviceName>,
         original: store::ShareableRecord,
     ) {
-        let members = self.area.next_recipients(id, &address, PAGE_MEMBERS);
         let source = self.source_for(&message.origin_qmgr);
         let origin = Origin::new(source.as_deref().unwrap_or(LOCAL_SOURCE), Direction::FromMq);
-        let (message, sender, stopping) =
-            (message.clone(), self.sender(), self.context.tasks.stopping.clone());
+        let message = message.clone();
+        let sender = self.sender();
+        let stopping = self.context.tasks.stopping.clone();
         self.context.tasks.spawn_job("exits for group copies", async move {
             let copies = members.iter().map(|member| copy_for_exits(&origin, &message, member)).collect();
             let Some(outcomes) = stopping.run_until_cancelled(chain.process(copies)).await else { return };
