@@ -88,8 +88,5 @@ fn may_overtake(later: &Message, earlier: &Message) -> bool {
         ExitAction::SetPriority(priority) => priority,
         _ => message.priority,
     };
-    let is_to_class = |message: &Message| message.recipients().len() > 1;
-    later.priority > earlier.priority
-        || after_exits(later) > after_exits(earlier)
-        || is_to_class(earlier) && !is_to_class(later)
+    later.priority > earlier.priority || after_exits(later) > after_exits(earlier)
 }
