@@ -57,10 +57,12 @@ impl Core {
         turn: &mut Turn,
     ) {
         let now = turn.mqe_now();
-        let (batch, out) = (&mut turn.batch, &mut turn.area_effects);
+        let batch = &mut turn.batch;
+        let out = &mut turn.area_effects;
         match frame {
             Frame::Hello(hello) => {
-                let (id, caller) = (hello.device.into(), Default::default());
+                let id = hello.device.into();
+                let caller = Default::default();
                 self.handle_device_login(conn, DeviceLogin { request, id, hello, caller, join: None }, turn);
             }
             Frame::Resume { stored, refused } => {
@@ -87,7 +89,8 @@ impl Core {
     pub(super) fn apply_device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
         let mut retry_ms = None;
         for put in puts {
-            let (request, sequence) = (put.request, put.sequence);
+            let request = put.request;
+            let sequence = put.sequence;
             let exit_delay_ms = put.options.exits.retry_after.as_millis() as u32;
             let id = PutId { device: put.device, fingerprint: put.options.fingerprint };
             if retry_ms.is_none() {
@@ -111,7 +114,9 @@ impl Core {
         let can_wait = !options.is_set_aside;
         let mut written = self.write_or_dead_letter(device, body, &mut options, can_wait, turn);
         // For a dead letter, the outcome is that of the dead-letter queue.
-        if let Some(to) = to.filter(|_| written.dead_letter_reason.is_none()) {
+        if written.dead_letter_reason.is_none()
+            && let Some(to) = to
+        {
             self.inspector.refusals.record_put(device, to, written.outcome.err());
         }
         let entry = match written.outcome {
@@ -185,7 +190,8 @@ impl Core {
     ) -> UncommittedPut {
         let mut unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let (mut new_token, mut dead_letter_reason) = (None, None);
+        let mut new_token = None;
+        let mut dead_letter_reason = None;
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
         let mut outcome = body.as_mut().map_err(|reason| *reason).and_then(|body| {
             self.add_sender_property(device, &mut body.message)?;
@@ -317,8 +323,12 @@ impl Core {
                 .set(DESTINATION_PROPERTY, destination)
                 .map_err(|_| Reason::PROPERTIES_TOO_BIG)?;
             let md = &mut message.descriptor;
-            (queue, md.reply_to_q, md.report) = (QName::BLANK, QName::BLANK, ReportOptions::default());
-            (q_mgr, md.reply_to_q_mgr, md.msg_type) = (QMgrName::BLANK, QMgrName::BLANK, MsgType::DATAGRAM);
+            queue = QName::BLANK;
+            md.reply_to_q = QName::BLANK;
+            md.report = ReportOptions::default();
+            q_mgr = QMgrName::BLANK;
+            md.reply_to_q_mgr = QMgrName::BLANK;
+            md.msg_type = MsgType::DATAGRAM;
         }
         if options.is_set_aside {
             message.descriptor.report.remove(ReportOptions::DISCARD_MSG);
@@ -376,14 +386,14 @@ impl Core {
         let is_gateway = self.context.names.contains(&q_mgr);
         let is_local = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_local;
-        if let Some(source) = self.source_for(&q_mgr).filter(|_| !is_gateway) {
+        if !is_gateway && let Some(source) = self.source_for(&q_mgr) {
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn);
         }
         let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
         if let Some(target) = target.filter(|target| self.area.device(target).is_some()) {
             return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
         }
-        let default = self.context.default_source.clone().filter(|_| !is_local);
+        let default = if is_local { None } else { self.context.default_source.clone() };
         let is_device = target.is_some_and(|target| self.area.may_enrol(&target));
         if !q_mgr.is_blank() && !is_gateway && !is_device && self.is_ambiguous(&q_mgr, default.as_deref()) {
             tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
@@ -391,7 +401,7 @@ impl Core {
         }
         if let Some(source) = default {
             // An unknown name that may enrol is treated as a device. MQ resolves any other name.
-            if let Some(target) = target.filter(|_| is_device) {
+            if is_device && let Some(target) = target {
                 return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
             }
             return self.put_into_outbox(&source, &device, q_mgr, message.clone(), unit, turn);
@@ -411,7 +421,8 @@ impl Core {
             context: PutContext::Default,
         };
         let put = TransactionalPut { queue, q_mgr, md, body: payload };
-        let (now, file) = (turn.qmgr_now(), message.file.clone());
+        let now = turn.qmgr_now();
+        let file = message.file.clone();
         let batch = &mut turn.batch;
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, batch) {
             Ok(put) => {
@@ -488,7 +499,8 @@ impl Core {
 
     /// Spawns a job that reads a permanently rejected message and returns it to the core as a command.
     pub(super) fn read_rejected_message(&self, device: DeviceName, uid: Uid, body: BodyRef, reason: Reason) {
-        let (sender, bodies) = (self.sender(), self.context.bodies.clone());
+        let sender = self.sender();
+        let bodies = self.context.bodies.clone();
         self.context.tasks.spawn_job("reader of a rejected message", async move {
             let _permit = bodies.acquire(FRAME_BYTES_MAX).await;
             match super::read(body).await {

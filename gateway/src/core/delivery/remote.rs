@@ -115,7 +115,8 @@ fn decode_state(mut value: &[u8]) -> Option<RemoteState> {
     if value.try_get_u8().ok()? != VERSION {
         return None;
     }
-    let (committed, highest_used) = (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
+    let committed = value.try_get_u64().ok()?;
+    let highest_used = value.try_get_u64().ok()?;
     let q_mgr_id = std::str::from_utf8(value).ok()?.to_owned();
     Some(RemoteState { q_mgr_id, committed, highest_used, ..RemoteState::default() })
 }
@@ -162,7 +163,8 @@ impl Core {
         turn: &mut Turn,
     ) {
         let state = self.remotes.0.entry(source.clone()).or_default();
-        (state.q_mgr_id, state.committed) = (q_mgr_id, number);
+        state.q_mgr_id = q_mgr_id;
+        state.committed = number;
         state.highest_used = state.highest_used.max(number);
         state.after_durable = Some(turn.batch.position());
         let mut commit = Commit::default();
@@ -178,14 +180,17 @@ impl Core {
     ) -> PreparedOutcome {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
         let RemoteState { highest_used, refusals: mut earlier, .. } = self.remote_state(&source);
-        let (number, mut refusals, mut reports) = (highest_used + 1, BTreeMap::new(), Vec::new());
+        let number = highest_used + 1;
+        let mut refusals = BTreeMap::new();
+        let mut reports = Vec::new();
         let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
         for transfer in &deliveries {
             self.area.defer_refusals();
             let disposition = self.deliver(transfer, Intake::Deliver, unit, Puts::Remote(&mut reports), turn);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
-            let (key, now) = (transfer.key, self.area.take_refusals());
+            let key = transfer.key;
+            let now = self.area.take_refusals();
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
             refusals.extend(earlier.remove(&key).or(refused).map(|refused| (key, refused)));
             match disposition {
@@ -210,7 +215,8 @@ impl Core {
         self.area.prepare_unit(unit, &mut turn.batch);
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
-        (state.highest_used, state.after_durable) = (number, Some(turn.batch.position()));
+        state.highest_used = number;
+        state.after_durable = Some(turn.batch.position());
         state.prepared = Some(PreparedBatch { number, unit, msg_ids });
         PreparedOutcome { number, result, reports }
     }

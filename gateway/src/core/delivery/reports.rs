@@ -74,7 +74,8 @@ impl Core {
         pending: PendingReport,
         body: BodyRef,
     ) {
-        let (sender, bodies) = (self.sender(), self.context.bodies.clone());
+        let sender = self.sender();
+        let bodies = self.context.bodies.clone();
         let cached = self.cached_original.take_if(|(original, _)| *original == id);
         // Dead letters and retries can be delivered later, so their reads must finish in order.
         let (reading, finished) = oneshot::channel();
@@ -192,7 +193,8 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Option<Reason>, Reason> {
-        let (now, reporter) = (turn.qmgr_now(), device.and_then(reporter));
+        let now = turn.qmgr_now();
+        let reporter = device.and_then(reporter);
         let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
             return Ok(self.queue_manager.report_on_behalf(
                 now,

@@ -238,11 +238,14 @@ impl Core {
         if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
             return self.report_before_discard(&letter, reporter, commit, turn);
         }
-        let (md, body, feedback) = (letter.md.clone(), letter.body.clone(), Feedback(letter.reason.0));
+        let md = letter.md.clone();
+        let body = letter.body.clone();
+        let feedback = Feedback(letter.reason.0);
         self.put_dead_letter_only(letter, commit, turn)?;
         // Put the report second: if the dead letter is refused, the message stays and there is nothing to
         // report.
-        let (now, kind) = (turn.qmgr_now(), ReportKind::Exception(feedback));
+        let now = turn.qmgr_now();
+        let kind = ReportKind::Exception(feedback);
         self.queue_manager.report_on_behalf(now, reporter, kind, (&md, &body), commit, &mut turn.batch);
         Ok(())
     }
@@ -255,7 +258,8 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (now, feedback) = (turn.qmgr_now(), Feedback(letter.reason.0));
+        let now = turn.qmgr_now();
+        let feedback = Feedback(letter.reason.0);
         self.queue_manager.report_before_discarding(
             now,
             reporter,
@@ -292,8 +296,10 @@ impl Core {
         };
         keep_shared(&letter.md, &letter.body, &mut turn.batch);
         let (md, body) = dead_letter_message(&letter, turn.now.wall_ms);
-        let (put, file) = (TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body }, letter.file);
-        let (now, putter) = (turn.qmgr_now(), gateway_put_identity(Rights::Admin));
+        let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
+        let file = letter.file;
+        let now = turn.qmgr_now();
+        let putter = gateway_put_identity(Rights::Admin);
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
     }

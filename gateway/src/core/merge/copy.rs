@@ -55,13 +55,15 @@ impl StoreCopy {
         );
         let options = OpenOptions::new(directory, DurabilityNotifier::new().0);
         let (journal, recovered) = Journal::open_unchanged(options)?;
-        let (now, mut discarded) = (clock::now(), Batch::detached(1));
+        let now = clock::now();
+        let mut discarded = Batch::detached(1);
         let settings = AreaSettings::new(QMgrName::BLANK, StoreIdentity([0; 16]));
         let area = Area::new(settings, &recovered, now.into(), &mut discarded)?;
         let outbox = Outbox::new(&[], &recovered, &mut discarded)?;
         let queues = StoredQueues::decode(&recovered, now.into())?;
         let tokens = ReplyTokens::recover(&recovered);
-        let (uncommitted, from) = (journal.uncommitted_at(from)?, Location { record: 0, ..from });
+        let uncommitted = journal.uncommitted_at(from)?;
+        let from = Location { record: 0, ..from };
         let is_lost =
             |message: &RecoveredMessage| message.place >= from || uncommitted.contains(&message.place);
         let (mut lost, shared): (Vec<_>, Vec<_>) = recovered.messages.into_iter().partition(is_lost);

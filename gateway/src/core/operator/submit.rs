@@ -210,7 +210,9 @@ impl Core {
             }),
             Submission::Put(put, file) => {
                 keep_shared(&put.md, &put.body, &mut turn.batch);
-                let (now, queue, putter) = (turn.qmgr_now(), put.queue, gateway_put_identity(Rights::Admin));
+                let now = turn.qmgr_now();
+                let queue = put.queue;
+                let putter = gateway_put_identity(Rights::Admin);
                 let put = self.queue_manager.put_in_unit_with_file(
                     now,
                     &putter,

@@ -24,7 +24,10 @@ impl TokenDigest {
     /// Parses a hexadecimal SHA-256 hash, or its first half.
     pub fn from_hex(text: &str) -> Option<Self> {
         let is_hex = matches!(text.len(), 32 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let bits = u128::from_str_radix(text.get(..32).filter(|_| is_hex)?, 16).ok()?;
+        if !is_hex {
+            return None;
+        }
+        let bits = u128::from_str_radix(&text[..32], 16).ok()?;
         Some(Self(bits.to_be_bytes()))
     }
 

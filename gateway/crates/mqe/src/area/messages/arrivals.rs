@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn arrival_times_stay_accurate_after_recovery() {
-        let (mut arrivals, mut keyed) = (ArrivalTimes::default(), BTreeMap::new());
+        let mut arrivals = ArrivalTimes::default();
+        let mut keyed = BTreeMap::new();
         // Messages arrive in bursts, an hour apart.
         let time = |number: u64| number * 700 + number / 5_000 * 3_600_000;
         for number in 1..=30_000 {

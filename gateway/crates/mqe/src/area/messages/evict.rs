@@ -289,8 +289,10 @@ impl OffloadedQueues {
         let holds =
             |queue: &&mut OffloadedQueue| id <= queue.last && queue.count > 0 && queue.bytes >= length;
         let Some(queue) = self.queues.get_mut(&number).filter(holds) else { return false };
-        (queue.count, queue.withdrawn) = (queue.count - 1, queue.withdrawn + 1);
-        (queue.bytes, queue.withdrawn_bytes) = (queue.bytes - length, queue.withdrawn_bytes + length);
+        queue.count = queue.count - 1;
+        queue.withdrawn = queue.withdrawn + 1;
+        queue.bytes = queue.bytes - length;
+        queue.withdrawn_bytes = queue.withdrawn_bytes + length;
         self.deliveries.remove(&(number, id));
         self.with_withdrawn.insert(number);
         true

@@ -341,7 +341,9 @@ mod tests {
     #[test]
     fn full_ring_drops_oldest_events() {
         assert_eq!(size_of::<Event>(), 32);
-        let (mut history, id, msg_id) = (History::new(3, 5), Id::new(1, 1), MsgId([7; 24]));
+        let mut history = History::new(3, 5);
+        let id = Id::new(1, 1);
+        let msg_id = MsgId([7; 24]);
         history.now_ms = 10;
         history.record_first(DeviceNumber(1), id, &msg_id, TraceEventKind::Stored);
         history.record_first(DeviceNumber(1), Id::new(1, 2), &MsgId([8; 24]), TraceEventKind::Stored);

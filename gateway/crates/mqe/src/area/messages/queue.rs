@@ -174,7 +174,8 @@ pub(crate) fn decode_entries(mut bytes: &[u8]) -> Option<Vec<Entry>> {
         return None;
     }
     let mut entry = || {
-        let (id, expiry_ms) = (Id::from_u64(bytes.get_u64()), bytes.get_u64());
+        let id = Id::from_u64(bytes.get_u64());
+        let expiry_ms = bytes.get_u64();
         let location =
             Location { segment: bytes.get_u32(), offset: bytes.get_u32(), record: bytes.get_u32() };
         Entry { id, expiry_ms, location, packed: bytes.get_u32(), priority: bytes.get_u8() }

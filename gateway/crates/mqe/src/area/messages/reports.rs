@@ -96,7 +96,8 @@ impl PendingReports {
     pub(crate) fn recover(&mut self, id: Id, value: &[u8], now: Instant) -> Result<(), DecodeError> {
         const WHAT: &str = "pending report";
         let mut cursor = Cursor::new(value);
-        let (code, reason) = (cursor.u8(WHAT)?, cursor.u32(WHAT)? as i32);
+        let code = cursor.u8(WHAT)?;
+        let reason = cursor.u32(WHAT)? as i32;
         let error = |kind| DecodeError { what: WHAT, offset: 0, kind };
         let report =
             PendingReport::from_parts(code, reason).ok_or(error(DecodeErrorKind::Code { found: code }))?;
@@ -170,7 +171,7 @@ impl PendingReports {
 
     pub(crate) fn next_due(&self) -> Option<Instant> {
         let in_progress = self.all.len() - self.due.len();
-        self.due.first().map(|(at, _)| *at).filter(|_| in_progress < IN_PROGRESS_MAX)
+        if in_progress < IN_PROGRESS_MAX { self.due.first().map(|(at, _)| *at) } else { None }
     }
 }
 

@@ -94,7 +94,8 @@ impl Moves {
             return None;
         }
         let Some(last) = state.progress.last_batch else { return Some(Request::Ask) };
-        let flush = state.progress.flush.as_deref().filter(|_| state.progress.is_flushing(now.instant));
+        let flush =
+            if state.progress.is_flushing(now.instant) { state.progress.flush.as_deref() } else { None };
         let (first, last_rank) = match (state.role, state.progress.newest_id_at_begin) {
             (Role::Abandoning, _) => return Some(Request::Abandon(state.id)),
             (Role::Regaining, _) => return Some(Request::Abandon(state.id.previous())),

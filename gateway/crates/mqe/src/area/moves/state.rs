@@ -159,7 +159,8 @@ impl MoveState {
             incoming: read_list(cursor, range)?,
             transferred: read_list(cursor, range)?,
             receipts: read_list(cursor, |cursor| {
-                let (from, batch) = (cursor.gateway_name(WHAT)?, cursor.u64(WHAT)?);
+                let from = cursor.gateway_name(WHAT)?;
+                let batch = cursor.u64(WHAT)?;
                 Ok(Receipt {
                     from,
                     batch,

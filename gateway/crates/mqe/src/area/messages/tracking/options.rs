@@ -81,7 +81,7 @@ pub(crate) fn ignored_request(to: DeviceName, message: &DeviceMessage) -> Option
             return ignored(&name);
         }
     }
-    unreadable.filter(|_| headers.data_description.format == FormatName::RF_HEADER_2)
+    if headers.data_description.format == FormatName::RF_HEADER_2 { unreadable } else { None }
 }
 
 fn without_folder(name: &str) -> &str {

@@ -127,7 +127,7 @@ impl Records {
     pub(super) fn copy(&self, at: CopyRef) -> Option<(Id, DeviceCopy)> {
         let (first, chunk) = self.chunks.range(CopyRef { position: 0, ..at }..=at).next_back()?;
         let offset = (at.position - first.position) as usize;
-        chunk.id(offset).zip(chunk.copies.get(offset).copied())
+        Some((chunk.id(offset)?, *chunk.copies.get(offset)?))
     }
 
     /// Iterates over copies of one record, each with the id of its message if it has one.
@@ -279,7 +279,8 @@ impl Records {
     /// Adds a copy to the totals and indexes, or removes it from them.
     fn index(&mut self, at: CopyRef, copy: DeviceCopy, is_added: bool) {
         let Some(record) = self.all.get_mut(&at.record) else { return };
-        let (totals, change) = (&mut record.totals, if is_added { 1 } else { -1 });
+        let totals = &mut record.totals;
+        let change = if is_added { 1 } else { -1 };
         totals.next_position = totals.next_position.max(at.offset(1).position);
         if copy.has_returned {
             return;

@@ -140,7 +140,8 @@ pub(super) fn reply_envelope(message: &DeviceMessage) -> Bytes {
     if message.descriptor.reply_to_q.is_blank() {
         return Bytes::new();
     }
-    let (origin_qmgr, descriptor) = (message.origin_qmgr, message.descriptor.clone());
+    let origin_qmgr = message.origin_qmgr;
+    let descriptor = message.descriptor.clone();
     DeviceMessage { origin_qmgr, descriptor, ..DeviceMessage::new(message.queue, Bytes::new()) }.envelope()
 }
 

@@ -65,8 +65,8 @@ impl Tracking {
     /// Deletes some of the records that are due. Returns whether more work may remain.
     pub(super) fn prune(&mut self, now_ms: u64, commit: &mut Commit) -> bool {
         let Some(rules) = &self.rules else { return false };
-        let (cutoff_ms, bytes_max) =
-            (now_ms.saturating_sub(rules.retention.as_millis() as u64), rules.retained_bytes_max);
+        let cutoff_ms = now_ms.saturating_sub(rules.retention.as_millis() as u64);
+        let bytes_max = rules.retained_bytes_max;
         let postponed = self.retention.postponed.len();
         for finished in Vec::from_iter(self.retention.postponed.drain(..postponed.min(STEP_MAX))) {
             self.delete_unless_needed(finished, commit);

@@ -28,9 +28,10 @@ impl Tracking {
 
     /// Deletes a message if it was withdrawn, and returns whether it was.
     pub(crate) fn collect(&mut self, entry: &Entry, tx: &mut Transaction) -> bool {
-        let Some(at) = self.records.find(entry.id).filter(|_| self.is_withdrawn(entry.id)) else {
+        let Some(at) = self.records.find(entry.id) else { return false };
+        if !self.is_withdrawn(entry.id) {
             return false;
-        };
+        }
         self.records.update(at, |copy| copy.is_uncollected = false);
         tx.delete(entry.id, entry.location);
         true

@@ -176,7 +176,8 @@ impl Session {
                 break;
             }
         }
-        let qos = selected_qos.or(self.qos).filter(|_| self.receiver == Some(Protocol::Mqtt)).unwrap_or(1);
+        let qos =
+            if self.receiver == Some(Protocol::Mqtt) { selected_qos.or(self.qos).unwrap_or(1) } else { 1 };
         let slot = InFlightSlot { packet: self.last_packet, qos, received: false, id, sent: true };
         self.slots.push(slot);
         slot.to_request()
@@ -199,7 +200,11 @@ impl Session {
     pub(super) fn stored_value(&self) -> Vec<u8> {
         let mut value = Vec::with_capacity(28 + 12 * self.slots.len());
         self.write(&mut value);
-        self.disconnected_at_ms.filter(|_| self.can_expire()).inspect(|ended_ms| value.put_u64(*ended_ms));
+        if self.can_expire()
+            && let Some(ended_ms) = self.disconnected_at_ms
+        {
+            value.put_u64(ended_ms);
+        }
         value
     }
 
@@ -265,12 +270,14 @@ impl Session {
             3 => (None, false),
             found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
         };
-        self.expiry_s = Some(cursor.u32(WHAT)?).filter(|_| self.has_mqtt).unwrap_or(0);
+        let expiry_s = cursor.u32(WHAT)?;
+        self.expiry_s = if self.has_mqtt { expiry_s } else { 0 };
         self.last_packet = cursor.u16(WHAT)?;
         self.http_incarnation = Incarnation(cursor.u32(WHAT)?);
         self.filters = cursor.array(WHAT)?.map(|qos| (qos <= 2).then_some(qos));
         self.slots = read_list(cursor, |cursor| {
-            let (packet, [qos, received]) = (cursor.u16(WHAT)?, cursor.array(WHAT)?);
+            let packet = cursor.u16(WHAT)?;
+            let [qos, received] = cursor.array(WHAT)?;
             Ok(InFlightSlot {
                 packet,
                 qos,
