@@ -7,6 +7,7 @@ use integration_tests::mq::persistent;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use mq_wire::{Feedback, Mqmd, OpenOptions, Reason, ReportOptions};
+use mqe_device::{Device, DeviceOptions, NewPut, text_message};
 
 use crate::written_bytes::pull;
 use crate::{GATEWAY, run_tool};
@@ -89,4 +90,21 @@ fn remote_reports_name_device() {
         gateway.restart();
         check_reports(&hq, &gateway, may_set_context);
     }
+}
+
+#[test]
+fn put_between_devices_gets_an_arrival_report() {
+    let gateway = crate::groups::start(&[CONFIG]);
+    let options = DeviceOptions::new(gateway.devices().to_string(), "SHOP1".parse().unwrap());
+    let queue = "STOCK".parse().unwrap();
+    let mut message = text_message(queue, "spare tills?");
+    message.descriptor.report = ReportOptions::COA;
+    message.descriptor.reply_to_q = "RECEIPTS".parse().unwrap();
+    let report = integration_tests::swarm::runtime().block_on(async {
+        let mut device = Device::open(options).await.unwrap();
+        device.put(NewPut { queue, queue_manager: "SHOP2".parse().unwrap(), message }).await.unwrap();
+        device.next(Duration::from_secs(20)).await.unwrap().expect("a report").message
+    });
+    assert_eq!(report.descriptor.feedback, Feedback::COA);
+    assert_eq!(report.descriptor.reply_to_q_mgr.to_string(), "SHOP2");
 }

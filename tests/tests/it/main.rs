@@ -66,6 +66,7 @@ mod mqsc_scripts;
 mod mqtt;
 mod operating;
 mod operators;
+mod order;
 mod outbox;
 mod preflight;
 mod presence;

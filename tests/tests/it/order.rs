@@ -1,0 +1,95 @@
+//! Group messages, direct messages, cancellations and retries follow the same rules.
+
+use std::time::Duration;
+
+use integration_tests::mqtt::{Client, QoS};
+use integration_tests::service::Service;
+use integration_tests::{linked, remote, wait};
+use mq_wire::Reason;
+
+use crate::groups::{fails, start, succeeds, wait_for_copies};
+use crate::inputs::assert_shell;
+use crate::mqtt::dead_letters;
+use crate::written_bytes::pull;
+use crate::{GATEWAY, http, run_tool, upgrade};
+
+/// A limit that stops the copying after two members, long before the devices whose names start with Z.
+const STALLED: &str =
+    "[devices]\nlisted = ['A1', 'A2', 'A3', 'A4', 'A5', 'Z1', 'Z2', 'Z3']\ntotal_messages_max = 5\n";
+
+fn send(gateway: &Service, text: &str, arguments: &str) -> String {
+    let output = assert_shell(gateway, &format!("printf {text} | gw send {arguments}"), true, "is stored");
+    output.split(' ').nth(1).unwrap().to_owned()
+}
+
+#[test]
+fn direct_message_follows_a_group_message_in_every_protocol() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", STALLED).with_protocols();
+    gateway.restart();
+    run_tool(&gateway, &["sources", "stop"]);
+    for (address, text) in [("/all", "first"), ("Z1", "second"), ("Z2", "second"), ("Z3", "second")] {
+        linked::app(&hq).put_one(&format!("NEWS%{address}"), "GATE1", text).unwrap();
+    }
+    run_tool(&gateway, &["sources", "start"]);
+    wait::until("the limit", Duration::from_secs(60), || {
+        (gateway.status()["area"]["messages"] == 5).then_some(())
+    });
+    assert_eq!(http::call(&gateway, "GET /v1/devices/Z1/messages/next", &[], "").body, "first");
+    let mut client = Client::connect_and_subscribe(&gateway, "Z2", QoS::AtLeastOnce);
+    client.expect_message("first");
+    client.expect_message("second");
+    assert_eq!(pull(&gateway, "Z3", 2), ["first", "second"]);
+}
+
+#[test]
+fn interrupted_and_early_copying_resumes_from_a_fixture() {
+    let mut gateway = Service::prepare(GATEWAY);
+    upgrade::extract_fixture("order-1", &gateway.data());
+    gateway.restart();
+    wait_for_copies(&gateway, 8);
+    assert_eq!(pull(&gateway, "SHOP2", 2), ["recall\n", "monday\n"]);
+    assert_eq!(pull(&gateway, "SHOP4", 1), ["monday\n"], "it left between the two messages");
+    assert_eq!(pull(&gateway, "SHOP5", 1), ["recall\n"], "it left after both had begun");
+}
+
+#[test]
+fn retry_revives_nothing_after_the_records_are_due() {
+    let gateway = start(&["[devices]\nlisted = ['SHOP1']\ndelivery_record_seconds = 1\n"]);
+    succeeds(&gateway, "devices disable SHOP1 --intake refuse", "");
+    let offer = send(&gateway, "offer", "/all OFFERS");
+    send(&gateway, "monday", "/all PRICES --property mqe_replace=list");
+    let news = send(&gateway, "news", "/all NEWS");
+    wait::until("the letters", Duration::from_secs(60), || {
+        run_tool(&gateway, &["deliveries", "show", &news]).contains("dead").then_some(())
+    });
+    run_tool(&gateway, &["deliveries", "cancel", &offer]);
+    succeeds(&gateway, "devices enable SHOP1", "");
+    send(&gateway, "tuesday", "SHOP1 PRICES --property mqe_replace=list");
+    assert_eq!(pull(&gateway, "SHOP1", 1), ["tuesday"]);
+    let last = send(&gateway, "last", "/all NEWS");
+    assert_eq!(pull(&gateway, "SHOP1", 1), ["last"]);
+    wait::until("the end of the retention time", Duration::from_secs(60), || {
+        (!run_tool(&gateway, &["deliveries", "list"]).contains(&last)).then_some(())
+    });
+    succeeds(&gateway, "dead-letters retry --all", "");
+    wait_for_copies(&gateway, 1);
+    assert_eq!(pull(&gateway, "SHOP1", 1), ["news"]);
+}
+
+#[test]
+fn dry_run_of_a_retry_makes_the_checks_of_the_real_one() {
+    let gateway = start(&["[devices]\nlisted = ['SHOP1']\n"]);
+    linked::app(&gateway).put_one("SYSTEM.MQE.CANCEL", "GATE1", "no id").unwrap();
+    succeeds(&gateway, "amqsput --property mqe_track=perhaps PRICES%SHOP1 GATE1 --file /dev/null", "");
+    wait::until("the letters", Duration::from_secs(60), || {
+        run_tool(&gateway, &["dead-letters", "list"]).contains("PRICES").then_some(())
+    });
+    for reason in ["must hold a MsgId", "mqe_track must be true or false"] {
+        fails(&gateway, "dead-letters retry --all --dry-run", reason);
+        fails(&gateway, "dead-letters retry --all", reason);
+    }
+    let reasons = dead_letters(&gateway, 2).into_iter().map(|(reason, _)| reason);
+    assert!(reasons.eq([Reason::MSG_ID_ERROR, Reason::PROPERTY_TYPE_ERROR]));
+}
