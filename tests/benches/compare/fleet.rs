@@ -25,7 +25,12 @@ const LOADS: &str = "mqe_device_index_loads_total";
 
 /// Puts 200 KB to `/all`, and waits until it has left the transmission queue.
 pub(crate) fn put_to_all(service: &Service) {
-    let (options, payload) = (service.connect_options("DEV.APP.SVRCONN"), Payload::Binary(BODY_BYTES));
+    put_to_group(service, BODY_BYTES);
+}
+
+fn put_to_group(service: &Service, bytes: usize) {
+    let options = service.connect_options("DEV.APP.SVRCONN");
+    let payload = Payload::Binary(bytes);
     // The blocking client has its own runtime, so it needs its own thread.
     let put = move || {
         Mq::connect(&options)?.put_md("ORDERS%/all", "GATE1", payload.descriptor(), payload.generate())
@@ -67,6 +72,40 @@ pub(crate) async fn group(table: &mut Table) {
     for Side { state: (service, _), .. } in &sides {
         assert_eq!(service.status()["area"]["devices_with_messages"], numbers.len());
     }
+}
+
+/// Stores 100 group messages and 10,000 direct ones for an offline fleet: interleaved, or one load after the other.
+pub(crate) async fn interleaved(table: &mut Table) {
+    let numbers = Vec::from_iter(0..scaled(FLEET));
+    let mut sides = [("interleaved", true), ("separately", false)].map(|(name, state)| Side { name, state });
+    let run = async |is_interleaved: &mut bool| {
+        let service = Service::start(&program());
+        register(&service, &numbers).await;
+        let wait_for_copies = || {
+            service.wait_until_transferred();
+            let is_copied = || service.get("/groups/all").1.contains(r#""fanning_out":0"#).then_some(());
+            wait::until("the copies", Duration::from_secs(600), is_copied);
+        };
+        let direct = || numbers[..scaled(10_000)].chunks(scaled(10_000) / 100);
+        let started = Instant::now();
+        for devices in direct() {
+            put_to_group(&service, 1_000);
+            if *is_interleaved {
+                swarm::put_backlog(&service, devices, 1, 1_000).await;
+            }
+        }
+        wait_for_copies();
+        if !*is_interleaved {
+            for devices in direct() {
+                swarm::put_backlog(&service, devices, 1, 1_000).await;
+            }
+            wait_for_copies();
+        }
+        let elapsed = started.elapsed();
+        assert_eq!(service.status()["area"]["messages"], 100 * numbers.len() + scaled(10_000));
+        vec![elapsed.as_secs_f64()]
+    };
+    table.once(&[Measure("Group and direct messages stored", "s")], &mut sides, run).await;
 }
 
 /// Times one device's confirms while a list for the offline fleet is replaced, while it is cancelled, and at rest.

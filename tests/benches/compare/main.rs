@@ -14,6 +14,7 @@
 //! | `class` | Bytes written for one message to a class |
 //! | `backlog` | Bytes written, memory and start time with a backlog |
 //! | `fleet` | One message to 16,000 devices against a put for each |
+//! | `interleaved` | 100 messages to 16,000 devices and 10,000 direct ones, interleaved against separately |
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `presence` | The cost of presence events in a reconnect storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
@@ -41,7 +42,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 13] = [
+const PARTS: [&str; 14] = [
     "mqtt",
     "templates",
     "native",
@@ -51,6 +52,7 @@ const PARTS: [&str; 13] = [
     "class",
     "backlog",
     "fleet",
+    "interleaved",
     "withdrawal",
     "presence",
     "exits",
@@ -78,6 +80,7 @@ fn main() {
                 "bytes" => space::put_to_confirm(&mut table).await,
                 "class" => space::class(&mut table).await,
                 "fleet" => fleet::group(&mut table).await,
+                "interleaved" => fleet::interleaved(&mut table).await,
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
                 "exits" => exits::run(&mut table).await,
