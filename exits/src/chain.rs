@@ -171,7 +171,8 @@ impl<'a> ChainBuilder<'a> {
 
     /// Starts all exits of all instances.
     pub async fn start(self) -> Result<Chain, ExitError> {
-        let (mut exits, previous) = (Vec::new(), self.previous.map(Chain::stages));
+        let mut exits = Vec::new();
+        let previous = self.previous.map(Chain::stages);
         for (number, section) in (1..).zip(self.sections) {
             let name = section.config.display_name();
             let constructor = self
@@ -296,9 +297,12 @@ impl Chain {
     #[doc(hidden)]
     pub fn activity(&self) -> Vec<ExitActivity> {
         let stages = self.stages();
-        let (status, retries, now) = (stages.status(), lock(&self.retries), stages.settings.mode.now());
+        let status = stages.status();
+        let retries = lock(&self.retries);
+        let now = stages.settings.mode.now();
         let activity = |(exit, status): (&ExitSpec, _)| {
-            let (stats, waits) = (&exit.monitor.stats, || retries.for_exit(exit.name(), now));
+            let stats = &exit.monitor.stats;
+            let waits = || retries.for_exit(exit.name(), now);
             let devices = || waits().filter(|wait| wait.origin.direction() == Direction::FromDevice);
             ExitActivity {
                 status,

@@ -205,7 +205,8 @@ impl ExitContext {
         &self,
         device: &str,
     ) -> impl Future<Output = Result<DeviceInfo, ExitError>> + Send + use<> {
-        let (devices, device) = (Arc::clone(&self.devices), device.to_owned());
+        let devices = Arc::clone(&self.devices);
+        let device = device.to_owned();
         async move { devices.device_info(&device).await }
     }
 

@@ -68,7 +68,8 @@ impl Selector {
     }
 
     pub(crate) fn selects(&self, message: &ExitMessage, devices: &dyn DeviceDirectory) -> bool {
-        let (direction, source) = (message.origin().direction(), message.origin().configured_source());
+        let direction = message.origin().direction();
+        let source = message.origin().configured_source();
         if self.only_direction().is_some_and(|only| only != direction)
             || !allows(&self.sources, |it| it == source)
         {
@@ -166,7 +167,8 @@ enum Directions {
 impl From<Keys> for ExitSection {
     fn from(keys: Keys) -> Self {
         let Keys { kind, name, data, message_bytes_max, sources, queues, classes, .. } = keys;
-        let (time_limit, start_limit) = (keys.time_limit_ms, keys.start_limit_ms);
+        let time_limit = keys.time_limit_ms;
+        let start_limit = keys.start_limit_ms;
         let direction = match keys.direction {
             None | Some(Directions::Both) => None,
             Some(Directions::FromMq) => Some(Direction::FromMq),

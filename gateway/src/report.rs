@@ -433,7 +433,8 @@ mod tests {
     fn service_types_keep_every_released_field() {
         macro_rules! check {
             ($($name:ident),+) => {$(
-                let (frozen, current) = (schema_for!($name), schema_for!(schema::$name));
+let frozen = schema_for!($name);
+let current = schema_for!(schema::$name);
                 assert_contained(frozen.as_value(), current.as_value(), stringify!($name));
             )+};
         }

@@ -39,9 +39,11 @@ pub(super) async fn run_exits(
     mut item: Item,
 ) -> Option<Step> {
     // These are known from the previous call, if there was one.
-    let (mut now, mut has_header) = (None, None);
+    let mut now = None;
+    let mut has_header = None;
     while let Some(spec) = pool.exits.get(item.next_exit) {
-        let (config, is_copy) = (&spec.section.config, item.message.origin().is_copy);
+        let config = &spec.section.config;
+        let is_copy = item.message.origin().is_copy;
         if spec.is_suppressed.load(Relaxed)
             || is_copy && !spec.receives_copies.load(Relaxed)
             || !spec.section.selector.selects(&item.message, &*pool.settings.devices)
@@ -83,10 +85,10 @@ pub(super) async fn run_exits(
         let result = result.and_then(|response| context.emitted.check().map(|()| response));
         let emitted = context.emitted.take();
         let lost_header = !*has_header.insert(item.message.has_xqh()) && had_header;
-        let copy = before.as_ref().filter(|_| is_copy).map(|copy| &copy.message);
+        let copy = if is_copy { before.as_ref().map(|copy| &copy.message) } else { None };
         let result =
             result.and_then(|response| spec.check(response, &item.message, &emitted, lost_header, copy));
-        if let Some(before) = before.as_ref().filter(|_| is_tapped) {
+        if is_tapped && let Some(before) = &before {
             item.message.freeze();
             spec.monitor.taps.offer(&CallSample {
                 exit: spec.name().to_owned(),
@@ -103,7 +105,8 @@ pub(super) async fn run_exits(
             Ok(ExitResponse::Ok) if emitted.is_empty() => None,
             Ok(response) => return Some(spec.on_response(response, item, emitted)),
             Err(error) => {
-                (item, has_header) = (before.unwrap_or(item), None);
+                item = before.unwrap_or(item);
+                has_header = None;
                 spec.on_failure(&error, &item)
             }
         };
@@ -168,7 +171,8 @@ impl ExitSpec {
     }
 
     fn on_response(&self, response: ExitResponse, mut item: Item, emitted: Vec<ExitMessage>) -> Step {
-        let (stats, exit) = (&self.monitor.stats, self.name());
+        let stats = &self.monitor.stats;
+        let exit = self.name();
         item.message.freeze();
         item.next_exit += 1;
         if !emitted.is_empty() {

@@ -96,7 +96,8 @@ impl WorkerSlot {
     pub(super) fn enter_exit(&self, index: usize, input: Option<&Item>, now: Instant) {
         if let WorkerState::Working { job, exit, since } = &mut *lock(&self.state) {
             input.inspect(|input| job.save_input(input));
-            (*exit, *since) = (index, now);
+            *exit = index;
+            *since = now;
         }
     }
 
@@ -181,7 +182,8 @@ async fn serve(
             }
             let _ = ready.send(Ok(is_serial));
             let worker = |index: usize| {
-                let (pool, slots) = (Arc::clone(pool), Arc::clone(slots));
+                let pool = Arc::clone(pool);
+                let slots = Arc::clone(slots);
                 let mut exits = Vec::from_iter(exits.iter().map(|exit| Some(exit.share())));
                 async move {
                     run_jobs(&pool, &slots[index], &mut exits).await;
@@ -259,7 +261,9 @@ async fn run_jobs(pool: &Pool, slot: &WorkerSlot, exits: &mut [Option<StartedExi
                 NextAction::Terminate => return,
             }
         }
-        let (start, mut count, mut step) = (pool.settings.mode.now(), 0, None);
+        let start = pool.settings.mode.now();
+        let mut count = 0;
+        let mut step = None;
         while let Some(item) = slot.next(step) {
             count += u64::from(!pool.has_passed(&item));
             step = run_exits(pool, Some(slot), exits, item).await;

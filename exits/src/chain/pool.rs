@@ -153,7 +153,8 @@ impl Pool {
     ) -> Result<oneshot::Receiver<Result<bool, ExitError>>, ExitError> {
         let (ready, ready_rx) = oneshot::channel();
         let (terminated_tx, terminated) = oneshot::channel();
-        let (count, now) = (if self.overlaps { self.workers } else { 1 }, self.settings.mode.now());
+        let count = if self.overlaps { self.workers } else { 1 };
+        let now = self.settings.mode.now();
         let slots = Arc::from_iter((0..count).map(|_| WorkerSlot::starting(now)));
         instance::spawn(self, state.next_instance, Arc::clone(&slots), ready, terminated_tx)?;
         state.next_instance += 1;
@@ -216,9 +217,11 @@ impl Pool {
         let mut state = lock(&self.state);
         let count = items.iter().filter(|item| !self.has_passed(item)).count().max(1);
         let size = count.div_ceil(self.slice_count(count, state.instances.len()));
-        let (mut slices, mut rest) = (Vec::new(), items.into_iter().peekable());
+        let mut slices = Vec::new();
+        let mut rest = items.into_iter().peekable();
         while let Some(first_input) = rest.peek().map(|item| item.input) {
-            let (mut items, mut count) = (Vec::with_capacity(size), 0);
+            let mut items = Vec::with_capacity(size);
+            let mut count = 0;
             while let Some(item) = rest.next_if(|item| count < size || self.has_passed(item)) {
                 count += usize::from(!self.has_passed(&item));
                 items.push(item);
@@ -313,7 +316,7 @@ impl Pool {
                 ExitError::Late { call: "startup of a replacement instance", limit: self.start_limit() };
             self.stop(state, &timed_out.to_string());
         }
-        let blocking = slots.iter().position(WorkerSlot::is_polling).filter(|_| self.overlaps);
+        let blocking = if self.overlaps { slots.iter().position(WorkerSlot::is_polling) } else { None };
         let mut jobs = Vec::new();
         for (index, slot) in slots.iter().enumerate() {
             let Some((mut job, exit, since)) = slot.abandon() else { continue };

@@ -390,7 +390,9 @@ impl Core {
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn);
         }
         let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
-        if let Some(target) = target.filter(|target| self.area.device(target).is_some()) {
+        if let Some(target) = target
+            && self.area.device(&target).is_some()
+        {
             return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
         }
         let default = if is_local { None } else { self.context.default_source.clone() };

@@ -288,7 +288,7 @@ impl Core {
             // the completion of the previous batch wakes the loop.
             let lingers = |turn: &&Turn| turn.mq_effects.is_empty() && self.store.in_flight() == 0;
             let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.opened_at + BATCH_LINGER);
-            let offload = self.next_offload().filter(|_| turn.is_none());
+            let offload = if turn.is_none() { self.next_offload() } else { None };
             let timeout = [self.next_timeout(), linger_until, offload].into_iter().flatten().min();
             // While a full batch waits for the committer, new commands stay queued.
             let full = turn.as_ref().is_some_and(|turn| turn.batch.bytes() >= BATCH_BYTES_FULL);

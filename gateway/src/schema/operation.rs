@@ -228,8 +228,8 @@ impl Operation {
             Self::PurgeDevice { device } => ReplayAction::NotRepeated(vec![device]),
             Self::RemoveMessage { device, id, .. } => ReplayAction::NotRepeated(vec![device, id]),
             Self::AddToGroup { group, devices } | Self::RemoveFromGroup { group, devices } => {
-                let (group, is_member) =
-                    (group.trim_start_matches('/'), matches!(self, Self::AddToGroup { .. }));
+                let group = group.trim_start_matches('/');
+                let is_member = matches!(self, Self::AddToGroup { .. });
                 let devices = devices.iter().map(String::as_str).collect();
                 ReplayAction::Devices(devices, DeviceChange::Membership { group, is_member })
             }

@@ -166,7 +166,8 @@ fn needs_confirmation(form: &Fields) -> bool {
 
 /// Returns the report of what an action affects. Fails if the action would be refused.
 async fn preview(form: &Fields, plan: &Plan, api: &ApiClient) -> Result<Value, Problem> {
-    let (action, device) = (form.get("do"), form.get("device"));
+    let action = form.get("do");
+    let device = form.get("device");
     if plan.path == "/operate" && action != "reload-exits" {
         api.post("/operate/dry-run", &plan.body).await?;
     }

@@ -62,7 +62,10 @@ pub(crate) fn reporter(device: &DeviceName) -> Option<QMgrName> {
 
 /// Like [`reporter`], for an outbox entry. Only a dead letter was a message for its device.
 pub(crate) fn entry_reporter(entry: &OutboxEntry) -> Option<QMgrName> {
-    entry.device.as_ref().filter(|_| matches!(entry.kind, EntryKind::DeadLetter(_))).and_then(reporter)
+    match entry.kind {
+        EntryKind::DeadLetter(_) => reporter(entry.device.as_ref()?),
+        _ => None,
+    }
 }
 
 impl Core {

@@ -94,7 +94,7 @@ impl StoreCopy {
                     pending,
                     Some(PendingReport::Delivered | PendingReport::Expired | PendingReport::Displaced)
                 );
-            let name = self.area.name_of(number).filter(|_| !is_removed);
+            let name = if is_removed { None } else { self.area.name_of(number) };
             name.map(|name| Owner::Device { name, is_parked: self.area.device(&name).is_none(), pending })
         } else {
             self.queues.origin(message).map(Owner::Queue)

@@ -13,7 +13,8 @@ impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
         let view = self.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
         let snapshot = self.device_snapshot(view.clone(), crate::clock::now().wall_ms);
-        let (states, refusals) = (snapshot.states, &self.inspector.refusals);
+        let states = snapshot.states;
+        let refusals = &self.inspector.refusals;
         let mut found = DeviceDiagnosis { device: snapshot.into(), ..DeviceDiagnosis::default() };
         if let Some(moving) = &view.moving {
             let peer = moving.peer;
@@ -74,7 +75,9 @@ impl Core {
 
     fn diagnose_session(&self, view: &DeviceView, is_stuck: bool, found: &mut DeviceDiagnosis) {
         let name = &view.name;
-        match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
+        let is_idle = view.session.is_some() && view.in_doubt == 0;
+        let session = if is_idle { self.area.hosted_session(name) } else { None };
+        match session {
             Some((Protocol::Mqtt, false)) if !self.topic_rules(name).deliver.is_empty() => {
                 found.obstacle("no-subscription", "it is connected but has no subscription");
             }

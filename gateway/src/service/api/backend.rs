@@ -115,14 +115,17 @@ impl AdminService for Backend {
         report.add_problems(ProblemKind::Exit, failing_exits);
         let blocked_sources = Vec::from_iter(report.sources.iter().filter_map(|source| {
             let reason = source.reason.as_ref().filter(|reason| !report.problems.contains(reason))?;
-            let (name, kind, queue) = (&source.name, &source.kind, &source.queue);
+            let name = &source.name;
+            let kind = &source.kind;
+            let queue = &source.queue;
             Some(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state))
         }));
         report.add_problems(ProblemKind::Source, blocked_sources);
         blocking::add_to_status(self, &mut report);
         let core = self.core.query(Core::health).await?;
         let incoming = self.mq_server.incoming.report();
-        let (listening, last_backup) = (self.open_listeners.report(), last_backup::read(&self.directory));
+        let listening = self.open_listeners.report();
+        let last_backup = last_backup::read(&self.directory);
         let health = HealthReport {
             ha: self.ha(),
             listening,
@@ -164,14 +167,16 @@ impl Backend {
     }
 
     pub(super) async fn backup(&self, request: BackupRequest) -> Result<BackupReport, BackupError> {
-        let (to, incremental) = (request.to.clone(), request.incremental);
+        let to = request.to.clone();
+        let incremental = request.incremental;
         if !to.is_absolute() {
             return Err(BackupError::Relative { to });
         }
         let busy = Arc::clone(&self.backup).try_lock_owned().map_err(|_| BackupError::Busy)?;
         // Read the time before taking the snapshot, so that every action with an earlier audit timestamp is
         // in the backup.
-        let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
+        let directory = self.directory.clone();
+        let time_ms = clock::now().wall_ms;
         if let Some(node) = self.node.clone() {
             // Another node may have just changed the users or operators.
             let updated = crate::system::blocking(move || node.update_accounts()).await;
@@ -182,7 +187,8 @@ impl Backend {
         let ticket =
             self.core.call_with_retry(|responder| Command::Admin(AdminCommand::Snapshot { responder })).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
-        let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
+        let node = self.ha().map(|ha| ha.own.node);
+        let origin = self.origin.clone();
         // The copy runs to completion even if the client disconnects.
         let copied = tokio::task::spawn_blocking(move || {
             let snapshot = Snapshot::from_ticket(ticket, &directory, time_ms)?;
@@ -209,7 +215,9 @@ impl Backend {
     pub(crate) async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem> {
         let mut diagnosis = messages::device(&self.core, name).await?;
         for SourceReport { name, kind, state, reason, .. } in self.sources.reports() {
-            if let Some(reason) = reason.filter(|_| kind != "outbox") {
+            if kind != "outbox"
+                && let Some(reason) = reason
+            {
                 let fact = format!("source {name} is {state} ({reason})");
                 diagnosis.obstacle("source", Remedy::ListSources.advise(fact, ": see ", ""));
             }
@@ -224,7 +232,8 @@ impl Backend {
         let mut reports = self.sources.reports();
         for report in reports.iter_mut().filter(|report| report.kind == "outbox") {
             if let Some((_, depth)) = depths.iter().find(|(name, _)| *name == report.name) {
-                (report.waiting, report.waiting_bytes) = (depth.messages as u64, depth.bytes);
+                report.waiting = depth.messages as u64;
+                report.waiting_bytes = depth.bytes;
             }
         }
         Ok(reports)

@@ -69,7 +69,7 @@ pub(super) async fn set_aside(backend: &Backend, id: &str) -> Result<Vec<String>
         return Ok(vec![done?]);
     };
     let source = control.name();
-    let entry = message.id.parse().ok().filter(|_| control.kind() == SourceKind::Outbox);
+    let entry = if control.kind() == SourceKind::Outbox { message.id.parse().ok() } else { None };
     let outcome = control.blocking.request_set_aside(message);
     if let Some(entry) = entry {
         let source = source.clone();

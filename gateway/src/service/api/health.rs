@@ -75,8 +75,8 @@ impl HealthMonitor {
         self.check_progress(status, &mut report);
         self.check_dead_letters(dead_letter_queue, status, &mut report);
         report.reports_dropped = dropped_reports.total;
-        if let Some(last) =
-            dropped_reports.last.filter(|_| self.recently_increased("reports", dropped_reports.since_start))
+        if let Some(last) = dropped_reports.last
+            && self.recently_increased("reports", dropped_reports.since_start)
         {
             status.add_problems(
                 ProblemKind::Queue,
@@ -96,7 +96,9 @@ impl HealthMonitor {
     fn check_progress(&self, status: &mut StatusReport, report: &mut HealthReport) {
         for control in self.sources.iter_including_hidden() {
             let Some(idle) = control.stalled_for() else { continue };
-            let (name, kind, seconds) = (control.name(), control.kind().name(), idle.as_secs());
+            let name = control.name();
+            let kind = control.kind().name();
+            let seconds = idle.as_secs();
             let suspects = match control.kind() {
                 SourceKind::Local => "the exits and the disk",
                 SourceKind::Remote | SourceKind::Outbox => "the queue manager, the network and the disk",
@@ -114,7 +116,9 @@ impl HealthMonitor {
         status.add_problems(
             ProblemKind::Channel,
             stalled.take(LISTED_MAX).map(|channel| {
-                let (name, state, waiting) = (&channel.name, channel.state.as_str(), channel.waiting);
+                let name = &channel.name;
+                let state = channel.state.as_str();
+                let waiting = channel.waiting;
                 match state {
                 "PAUSED" => {
                     format!("channel {name} is PAUSED to retry a message: see the log for the reason").into()
@@ -148,7 +152,8 @@ impl HealthMonitor {
             status.add_problems(ProblemKind::DeadLetters, [advice]);
         }
         for control in self.sources.iter_including_hidden() {
-            let (source, count) = (control.report(), control.remote_dead_letters());
+            let source = control.report();
+            let count = control.remote_dead_letters();
             if self.recently_increased(&format!("{} {}", source.name, source.kind), count) {
                 status.add_problems(ProblemKind::Source, [format!(
                     "source {} ({}) recently put dead letters on the dead-letter queue of {}, {count} since the start: handle them \
@@ -213,8 +218,10 @@ impl HealthMonitor {
                 "{} dropped because standard error is closed, full or not being read: check the log collector", human::count_with(report.log_lines_dropped, "log line was", "log lines were")));
         }
         let usage = DESCRIPTORS.usage();
-        (report.sockets, report.sockets_max) = (usage.used, usage.capacity);
-        (report.connections_refused, report.connections_empty) = (usage.refused, net::empty_connections());
+        report.sockets = usage.used;
+        report.sockets_max = usage.capacity;
+        report.connections_refused = usage.refused;
+        report.connections_empty = net::empty_connections();
         if self.recently_increased("refused", usage.refused) {
             status.problems.push(format!(
                 "{} refused because the limit of {} open files allows only {} sockets: raise it (ulimit -n, \
@@ -261,10 +268,12 @@ impl HealthMonitor {
             // Drop the findings for an expired file, because its expiry is reported below.
             findings.retain(|finding| finding.file != file || certificate.not_after >= now_s);
             let advice = net::renewal_advice(&certificate, &file);
-            let (file, remaining_s) = (file.display().to_string(), certificate.not_after - now_s);
+            let file = file.display().to_string();
+            let remaining_s = certificate.not_after - now_s;
             let expiring = remaining_s < mqe_tls::EXPIRY_WARNING_DAYS * 86_400;
             if expiring {
-                let (subject, date) = (&certificate.subject, certificate.expiry_date());
+                let subject = &certificate.subject;
+                let date = certificate.expiry_date();
                 let verb = if remaining_s < 0 { "expired" } else { "expires" };
                 problems.push(format!("the certificate {subject} {verb} on {date}: {advice}"));
             }

@@ -189,12 +189,14 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (now, local_q_mgr) = (turn.qmgr_now(), self.queue_manager.name());
+        let now = turn.qmgr_now();
+        let local_q_mgr = self.queue_manager.name();
         let kind = ReportKind::Exception(feedback);
         let reply_to = md.reply_to_q_mgr;
         let is_embedded = reply_to == local_q_mgr && self.source_for(&local_q_mgr).is_none();
         if reply_to.is_blank() || is_embedded || self.context.names.contains(&reply_to) {
-            let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
+            let manager = &mut self.queue_manager;
+            let batch = &mut turn.batch;
             if md.report.contains(ReportOptions::DISCARD_MSG) {
                 return manager.report_before_discarding(now, reporter, feedback, (md, body), commit, batch);
             }

@@ -135,12 +135,11 @@ impl Groups {
         let mut done = Vec::new();
         let mut delay = Duration::ZERO;
         for number in Vec::from_iter(self.early.requested(original).take(STEP_COPIES_MAX)) {
-            let is_owed = |member: &&Recipient| {
-                is_pending
-                    && !self.early.is_served(original, number)
-                    && self.owes_copy(registry, group, original, member)
-            };
-            if let Some(member) = registry.get(number).filter(is_owed) {
+            if is_pending
+                && !self.early.is_served(original, number)
+                && let Some(member) = registry.get(number)
+                && self.owes_copy(registry, group, original, member)
+            {
                 let before = step.batch.bytes();
                 let served = if self.early.reserve_bytes < RESERVE_BYTES_MAX {
                     step.serve(member, true)

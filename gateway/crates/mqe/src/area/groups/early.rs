@@ -91,7 +91,9 @@ impl EarlyCopies {
 
     /// Completes a requested step, after which `done` wait no longer. The others get another step at `next`.
     pub(super) fn end_step(&mut self, original: Id, done: &[DeviceNumber], next: Instant) {
-        if let Some(wanted) = self.wanted.get_mut(&original).filter(|wanted| wanted.is_requested) {
+        if let Some(wanted) = self.wanted.get_mut(&original)
+            && wanted.is_requested
+        {
             done.iter().for_each(|number| _ = wanted.devices.remove(number));
             wanted.is_requested = false;
             wanted.due = next;
@@ -182,7 +184,8 @@ impl Groups {
             }
         }
         // An original may have expired or been purged in its queue.
-        while let Some(&(id, _)) = self.early.served.first().filter(|(id, _)| !self.is_pending(*id, messages))
+        while let Some(&(id, _)) = self.early.served.first()
+            && !self.is_pending(id, messages)
         {
             self.early.forget_served(id, DeviceNumber::ALL, commit);
         }

@@ -313,7 +313,9 @@ impl OffloadedQueues {
 
     /// Requests a load of the device's offloaded entries, unless one is outstanding.
     pub(crate) fn request_load(&mut self, number: DeviceNumber) {
-        if let Some(offloaded) = self.queues.get_mut(&number).filter(|offloaded| !offloaded.loading) {
+        if let Some(offloaded) = self.queues.get_mut(&number)
+            && !offloaded.loading
+        {
             offloaded.loading = true;
             self.loading += 1;
             self.background_loads.remove(&number);
@@ -431,7 +433,8 @@ impl Messages {
 
     /// Abandons a load. The entries are requested again when they are next needed.
     pub(crate) fn load_failed(&mut self, number: DeviceNumber) {
-        if let Some(offloaded) = self.offloaded.queues.get_mut(&number).filter(|offloaded| offloaded.loading)
+        if let Some(offloaded) = self.offloaded.queues.get_mut(&number)
+            && offloaded.loading
         {
             offloaded.loading = false;
             self.offloaded.loading -= 1;

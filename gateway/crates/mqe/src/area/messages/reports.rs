@@ -188,7 +188,9 @@ impl Messages {
 
     /// Schedules a retry for a pending report that could not be sent.
     pub(crate) fn report_failed(&mut self, id: Id, now: Instant) {
-        if let Some(entry) = self.reports.all.get_mut(&id).filter(|entry| entry.due.is_none()) {
+        if let Some(entry) = self.reports.all.get_mut(&id)
+            && entry.due.is_none()
+        {
             let wait = RETRY_DELAY_MIN.saturating_mul(1 << entry.tries.min(10)).min(RETRY_DELAY_MAX);
             entry.tries += 1;
             entry.due = Some(now + wait);

@@ -56,7 +56,9 @@ impl Registry {
 
     /// Records that a token matches `hash`. This has no effect if the password has changed since.
     pub(crate) fn accept_password(&mut self, number: DeviceNumber, token: &[u8], hash: &str) {
-        if let Some(password) = self.passwords.get_mut(&number).filter(|password| &*password.hash == hash) {
+        if let Some(password) = self.passwords.get_mut(&number)
+            && &*password.hash == hash
+        {
             password.accepted = Some(password.fast_digest(token));
         }
     }

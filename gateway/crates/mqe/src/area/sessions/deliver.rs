@@ -79,7 +79,9 @@ impl Exchange<'_> {
         if sent == 0 && !has_more {
             return false;
         }
-        self.sessions.link_mut(number).into_iter().for_each(|link| link.waiting_get = None);
+        if let Some(link) = self.sessions.link_mut(number) {
+            link.waiting_get = None;
+        }
         self.push_end_frame(number, window.request, sent, out);
         self.set_timer(number);
         true
@@ -97,8 +99,9 @@ impl Exchange<'_> {
             return;
         }
         let waiting = u32::try_from(self.ready_count(number)).unwrap_or(u32::MAX);
-        if let Some(link) =
-            self.sessions.link(number).filter(|link| link.resumed && link.waiting_get.is_none())
+        if let Some(link) = self.sessions.link(number)
+            && link.resumed
+            && link.waiting_get.is_none()
             && waiting > 0
         {
             self.respond(number, (link.conn, RequestId(0)), Frame::Wake { waiting }, out);
@@ -296,14 +299,15 @@ impl Exchange<'_> {
             };
             delivered.push((request, entry));
             if self.messages.is_suspect(number, &entry, is_hosted) {
-                self.sessions
-                    .link_mut(number)
-                    .into_iter()
-                    .for_each(|link| link.suspected_poison = Some(entry.id));
+                if let Some(link) = self.sessions.link_mut(number) {
+                    link.suspected_poison = Some(entry.id);
+                }
                 break;
             }
         }
-        self.sessions.link_mut(number).into_iter().for_each(|link| link.waits_for_copy = waits_for_copy);
+        if let Some(link) = self.sessions.link_mut(number) {
+            link.waits_for_copy = waits_for_copy;
+        }
         if is_hosted && !delivered.is_empty() {
             self.sessions.hosted.save(number, &mut tx);
         }

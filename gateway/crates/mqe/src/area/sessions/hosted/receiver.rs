@@ -87,7 +87,9 @@ impl Exchange<'_> {
             session.slots.iter_mut().for_each(|slot| slot.sent = false);
         });
         self.sessions.set_primary_link(number, Link::is_http);
-        self.sessions.link_mut(number).into_iter().for_each(|link| link.suspected_poison = None);
+        if let Some(link) = self.sessions.link_mut(number) {
+            link.suspected_poison = None;
+        }
         Ok(())
     }
 

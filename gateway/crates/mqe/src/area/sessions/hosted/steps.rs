@@ -240,7 +240,9 @@ impl Exchange<'_> {
                 suspect = self.messages.is_suspect(number, &entry, true).then_some(slot.id);
             }
         }
-        self.sessions.link_mut(number).into_iter().for_each(|link| link.suspected_poison = suspect);
+        if let Some(link) = self.sessions.link_mut(number) {
+            link.suspected_poison = suspect;
+        }
         for &(request, entry) in &repeats {
             out.push(self.message_effect(
                 number,
@@ -264,7 +266,9 @@ impl Exchange<'_> {
         if reserved == Some(UNNUMBERED) {
             return Some(false);
         }
-        if let Some(reserved) = reserved.filter(|reserved| *reserved != current) {
+        if let Some(reserved) = reserved
+            && reserved != current
+        {
             let device = self.registry.device(number);
             let is_used = reserved == device.active_incarnation
                 || self.sessions.put_history(number, reserved).is_some();
