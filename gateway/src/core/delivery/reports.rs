@@ -133,7 +133,9 @@ impl Core {
             }
         };
         if pending == PendingReport::Copies {
-            copy_outcomes.into_iter().for_each(|outcomes| self.set_copy_outcomes(id, outcomes));
+            if let Some(outcomes) = copy_outcomes {
+                self.set_copy_outcomes(id, outcomes);
+            }
             return self.make_copies((id, device), message, record, turn);
         }
         let unit = turn.batch.new_unit();

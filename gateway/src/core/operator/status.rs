@@ -116,20 +116,20 @@ impl Core {
                 )],
             );
         }
-        report.add_problems(
-            ProblemKind::Queue,
-            self.last_report_refusal.filter(|_| report.area.owed > 0).map(|(_, reason)| {
-                format!(
-                    "{} waiting to be put; the last was refused with {reason}: free space on its \
-                 reply-to queue, the dead-letter queue or the outbox",
-                    human::count_with(
-                        report.area.owed,
-                        "report or dead letter is",
-                        "reports or dead letters are"
-                    )
-                )
-            }),
-        );
+        if let Some((_, reason)) = self.last_report_refusal
+            && report.area.owed > 0
+        {
+            let waiting = human::count_with(
+                report.area.owed,
+                "report or dead letter is",
+                "reports or dead letters are",
+            );
+            let problem = format!(
+                "{waiting} waiting to be put; the last was refused with {reason}: free space on its \
+                 reply-to queue, the dead-letter queue or the outbox"
+            );
+            report.add_problems(ProblemKind::Queue, [problem]);
+        }
         report.add_problems(ProblemKind::Delivery, self.area.blocked_fan_outs().map(|(class, copies)| {
             format!(
                 "a message to {class} has reached {} and waits for space: raise [devices] total_bytes_max or \

@@ -197,7 +197,9 @@ impl HistorySearch {
 
     /// Adds an event from [`Area::take_history`](crate::area::Area::take_history) to the results if it matches.
     pub fn offer(&mut self, event: &StoredEvent) {
-        Event::from_stored(event).into_iter().for_each(|event| self.add_if_matches(event));
+        if let Some(event) = Event::from_stored(event) {
+            self.add_if_matches(event);
+        }
     }
 
     /// Returns whether an event matches, and remembers the ids that belong to the MsgId.

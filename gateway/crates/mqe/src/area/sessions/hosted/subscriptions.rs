@@ -56,7 +56,10 @@ impl Session {
         let stored = self.correlations.extract_if(.., |_, entry| subscriptions_in(entry).is_some()).next();
         let serial = stored.map(|(serial, _)| serial);
         if all.is_empty() {
-            return serial.into_iter().for_each(|serial| commit.remove(keys::correlation(number, serial)));
+            if let Some(serial) = serial {
+                commit.remove(keys::correlation(number, serial));
+            }
+            return;
         }
         let mut entry = [SESSION_ENTRY_TAG, KIND].concat();
         put_list(all, &mut entry, |(filter, qos), out| {
