@@ -41,6 +41,7 @@ pub(super) struct Counters {
     pub(super) reports_dropped: u64,
     pub(super) purged: u64,
     pub(super) displaced: u64,
+    pub(super) forced: u64,
     pub(super) delivered: u64,
     /// The copies that wait for the crowd.
     pub(super) crowd_copies: u64,

@@ -91,6 +91,7 @@ impl Run {
             counters.reports_dropped += health.reports_dropped;
             counters.purged += completions("purged");
             counters.displaced += completions("displaced");
+            counters.forced += completions("forced");
             counters.delivered += completions("delivered");
             counters.crowd_copies += crowd_copies(report);
             let records = self.scenario.messages.iter().zip(records);

@@ -9,7 +9,10 @@ use store::{Commit, Prepare};
 
 use super::pair::{Decision, Pair, device_name, message};
 use crate::area::CopyState::{self, *};
-use crate::area::{AreaSettings, Class, CopyRef, Counter, Policy, RemovalMode, TrackingError, TrackingRules};
+use crate::area::{
+    AreaSettings, Class, CopyRef, Counter, EnqueueError, Intake, Policy, QueueFullPolicy, RemovalMode,
+    TrackingError, TrackingRules,
+};
 use crate::fields::Value;
 use crate::{DeviceMessage, DeviceName};
 
@@ -160,7 +163,7 @@ fn replacement_never_displaces_itself() {
     };
     for (other_priority, expected) in [(9, vec![2, 1]), (0, vec![3])] {
         for is_offloaded in [false, true] {
-            let when_full = crate::area::QueueFullPolicy::DropOldest;
+            let when_full = QueueFullPolicy::DropOldest;
             let mut pair = fleet_with(Policy { bytes_max: 10_000, when_full, ..Policy::default() }, 1);
             pair.send(device_name(0), &[version(1, "a"), sized(message(2, 0), other_priority, 6_000)]);
             if is_offloaded {
@@ -172,6 +175,59 @@ fn replacement_never_displaces_itself() {
             assert_eq!(pair.states(3), [if expected == [3] { Waiting } else { DeadLettered }]);
         }
     }
+}
+
+fn dropping_fleet(messages_max: u32) -> Pair {
+    let when_full = QueueFullPolicy::DropOldest;
+    fleet_with(Policy { messages_max, when_full, ..Policy::default() }, 1)
+}
+
+fn urgent(number: u32) -> DeviceMessage {
+    message(number, 9)
+}
+
+#[test]
+fn replaced_message_in_doubt_does_not_displace_its_successor() {
+    for to in [device_name(0), all()] {
+        let mut pair = dropping_fleet(2);
+        pair.send(device_name(0), &[version(1, "a")]);
+        pair.reconnect(Decision::Hold);
+        pair.crash_gateway();
+        pair.send(device_name(0), &[urgent(2)]);
+        pair.send(to, &[version(3, "a")]);
+        pair.run_for(0);
+        pair.reconnect(Decision::Hold);
+        assert_eq!((pair.states(1), pair.queued(0)), (vec![Replaced], vec![2, 3]));
+    }
+}
+
+#[test]
+fn version_that_would_be_dropped_keeps_one_that_is_not_copied_yet() {
+    let mut pair = dropping_fleet(1);
+    pair.send(device_name(0), &[urgent(1)]);
+    pair.send(all(), &[version(2, "a")]);
+    assert!(matches!(pair.offer(device_name(0), &version(3, "a")), Err(EnqueueError::Full { .. })));
+}
+
+#[test]
+fn replacing_copy_is_not_dropped_as_the_oldest() {
+    let when_full = QueueFullPolicy::DropOldest;
+    let mut pair = fleet_with(Policy { bytes_max: 10_000, when_full, ..Policy::default() }, 1);
+    let large = |message, number: u32| DeviceMessage { payload: format!("{number:06000}").into(), ..message };
+    pair.send(device_name(0), &[version(1, "a")]);
+    pair.send(all(), &[large(version(2, "a"), 2)]);
+    pair.offer(device_name(0), &large(message(3, 0), 3)).unwrap();
+    pair.run_for(0);
+    assert_eq!((pair.queued(0), pair.states(2)), (vec![1, 3], vec![DeadLettered]));
+}
+
+#[test]
+fn retry_is_refused_if_it_would_be_dropped_at_once() {
+    let mut pair = dropping_fleet(1);
+    pair.send(device_name(0), &[urgent(1)]);
+    let refusal = |message| pair.area.plan(pair.now(), device_name(0), &message, Intake::Retry, None).err();
+    assert!(matches!(refusal(message(2, 0)), Some(EnqueueError::Full { .. })));
+    assert!(refusal(urgent(3)).is_none());
 }
 
 #[test]
@@ -208,7 +264,7 @@ fn message_in_doubt_is_withdrawn_when_the_device_resumes_without_it() {
 }
 
 #[test]
-fn message_that_a_lost_store_may_have_is_never_withdrawn() {
+fn cancelled_message_that_a_lost_store_may_have_is_discarded() {
     let mut pair = fleet(1);
     pair.send(device_name(0), &[version(1, "a")]);
     pair.reconnect(Decision::Hold);
@@ -218,6 +274,9 @@ fn message_that_a_lost_store_may_have_is_never_withdrawn() {
     pair.crash_gateway();
     pair.cancel(1);
     assert_eq!((pair.view().waiting, pair.states(1)), (1, vec![InDoubt]));
+    pair.turn(|area, now, batch, out| area.set_paused(now, &device_name(0), false, batch, out)).unwrap();
+    pair.reconnect(Decision::Store);
+    assert_eq!((pair.received(0), pair.states(1)), (vec![], vec![Discarded]));
 }
 
 #[test]
@@ -287,8 +346,7 @@ fn records_guard_retries_while_dead_letters_exist() {
     ] {
         pair.turn(|area, now, batch, out| {
             let unit = batch.new_unit();
-            let admission =
-                area.plan(now, device_name(0), &letter, crate::area::Intake::Retry, Some(unit)).unwrap();
+            let admission = area.plan(now, device_name(0), &letter, Intake::Retry, Some(unit)).unwrap();
             area.apply(now, admission, unit, batch);
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             area.seal_unit(now, unit, &mut commit);

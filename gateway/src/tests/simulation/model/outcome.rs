@@ -18,6 +18,7 @@ bitflags::bitflags! {
         const REPORTS_DROPPED = 1;
         const PURGED = 2;
         const DISPLACED = 4;
+        const FORCED = 8;
     }
 }
 
@@ -75,7 +76,7 @@ impl Model<'_> {
     /// Checks that the counters cover the unobserved outcomes. By Hall's theorem, they do if each subset of
     /// counters covers all outcomes that only that subset can account for.
     fn check_counters(&mut self, unobserved: &[(usize, CounterSet)], counters: Counters) {
-        let values = [counters.reports_dropped, counters.purged, counters.displaced];
+        let values = [counters.reports_dropped, counters.purged, counters.displaced, counters.forced];
         for set in (1..=CounterSet::all().bits()).map(CounterSet::from_bits_retain) {
             let total: u64 = CounterSet::all()
                 .iter()
@@ -220,6 +221,10 @@ impl Model<'_> {
             CounterSet::DISPLACED,
             may_be_displaced && (!requests(ReportOptions::EXCEPTION) || report_is_dispensable),
         );
+        counted.set(
+            CounterSet::FORCED,
+            message.recipients().any(|device| self.is_withdrawn_in_doubt(message, device)),
+        );
         Some(counted)
     }
 
@@ -342,5 +347,6 @@ impl Model<'_> {
             || self.scenario.has(InDoubtLimit)
             || self.may_be_lost_in_restart(message)
             || may_be_requeued && may_be_deleted_while_queued
+            || self.is_withdrawn_in_doubt(message, device)
     }
 }

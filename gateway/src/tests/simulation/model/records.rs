@@ -2,6 +2,7 @@
 
 use super::{Counters, Guarantee, Model};
 use crate::tests::simulation::history::Event;
+use crate::tests::simulation::scenario::Session;
 use crate::tests::simulation::workload::Message;
 
 impl Model<'_> {
@@ -25,13 +26,28 @@ impl Model<'_> {
         ["replaced", "cancelled"].iter().any(|state| self.is_recorded(message, device, state))
     }
 
+    /// Returns whether a cancelled or replaced copy was discarded for a device that can lose track of what it was sent.
+    pub(super) fn is_withdrawn_in_doubt(&self, message: &Message, device: usize) -> bool {
+        let may_lose_track = self.scenario.devices.get(device).is_some_and(|plan| match plan.mqtt() {
+            Some(client) => client.session != Session::Persistent,
+            None => plan.has_two_receivers(),
+        });
+        may_lose_track
+            && self.is_recorded(message, device, "discarded")
+            && (self.count(message, &Event::CancelRequested) > 0 || self.has_successor(message, device))
+    }
+
+    fn has_successor(&self, message: &Message, device: usize) -> bool {
+        let mut later = self.scenario.messages[message.number + 1..].iter();
+        message.key.is_some()
+            && later.any(|other| other.key == message.key && other.recipients().contains(&device))
+    }
+
     fn check_record(&mut self, message: &Message, device: usize) {
         let is = |state| self.is_recorded(message, device, state);
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
         let is_tracked = message.key.is_some() || message.wants_summary;
-        let mut later = self.scenario.messages[message.number + 1..].iter();
-        let has_successor = message.key.is_some()
-            && later.any(|other| other.key == message.key && other.recipients().contains(&device));
+        let has_successor = self.has_successor(message, device);
         let faults = [
             (is_stored && self.is_withdrawn(message, device), "the device stored a withdrawn copy"),
             (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),

@@ -12,7 +12,7 @@ use super::limits::Room;
 use super::order::UNKNOWN_PRIORITY;
 use super::outcome::Outcome;
 use super::queue::{Entry, LENGTH_MAX};
-use super::tracking::{CopyRules, NewRecord, ignored_request};
+use super::tracking::{CopyRules, LAST_ID, NewRecord, ignored_request};
 use super::transaction::Transaction;
 use crate::area::common::{DeviceNumber, EnqueueError, NonPersistent, Notices};
 use crate::area::registry::{Recipient, Registry};
@@ -66,6 +66,16 @@ impl Plan<'_> {
     /// anyway, so that it expires normally and gets its report.
     fn is_expired(&self, now: Now) -> bool {
         matches!(self.route, Route::New { .. }) && self.expiry_ms != 0 && self.expiry_ms <= now.wall_ms
+    }
+
+    /// Returns whether it is a dead letter that was cancelled or replaced, and is withdrawn as soon as it is stored.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.is_outdated)
+    }
+
+    /// Returns its position among the stored messages of its priority.
+    pub(super) fn rank(&self) -> Id {
+        if let Route::Copy { original, .. } = self.route { original } else { LAST_ID }
     }
 
     pub(super) fn length(&self) -> u64 {

@@ -52,7 +52,7 @@ counters! {
     Rejected, "rejected";
     /// Messages that an operator purged, or that were replaced or cancelled.
     Purged, "purged";
-    /// In-doubt messages removed by an operator or by the age limit.
+    /// In-doubt messages removed by an operator or the age limit, or withdrawn after their device lost its store or session.
     Forced, "forced";
     /// Non-persistent messages discarded at a restart.
     LostNonPersistent, "lost_nonpersistent";

@@ -201,12 +201,12 @@ impl OffloadedQueues {
         self.is_loading(number) || self.background_loads.contains(&number)
     }
 
-    /// Returns whether a message with this priority may be displaced before one of the offloaded ones.
-    pub(super) fn may_outrank(&self, number: DeviceNumber, priority: u8) -> bool {
+    /// Returns whether a message with this priority and rank may be displaced before one of the offloaded ones.
+    pub(super) fn may_outrank(&self, number: DeviceNumber, priority: u8, rank: Id) -> bool {
         let was_any_sent = self.deliveries.range(number.messages()).next().is_some();
-        self.queues
-            .get(&number)
-            .is_some_and(|offloaded| offloaded.highest_priority > priority || was_any_sent)
+        self.queues.get(&number).is_some_and(|offloaded| {
+            (offloaded.highest_priority, offloaded.last) > (priority, rank) || was_any_sent
+        })
     }
 
     pub(super) fn has_expired(&self, number: DeviceNumber, wall_ms: u64) -> bool {
@@ -289,10 +289,10 @@ impl OffloadedQueues {
         let holds =
             |queue: &&mut OffloadedQueue| id <= queue.last && queue.count > 0 && queue.bytes >= length;
         let Some(queue) = self.queues.get_mut(&number).filter(holds) else { return false };
-        queue.count = queue.count - 1;
-        queue.withdrawn = queue.withdrawn + 1;
-        queue.bytes = queue.bytes - length;
-        queue.withdrawn_bytes = queue.withdrawn_bytes + length;
+        queue.count -= 1;
+        queue.withdrawn += 1;
+        queue.bytes -= length;
+        queue.withdrawn_bytes += length;
         self.deliveries.remove(&(number, id));
         self.with_withdrawn.insert(number);
         true

@@ -175,10 +175,13 @@ impl Messages {
         }
         let number = to.number;
         let policy = to.policy(&self.settings.classes);
-        let uncommitted = Usage::of_entries(self.uncommitted_of(number));
+        // An obsolete message in doubt must not displace the one that replaces it.
+        let in_doubt = self.mailboxes[number].in_doubt().map(|doubt| doubt.entry);
+        let obsolete = in_doubt.filter(|entry| self.is_obsolete(to, entry.id));
+        let excluded = Usage::of_entries(self.uncommitted_of(number).chain(obsolete));
         let mut tx = Transaction::default();
         for displaced in 0.. {
-            let usage = self.limited_usage(number).minus(uncommitted);
+            let usage = self.limited_usage(number).minus(excluded);
             if usage.messages <= policy.messages_max.into() && usage.bytes <= policy.bytes_max {
                 break;
             }
@@ -225,8 +228,7 @@ impl Messages {
             room.overflow = limit_error(&room.freed);
         }
         let mut displaces = self.displaces(to) && bytes <= to.policy(&self.settings.classes).bytes_max;
-        if displaces && room.overflow.is_some() && !room.freed.replaced.is_empty() {
-            // If it displaced itself, the device would have neither version. Refusing it keeps the old one.
+        if displaces && room.overflow.is_some() && self.must_survive(to, plan, &room.freed) {
             displaces = self.survives_displacement(to, plan, &room.freed)?;
         }
         let refusal = if displaces {
@@ -245,8 +247,18 @@ impl Messages {
         }
     }
 
-    /// Returns whether a message fits beside those that it cannot displace: the ones with a higher priority, and the ones that
-    /// were sent.
+    /// Returns whether a message must be refused if it would displace itself. The device would otherwise get neither it nor
+    /// an older version, and a retry would lose its dead letter.
+    fn must_survive(&self, to: &Recipient, plan: &Plan<'_>, freed: &Freed) -> bool {
+        match plan.route {
+            Route::New { is_retry: true } => !plan.is_outdated(),
+            Route::New { .. } | Route::Copy { .. } if self.supersedes_undelivered(to, plan) => true,
+            _ => !freed.replaced.is_empty(),
+        }
+    }
+
+    /// Returns whether a message fits beside those that it cannot displace: the ones with a higher priority, the ones that
+    /// were put after it, and the ones that were sent.
     fn survives_displacement(
         &self,
         to: &Recipient,
@@ -255,15 +267,19 @@ impl Messages {
     ) -> Result<bool, EnqueueError> {
         let policy = to.policy(&self.settings.classes);
         let priority = policy.priority_of(plan.message.priority());
-        if self.offloaded.may_outrank(to.number, priority) {
+        let rank = plan.rank();
+        if self.offloaded.may_outrank(to.number, priority, rank) {
             return Err(EnqueueError::NotInMemory { device: to.name });
         }
         let mailbox = &self.mailboxes[to.number];
         let stays = |entry: &Entry| {
-            (entry.priority > priority || entry.deliveries() > 0)
+            ((entry.priority, self.rank(entry.id)) > (priority, rank) || entry.deliveries() > 0)
                 && freed.replaced.iter().all(|(id, _)| *id != entry.id)
         };
+        let superseded = self.superseded_ids(to, plan);
         let in_doubt = mailbox.in_doubt().map(|doubt| doubt.entry);
+        let in_doubt =
+            in_doubt.filter(|entry| !superseded.contains(&entry.id) && !self.is_obsolete(to, entry.id));
         let kept = Usage::of_entries(
             mailbox.queue.iter().chain(self.uncommitted_of(to.number)).chain(in_doubt).filter(stays),
         );

@@ -27,6 +27,7 @@ pub(crate) use credit::Freed;
 use intake::StagedUnit;
 pub(crate) use intake::{CopyRules, NewRecord};
 pub(crate) use options::ignored_request;
+pub(super) use record::LAST_ID;
 pub use record::{CopyCounts, CopyRef, CopyState};
 use records::Records;
 pub use requests::DueSummary;
@@ -103,7 +104,7 @@ impl Tracking {
         }
     }
 
-    /// Records that a device may have a message although it is queued again, so that it is never withdrawn.
+    /// Records that a device may have a message although it is queued again, so that it is never reported as withdrawn.
     pub(super) fn on_possibly_delivered(&mut self, id: Id) {
         if let Some(at) = self.records.find(id) {
             self.records.update(at, |copy| copy.state = CopyState::InDoubt);

@@ -45,6 +45,13 @@ pub struct Admission<'a> {
     plan: Plan<'a>,
 }
 
+impl Admission<'_> {
+    /// Returns whether the message is a dead letter that was cancelled or replaced, and will not be delivered.
+    pub fn is_withdrawn(&self) -> bool {
+        self.plan.is_outdated()
+    }
+}
+
 impl Area {
     /// Checks a message as the next one of `unit`, and changes nothing. Without a unit, this is a dry run.
     #[doc(hidden)]

@@ -6,8 +6,8 @@ use store::{Id, UnitId};
 
 use super::Tracking;
 use super::intake::NewRecord;
-use super::record::{CopyState, LAST_ID};
-use super::replace::{are_versions, is_newer};
+use super::record::{CopyState, DeviceCopy};
+use super::replace::{Ranked, are_versions, is_newer};
 use crate::area::common::{DeviceNumber, matches};
 use crate::area::messages::Messages;
 use crate::area::messages::admission::{Plan, Route};
@@ -87,21 +87,48 @@ impl Messages {
             && !self.tracking.staged_messages(plan.unit).any(|(.., other)| other.is_copying)
     }
 
+    /// Returns whether a message supersedes a version that the device may yet get, by a retry or as a group's copy too.
+    pub(crate) fn supersedes_undelivered(&self, to: &Recipient, plan: &Plan<'_>) -> bool {
+        let Some(new @ (_, record)) = self.as_version(to, plan) else { return false };
+        let records = &self.tracking.records;
+        let any_key = self.is_newest_only(to, &record.queue);
+        let stored = records.copying.iter().filter_map(|id| Some((*id, records.get(*id)?)));
+        let staged = self.tracking.staged_messages(plan.unit).map(|(_, id, _, other)| (id, other));
+        let mut originals = stored.chain(staged.filter(|(_, other)| other.is_copying));
+        let mut states = self.superseded_copies(to, plan).map(|(_, copy)| copy.state);
+        states.any(|state| state.is_pending() || state == CopyState::DeadLettered)
+            || originals.any(|old| are_versions(record, old.1, any_key) && is_newer(new, old))
+    }
+
+    /// Returns the ids of the device's versions that are older than a message.
+    pub(crate) fn superseded_ids(&self, to: &Recipient, plan: &Plan<'_>) -> Vec<Id> {
+        self.superseded_copies(to, plan).map(|(id, _)| id).collect()
+    }
+
+    /// Returns the device's copies of the versions that are older than a message, with their ids.
+    fn superseded_copies<'a>(
+        &'a self,
+        to: &'a Recipient,
+        plan: &'a Plan<'a>,
+    ) -> impl Iterator<Item = (Id, DeviceCopy)> {
+        let older = self.as_version(to, plan).into_iter().flat_map(|new| self.older_versions(to, new));
+        older.filter_map(|(_, at)| self.tracking.records.copy(at))
+    }
+
+    /// Returns a message's record, if the message can replace others.
+    fn as_version<'a>(&'a self, to: &Recipient, plan: &'a Plan<'_>) -> Option<Ranked<'a>> {
+        let record = match plan.route {
+            Route::Copy { original, .. } => self.tracking.records.get(original)?,
+            _ => &plan.record.as_ref()?.record,
+        };
+        (!to.is_group() && self.is_replaceable(to, record)).then(|| (plan.rank(), record))
+    }
+
     /// Returns the id and length of each message that this one will replace.
     fn replaced_by(&self, to: &Recipient, plan: &Plan<'_>) -> Vec<(Id, u32)> {
-        let new = match plan.route {
-            Route::Copy { original, .. } => {
-                self.tracking.records.get(original).map(|record| (original, record))
-            }
-            _ => plan.record.as_ref().map(|new| (LAST_ID, &new.record)),
-        };
-        let Some(new @ (_, record)) = new else { return Vec::new() };
-        if to.is_group() || !self.is_replaceable(to, record) {
-            return Vec::new();
-        }
-        let stored = self.older_versions(to, new).filter_map(|(_, at)| self.tracking.records.copy(at));
-        let stored =
-            stored.filter(|(_, copy)| copy.state == CopyState::Waiting).map(|(id, copy)| (id, copy.length));
+        let Some(new @ (_, record)) = self.as_version(to, plan) else { return Vec::new() };
+        let stored = self.superseded_copies(to, plan).filter(|(_, copy)| copy.state == CopyState::Waiting);
+        let stored = stored.map(|(id, copy)| (id, copy.length));
         let any_key = self.is_newest_only(to, &record.queue);
         let staged = self.tracking.staged_messages(plan.unit).filter(|(number, id, _, other)| {
             *number == to.number && are_versions(record, other, any_key) && is_newer(new, (*id, other))

@@ -30,8 +30,8 @@ pub(crate) struct NewRecord {
     reply: Bytes,
     /// Whether the message is a copy that was dead-lettered or moved away before. Not stored.
     pub(crate) is_returning: bool,
-    /// Whether it is a retried dead letter, and the device has a later version. Not stored.
-    pub(super) is_outdated: bool,
+    /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
+    pub(crate) is_outdated: bool,
 }
 
 #[derive(Debug, Default)]
@@ -166,6 +166,17 @@ impl Tracking {
         })
     }
 
+    /// Returns the dead-lettered or moved copy that a new message is.
+    fn departed_copy(
+        &self,
+        registry: &Registry,
+        number: DeviceNumber,
+        new: &Record,
+    ) -> Option<(CopyRef, &Record)> {
+        let mut departed = self.departed_copies(registry, number, new.msg_id);
+        departed.find(|(_, old)| old.queue == new.queue && old.put_at == new.put_at && old.key == new.key)
+    }
+
     /// Returns a message's dead-lettered and moved copies: first this device's, then those of removed devices, because
     /// a device that is added again has a new number.
     fn departed_copies(
@@ -234,7 +245,12 @@ impl Messages {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
             let record = Record { key: options.key, ..Record::new(to.name, message, origin, now.wall_ms) };
-            let is_outdated = route == Route::New { is_retry: true } && self.has_later_version(to, &record);
+            let is_outdated = route == Route::New { is_retry: true }
+                && (self.has_later_version(to, &record)
+                    || self
+                        .tracking
+                        .departed_copy(registry, to.number, &record)
+                        .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
             Box::new(NewRecord { record, reply, is_returning, is_outdated })
         }))
     }
@@ -285,7 +301,13 @@ impl Messages {
             DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
         if let Some(outcome) = obsolete {
-            self.withdraw_copy(to, at, outcome, tx);
+            // A move has not seen the retried letter yet, so it cannot claim it.
+            let letter =
+                if is_outdated { tx.unit.and_then(|unit| self.take_uncommitted(to, id, unit)) } else { None };
+            match letter {
+                Some(letter) => self.finish(letter, outcome, tx),
+                None => _ = self.withdraw_copy(to, at, outcome, tx),
+            }
         } else if is_replaceable {
             self.replace_older(to, at, tx);
         }
@@ -334,14 +356,7 @@ impl Messages {
         commit: &mut Commit,
     ) -> Option<Id> {
         let NewRecord { mut record, reply, .. } = new;
-        let is_same = |other: &Record| {
-            other.queue == record.queue && other.put_at == record.put_at && other.key == record.key
-        };
-        let departed = self
-            .tracking
-            .departed_copies(registry, to.number, record.msg_id)
-            .find(|(_, other)| is_same(other));
-        if let Some((at, other)) = departed {
+        if let Some((at, other)) = self.tracking.departed_copy(registry, to.number, &record) {
             record.is_cancelled = other.is_cancelled;
             self.tracking.records.update(at, |copy| copy.has_returned = true);
             if !record.is_copying {

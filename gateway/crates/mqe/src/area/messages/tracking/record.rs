@@ -13,7 +13,7 @@ use crate::area::messages::order::UNKNOWN_PRIORITY;
 use crate::{DeviceMessage, DeviceName};
 
 pub(super) const FIRST_ID: Id = Id::from_u64(0);
-pub(super) const LAST_ID: Id = Id::from_u64(u64::MAX);
+pub(crate) const LAST_ID: Id = Id::from_u64(u64::MAX);
 
 /// The state of one device's copy of a message. The order is part of the stored format.
 #[doc(hidden)]

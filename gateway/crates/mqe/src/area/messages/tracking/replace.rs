@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use mq_wire::QName;
 use store::Id;
 
-use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
+use super::record::{CopyRef, CopyState, Origin, Record};
 use crate::area::common::{DeviceNumber, matches};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -101,13 +101,25 @@ impl Messages {
         self.tracking.records.set_replaceable(slot, at, true);
     }
 
+    /// Returns whether a stored message was cancelled or replaced.
+    pub(crate) fn is_obsolete(&self, to: &Recipient, id: Id) -> bool {
+        self.tracking.records.find(id).is_some_and(|at| self.obsolete_outcome(to, at.record).is_some())
+    }
+
     /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.
     pub(crate) fn withdraw_if_obsolete(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) -> bool {
         let Some(at) = self.tracking.records.find(id) else { return false };
         let Some(outcome) = self.obsolete_outcome(to, at.record) else { return false };
-        let is_waiting =
-            |(_, copy): (Id, DeviceCopy)| copy.number == to.number && copy.state == CopyState::Waiting;
-        self.tracking.records.copy(at).is_some_and(is_waiting) && !self.withdraw_copy(to, at, outcome, tx)
+        let Some((_, copy)) = self.tracking.records.copy(at) else { return false };
+        match copy.state {
+            _ if copy.number != to.number => false,
+            CopyState::Waiting => !self.withdraw_copy(to, at, outcome, tx),
+            // The device's previous store may have had it, so the record must not say that it was withdrawn in time.
+            CopyState::InDoubt => {
+                self.can_withdraw(to, id) && self.finish_id(to, id, Outcome::Forced(None), tx)
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn older_versions(
