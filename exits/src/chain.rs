@@ -337,6 +337,14 @@ impl Chain {
         self.stages().exits().any(|exit| exit.receives_copies.load(Relaxed))
     }
 
+    /// Returns the highest number of overlapping calls of any exit that is called for copies.
+    #[doc(hidden)]
+    pub fn copy_concurrency(&self) -> usize {
+        let stages = self.stages();
+        let exits = stages.exits().filter(|exit| exit.receives_copies.load(Relaxed));
+        exits.filter_map(|exit| exit.section.concurrency).max().unwrap_or(1)
+    }
+
     /// Switches to the exits of another started chain. Running batches finish with the old exits, and later
     /// batches use the new ones. The old exits then shut down, each within its limit. This also revives a
     /// chain that has stopped.

@@ -20,8 +20,12 @@ use crate::core::{Command, DeviceCommand, Lane};
 use crate::schema::{Advice, Remedy};
 use crate::settings::LOCAL_SOURCE;
 
-/// The number of members for which the exits run at a time.
+/// The maximum number of members for which the exits run between two steps.
 const PAGE_MEMBERS: usize = 500;
+/// The time after which a page ends, because a device with a later message may be waiting for an early copy.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(100);
+/// The number of successive calls of an exit between two checks of that time.
+const CALLS_PER_CHECK: usize = 4;
 /// The interval at which stopped exits are tried again.
 const STOPPED_RETRY: Duration = Duration::from_secs(10);
 
@@ -57,6 +61,23 @@ pub(crate) fn copy_for_exits(origin: &Origin, message: &DeviceMessage, member: &
     };
     ExitMessage::wrap_shared(origin.clone().for_copies(), &header, message.payload.clone())
         .with_separate_properties(message.flat_properties())
+}
+
+/// Returns the outcomes for the first copies: for all of them, unless the exits are slow.
+async fn process_page(chain: &Chain, copies: Vec<ExitMessage>) -> Vec<ChainOutcome> {
+    let deadline = clock::instant() + PAGE_TIME_MAX;
+    let mut outcomes = Vec::new();
+    for part in copies.chunks(CALLS_PER_CHECK * chain.copy_concurrency()) {
+        outcomes.extend(chain.process(part.to_vec()).await);
+        if let Some(held @ ChainOutcome::Held { .. }) = outcomes.last() {
+            outcomes.resize(copies.len(), held.clone());
+            break;
+        }
+        if clock::instant() >= deadline {
+            break;
+        }
+    }
+    outcomes
 }
 
 impl Core {
@@ -172,7 +193,9 @@ impl Core {
         let stopping = self.context.tasks.stopping.clone();
         self.context.tasks.spawn_job("exits for group copies", async move {
             let copies = members.iter().map(|member| copy_for_exits(&origin, &message, member)).collect();
-            let Some(outcomes) = stopping.run_until_cancelled(chain.process(copies)).await else { return };
+            let Some(outcomes) = stopping.run_until_cancelled(process_page(&chain, copies)).await else {
+                return;
+            };
             let mut pending =
                 super::reports::PendingReportRecord::new(id, address, PendingReport::Copies, Ok(original));
             pending.copy_outcomes = Some(members.into_iter().zip(outcomes).collect());
