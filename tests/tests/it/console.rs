@@ -410,8 +410,9 @@ fn overview_sets_aside_a_blocking_message() {
     assert_eq!(post(), 503);
     let id = crate::exits::set_aside::wait_for_blocking(&service, "device");
     let operator = Operator::new(&service, "admin");
-    let page = operator.open("");
-    assert!(page.contains("Set aside") && page.contains(&id), "{page}");
+    for page in ["", "device?name=DEV-1"].map(|path| operator.open(path)) {
+        assert!(page.contains("Set aside") && page.contains(&id), "{page}");
+    }
     let page = operator.submit(&format!("do=set-aside&id={id}&confirmed=yes"));
     assert!(!page.contains("role=\"alert\""), "{page}");
     assert_eq!((post(), service.depth("DEV.DEAD.LETTER.QUEUE")), (201, 1));
