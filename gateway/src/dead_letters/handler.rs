@@ -552,7 +552,7 @@ pub(crate) fn describe_reason(reason: Reason) -> (&'static str, &'static str) {
 pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
     match reason {
         Reason::Q_FULL => {
-            "drain the queue or device, or raise its limit (MAXDEPTH, or messages_max and bytes_max)"
+            "drain the queue or device, or raise its limit (MAXDEPTH, messages_max and bytes_max, or that of a rate-limit exit)"
         }
         Reason::PUT_INHIBITED => "enable the device, or ALTER the queue with PUT(ENABLED)",
         Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_ALIAS_BASE_Q => {
@@ -562,10 +562,10 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
             "add the device, or DEFINE a transmission queue or alias for the queue manager"
         }
         Reason::NOT_AUTHORIZED => {
-            "check that these messages should be allowed; the handler puts them with its own authority"
+            "check that these messages should be allowed, also by any access-list exit; the handler puts them with its own authority"
         }
         Reason::MSG_TOO_BIG_FOR_Q | Reason::MSG_TOO_BIG_FOR_Q_MGR => {
-            "raise MAXMSGL of the queue and the queue manager, or for a device the gateway-wide limits in [devices]"
+            "raise MAXMSGL of the queue and the queue manager, or for a device the limits in [devices] or of a size-limit exit"
         }
         Reason::MSG_TOO_BIG_FOR_CHANNEL => "raise MAXMSGL at both ends of the channel, and restart it",
         Reason::UNKNOWN_OBJECT_Q_MGR => "create the group, or redirect the messages",

@@ -105,11 +105,14 @@ impl Link {
         let found = tokio::time::timeout(timeout, tokio::net::lookup_host(&peer.addresses[0])).await;
         let mut failures = Vec::new();
         for address in found.ok().context("host name resolution timed out")?? {
+            // The caller names the host as configured.
+            let resolved =
+                if address.to_string() == peer.addresses[0] { String::new() } else { format!("{address}: ") };
             match tokio::time::timeout(timeout, Self::connect_to_address(own_name, peer, tls, address)).await
             {
                 Ok(Ok(linked)) => return Ok(linked),
-                Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
-                Err(_) => failures.push(format!("{address}: no response")),
+                Ok(Err(error)) => failures.push(format!("{resolved}{error:#}")),
+                Err(_) => failures.push(format!("{resolved}no response")),
             }
         }
         anyhow::bail!(failures.join("; "))
