@@ -73,7 +73,7 @@ pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};
 pub(crate) use operator::refusals::RefusedAction;
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
-pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitError};
+pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitError, Submitted};
 pub(crate) use presence::PresenceSettings;
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{

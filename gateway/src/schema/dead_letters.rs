@@ -176,6 +176,9 @@ pub(crate) struct DeadLetterOutcome {
     pub(crate) succeeded: u64,
     /// Of those, the number that are on their way to another queue manager, which may still refuse them.
     pub(crate) forwarded: u64,
+    /// Of those that left, the number whose message was cancelled or replaced, and is not delivered.
+    #[serde(default)]
+    pub(crate) withdrawn: u64,
     /// The number that failed.
     pub(crate) failed: u64,
     /// The first 100 different failures.

@@ -73,7 +73,12 @@ fn retry_revives_nothing_after_the_records_are_due() {
     wait::until("the end of the retention time", Duration::from_secs(60), || {
         (!run_tool(&gateway, &["deliveries", "list"]).contains(&last)).then_some(())
     });
-    succeeds(&gateway, "dead-letters retry --all", "");
+    succeeds(&gateway, "dead-letters retry --all --dry-run", "2 more would be removed without delivery");
+    succeeds(
+        &gateway,
+        "dead-letters retry --all",
+        "1 dead letter queued for delivery, 0 failed\n  2 more removed",
+    );
     wait_for_copies(&gateway, 1);
     assert_eq!(pull(&gateway, "SHOP1", 1), ["news"]);
 }
@@ -92,4 +97,41 @@ fn dry_run_of_a_retry_makes_the_checks_of_the_real_one() {
     }
     let reasons = dead_letters(&gateway, 2).into_iter().map(|(reason, _)| reason);
     assert!(reasons.eq([Reason::MSG_ID_ERROR, Reason::PROPERTY_TYPE_ERROR]));
+}
+
+#[test]
+fn slow_exit_for_other_members_does_not_hold_up_a_direct_message() {
+    let slow = Vec::from_iter((100..500).map(|number| format!("SLOW{number}")));
+    let gateway = start(&[&format!(
+        "[devices]\nlisted = ['Z1', '{}']\n[[class]]\nname = 'slow'\npattern = 'SLOW*'\n\
+         [[exit]]\nkind = 'destination-rewrite'\n\
+         [[exit]]\nkind = 'rate-limit'\ndata = 'per_second=5 burst=1 per=total'\nclasses = ['slow']\n",
+        slow.join("', '")
+    )]);
+    let first = send(&gateway, "first", "/all NEWS");
+    send(&gateway, "second", "Z1 NEWS");
+    assert_eq!(pull(&gateway, "Z1", 2), ["first", "second"]);
+    assert!(run_tool(&gateway, &["deliveries", "show", &first]).contains("copying"));
+}
+
+#[test]
+fn retry_keeps_a_letter_that_a_full_device_would_drop() {
+    let mut gateway =
+        start(&["[devices]\nlisted = ['SHOP1']\nmessages_max = 1\nwhen_full = 'drop-oldest'\n"]);
+    succeeds(&gateway, "devices disable SHOP1 --intake refuse", "");
+    linked::app(&gateway).put_one("NEWS%SHOP1", "GATE1", "news").unwrap();
+    wait::until("the letter", Duration::from_secs(60), || {
+        run_tool(&gateway, &["dead-letters", "list"]).contains("NEWS").then_some(())
+    });
+    succeeds(&gateway, "devices enable SHOP1", "");
+    send(&gateway, "recall", "SHOP1 NEWS --priority 9");
+    for command in ["dead-letters retry --all --dry-run", "dead-letters retry --all"] {
+        // After a start, the device's queue may have to be loaded first.
+        gateway.stop();
+        gateway.restart();
+        fails(&gateway, command, "which is its limit");
+    }
+    assert_eq!(pull(&gateway, "SHOP1", 1), ["recall"]);
+    succeeds(&gateway, "dead-letters retry --all", "1 dead letter queued");
+    assert_eq!(pull(&gateway, "SHOP1", 1), ["news"]);
 }

@@ -49,6 +49,7 @@ struct Progress {
     options: Fields,
     succeeded: u64,
     forwarded: u64,
+    withdrawn: u64,
     failed: u64,
     failures: Vec<Value>,
     /// The error that stopped the job.
@@ -210,6 +211,7 @@ impl Progress {
                 let count = |name: &str| batch[name].as_u64().unwrap_or(0);
                 self.succeeded += count("succeeded");
                 self.forwarded += count("forwarded");
+                self.withdrawn += count("withdrawn");
                 self.failed += count("failed");
                 self.failures.extend_from_slice(items(&batch["failures"]));
                 self.failures.truncate(LISTED_FAILURES_MAX);

@@ -319,6 +319,7 @@ fn add_batch(sum: &mut DeadLetterOutcome, batch: DeadLetterOutcome) {
     sum.selected += batch.selected;
     sum.succeeded += batch.succeeded;
     sum.forwarded += batch.forwarded;
+    sum.withdrawn += batch.withdrawn;
     sum.failed += batch.failed;
     sum.message_ids.extend(batch.message_ids);
     sum.next = batch.next;
@@ -326,15 +327,20 @@ fn add_batch(sum: &mut DeadLetterOutcome, batch: DeadLetterOutcome) {
 }
 
 fn format_outcome(outcome: &DeadLetterOutcome, request: &DeadLetterRequest) -> String {
-    let DeadLetterOutcome { selected, succeeded, forwarded, failed, .. } = *outcome;
+    let DeadLetterOutcome { selected, succeeded, forwarded, withdrawn, failed, .. } = *outcome;
     if selected == 0 {
         return "no dead letter matches".to_owned();
     }
     let (auxiliary, failure) = if request.dry_run { ("would be ", "would fail") } else { ("", "failed") };
     let success =
         if request.action == DeadLetterAction::Discard { "discarded" } else { "queued for delivery" };
-    let mut lines =
-        vec![format!("{} {auxiliary}{success}, {failed} {failure}", count(succeeded, "dead letter"))];
+    let mut lines = vec![format!(
+        "{} {auxiliary}{success}, {failed} {failure}",
+        count(succeeded - withdrawn, "dead letter")
+    )];
+    if withdrawn > 0 {
+        lines.push(format!("  {withdrawn} more {auxiliary}removed without delivery: cancelled, or replaced by a newer version"));
+    }
     if forwarded > 0 {
         lines.push(format!("  {forwarded} {auxiliary}passed on to another queue manager or gateway, which decides the outcome"));
     }

@@ -106,6 +106,19 @@ impl Core {
         }
     }
 
+    /// Returns whether the device store would withdraw a delivery's message as soon as it has it.
+    pub(in crate::core) fn is_withdrawn(
+        &self,
+        delivery: &Delivery,
+        intake: Intake,
+        turn: &Turn,
+    ) -> Result<bool, EnqueueError> {
+        let Some(Offer { device, message, intake }) = self.offer_in(delivery, intake) else {
+            return Ok(false);
+        };
+        Ok(self.area.plan(turn.mqe_now(), device, &message, intake, None)?.is_withdrawn())
+    }
+
     /// Stores a message for a device or group. Returns the report that it requests on its arrival, or on expiring before that.
     pub(in crate::core) fn store_for_device(
         &mut self,

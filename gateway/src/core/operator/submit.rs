@@ -3,7 +3,7 @@
 
 use mq_wire::{QMgrName, QName, Reason};
 use mqe::DeviceName;
-use mqe::area::{Intake, Role};
+use mqe::area::{EnqueueError, Intake, Role};
 use qmgr::{LockOwner, QueuePosition, Rights, RouteOutcome, TransactionalPut};
 use store::{BodyFile, Commit, Id, UnitId};
 use tokio::sync::oneshot;
@@ -34,6 +34,15 @@ pub(crate) enum Submission {
     Nothing,
 }
 
+/// What became of a submission that was accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Submitted {
+    Finished,
+    Forwarded,
+    /// The dead letter's message was cancelled or replaced, and is not delivered.
+    Withdrawn,
+}
+
 /// Why a submission was not stored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SubmitError {
@@ -41,6 +50,9 @@ pub(crate) enum SubmitError {
     Refused { reason: Reason, detail: String },
     #[error("it is no longer on the queue")]
     Gone,
+    /// The submission is returned, to be tried again.
+    #[error("the device's messages cannot be loaded: see `status`")]
+    Loading(Box<Submission>),
 }
 
 impl From<Refusal> for SubmitError {
@@ -123,17 +135,34 @@ impl Core {
         }
     }
 
-    /// Stores all of a submission and removes `replaced`, or does neither.
+    /// Stores all of a submission and removes `replaced`, or does neither. A dry run only predicts the result.
     pub(crate) fn store_submission(
         &mut self,
         submission: Submission,
         replaced: Option<QueueEntry>,
+        is_dry_run: bool,
         turn: &mut Turn,
-    ) -> Result<(), SubmitError> {
+    ) -> Result<Submitted, SubmitError> {
         replaced.map_or(Ok(()), |entry| self.check_removal(entry, turn))?;
+        let intake = if replaced.is_some() { Intake::Retry } else { Intake::Deliver };
+        let mut outcome =
+            if self.is_forwarded(&submission) { Submitted::Forwarded } else { Submitted::Finished };
+        let transfers = if let Submission::Transfers(transfers) = &submission { &transfers[..] } else { &[] };
+        for transfer in transfers {
+            match self.is_withdrawn(&transfer.delivery, intake, turn) {
+                Ok(true) => outcome = Submitted::Withdrawn,
+                Err(EnqueueError::NotInMemory { device }) if self.area.ensure_loaded(&device).is_ok() => {
+                    return Err(SubmitError::Loading(Box::new(submission)));
+                }
+                _ => {}
+            }
+        }
+        if is_dry_run {
+            self.predict_submission(&submission, turn)?;
+            return Ok(outcome);
+        }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let intake = if replaced.is_some() { Intake::Retry } else { Intake::Deliver };
         if let Err(refusal) = self.write_submission(submission, intake, unit, &mut commit, turn) {
             self.back_out_unit(unit, turn);
             return Err(refusal.into());
@@ -143,29 +172,21 @@ impl Core {
         }
         self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
         self.commit_sealed_unit(unit, commit, turn);
-        Ok(())
+        Ok(outcome)
     }
 
-    /// Predicts the result of [`Self::store_submission`].
-    pub(crate) fn predict_submission(
-        &mut self,
-        submission: &Submission,
-        replaced: QueueEntry,
-        turn: &Turn,
-    ) -> Result<(), SubmitError> {
-        self.check_removal(replaced, turn)?;
+    fn predict_submission(&mut self, submission: &Submission, turn: &Turn) -> Result<(), Refusal> {
         match submission {
             Submission::Transfers(transfers) => {
-                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery, turn))?;
+                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery, turn))
             }
-            Submission::Put(put, _) => self.predict_put(put.queue, put.q_mgr, put.body.len())?,
-            Submission::Nothing => {}
+            Submission::Put(put, _) => self.predict_put(put.queue, put.q_mgr, put.body.len()),
+            Submission::Nothing => Ok(()),
         }
-        Ok(())
     }
 
     /// Returns whether a submission leaves this gateway, so that its final outcome is not known here.
-    pub(crate) fn is_forwarded(&self, submission: &Submission) -> bool {
+    fn is_forwarded(&self, submission: &Submission) -> bool {
         match submission {
             Submission::Transfers(transfers) => transfers.iter().any(|transfer| match &transfer.delivery {
                 Delivery::Device { device, .. } => self

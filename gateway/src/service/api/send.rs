@@ -9,8 +9,9 @@ use serde_json::json;
 
 use super::backend::Backend;
 use super::dry_run::test_message;
+use super::messages::wait_until_durable;
 use super::routes::Context;
-use super::submitter::{StoredData, Submitter, parse_queue, parse_recipient};
+use super::submitter::{StoredData, Submitter, parse_queue, parse_recipient, store_submission};
 use crate::admin::ApiBuilder;
 use crate::core::{Delivery, Submission, SubmitError, Transfer};
 use crate::schema::{Problem, RouteRequest, SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
@@ -69,13 +70,13 @@ pub(crate) async fn submit(
         _ => None,
     };
     let stored = transfers.iter().filter_map(destination).collect();
-    let (outcome, position) =
-        core.update(|core, turn| core.store_submission(Submission::Transfers(transfers), None, turn)).await?;
-    outcome.map_err(|error| match error {
-        SubmitError::Refused { reason, detail } => Problem::refused(detail).with_reason(reason),
-        SubmitError::Gone => Problem::refused(error),
-    })?;
-    core.wait_durable(Some(position)).await?;
+    store_submission(&core, Submission::Transfers(transfers), None, false).await?.map_err(
+        |error| match error {
+            SubmitError::Refused { reason, detail } => Problem::refused(detail).with_reason(reason),
+            error => Problem::refused(error),
+        },
+    )?;
+    wait_until_durable(&core).await?;
     Ok(stored)
 }
 

@@ -10,13 +10,18 @@ use store::{BodyFile, SharedBody};
 
 use super::exit_calls::{Detail, describe_call};
 use crate::clock;
-use crate::core::{CoreHandle, Delivery, MessageKey, Stopped, Transfer};
+use crate::core::{
+    CoreHandle, Delivery, MessageKey, QueueEntry, Stopped, Submission, SubmitError, Submitted, Transfer,
+};
 use crate::schema::Problem;
 use crate::settings::group_or_class_address;
 use crate::source::{Exits, Interruption, SourceMessage};
 
 /// The time for which a message waits if an exit, such as a rate limit, asks for a retry.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long and how often a submission is tried while its device's queue is being loaded.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
+const LOAD_RETRY: Duration = Duration::from_millis(2);
 
 pub(super) struct Submitter {
     pub(super) exits: Exits,
@@ -76,6 +81,26 @@ impl Submitter {
         let header =
             Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc: md, ..Mqxqh::default() };
         crate::source::wrap(self.origin.clone(), header, &[&body])
+    }
+}
+
+/// Stores a submission, after waiting for any queue that the limits need. The outcome is not durable yet.
+pub(super) async fn store_submission(
+    core: &CoreHandle,
+    mut submission: Submission,
+    replaced: Option<QueueEntry>,
+    is_dry_run: bool,
+) -> Result<Result<Submitted, SubmitError>, Stopped> {
+    let deadline = clock::instant() + LOAD_TIME_MAX;
+    loop {
+        let (outcome, _) = core
+            .update(move |core, turn| core.store_submission(submission, replaced, is_dry_run, turn))
+            .await?;
+        match outcome {
+            Err(SubmitError::Loading(returned)) if clock::instant() < deadline => submission = *returned,
+            outcome => return Ok(outcome),
+        }
+        tokio::time::sleep(LOAD_RETRY).await;
     }
 }
 

@@ -14,7 +14,7 @@ use store::{Id, Record};
 
 use super::selection::{Destination, Selection};
 use crate::clock;
-use crate::core::{RetryRoute, Submission, SubmitError, application_data, write_body_file};
+use crate::core::{RetryRoute, Submission, SubmitError, Submitted, application_data, write_body_file};
 use crate::dead_letters::ParsedDeadLetter;
 use crate::schema::{
     DeadLetterAction, DeadLetterFailure, DeadLetterOutcome, DeadLetterQuery, DeadLetterRequest, Problem,
@@ -22,7 +22,7 @@ use crate::schema::{
 use crate::service::api::backend::Backend;
 use crate::service::api::messages::wait_until_durable;
 use crate::service::api::queues::QueuedMessage;
-use crate::service::api::submitter::{StoredData, Submitter, parse_queue, parse_recipient};
+use crate::service::api::submitter::{StoredData, Submitter, parse_queue, parse_recipient, store_submission};
 use crate::settings::LOCAL_SOURCE;
 use crate::source::Exits;
 
@@ -58,15 +58,6 @@ struct Batch<'a> {
     through: Option<Id>,
     to_device: Option<DeviceName>,
     to_queue: Option<QName>,
-}
-
-/// What became of a letter that did not fail.
-#[derive(PartialEq)]
-enum Handled {
-    Finished,
-    Forwarded,
-    /// Another operator or application removed it first.
-    Gone,
 }
 
 impl<'a> Batch<'a> {
@@ -157,10 +148,11 @@ impl<'a> Batch<'a> {
     ) -> Result<(), Problem> {
         let letter = self.selection.summary(message).await?;
         match self.handle(message).await {
-            Ok(Handled::Gone) => return Ok(()),
-            Ok(handled) => {
+            Ok(None) => return Ok(()),
+            Ok(Some(submitted)) => {
                 outcome.succeeded += 1;
-                outcome.forwarded += u64::from(handled == Handled::Forwarded);
+                outcome.forwarded += u64::from(submitted == Submitted::Forwarded);
+                outcome.withdrawn += u64::from(submitted == Submitted::Withdrawn);
                 outcome.message_ids.push(letter.message_id.clone());
                 if !self.request.dry_run {
                     self.backend.dead_letters.forget(message.entry.id);
@@ -185,23 +177,22 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    async fn handle(&mut self, message: &QueuedMessage) -> Result<Handled, Problem> {
+    /// Returns `None` if another operator or application has removed the letter first.
+    async fn handle(&mut self, message: &QueuedMessage) -> Result<Option<Submitted>, Problem> {
         let submission = match self.request.action {
             DeadLetterAction::Discard => Submission::Nothing,
             _ => self.prepare(message).await?,
         };
-        let (entry, is_dry_run) = (message.entry, self.request.dry_run);
-        let update = self.selection.cursor.core.update(move |core, turn| {
-            let handled = if core.is_forwarded(&submission) { Handled::Forwarded } else { Handled::Finished };
-            match is_dry_run {
-                true => core.predict_submission(&submission, entry, turn)?,
-                false => core.store_submission(submission, Some(entry), turn)?,
-            }
-            Ok(handled)
-        });
-        match update.await?.0 {
-            Err(SubmitError::Gone) => Ok(Handled::Gone),
-            outcome => outcome.map_err(Problem::refused),
+        match store_submission(
+            &self.selection.cursor.core,
+            submission,
+            Some(message.entry),
+            self.request.dry_run,
+        )
+        .await?
+        {
+            Err(SubmitError::Gone) => Ok(None),
+            outcome => outcome.map(Some).map_err(Problem::refused),
         }
     }
 
