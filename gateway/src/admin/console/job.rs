@@ -78,7 +78,8 @@ impl Job {
             ("ticked", rows) if !rows.is_empty() => Some(rows),
             _ => return Err(invalid("tick at least one row, or choose all that match")),
         };
-        let (action, list) = (form.get("do"), form.get("list"));
+        let action = form.get("do");
+        let list = form.get("list");
         let (page, query) = list.split_once('?').unwrap_or((list, ""));
         let query = Fields::parse(query.as_bytes());
         let (selection, facts) = match page {
@@ -235,7 +236,8 @@ async fn select_devices(
     api: &ApiClient,
 ) -> Result<(Selection, Value), Problem> {
     let list = List::of_page(page, query)?;
-    let (mut names, mut messages) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut messages = 0;
     let mut add = |row: &Value| {
         names.push(list.name_of(row).to_owned());
         messages += row["waiting"].as_u64().or(row["messages"].as_u64()).unwrap_or(0);
@@ -303,7 +305,8 @@ async fn select_letters(
 
 fn letter_request(selection: &Value, options: &Fields, after: Value, is_dry_run: bool) -> Value {
     let mut request = selection.clone();
-    (request["after"], request["dry_run"]) = (after, is_dry_run.into());
+    request["after"] = after;
+    request["dry_run"] = is_dry_run.into();
     request["skip_exits"] = options.has("skip_exits").into();
     for name in ["to_device", "to_queue"] {
         request[name] = options.optional(name).into();

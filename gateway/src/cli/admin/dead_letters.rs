@@ -136,7 +136,8 @@ pub(in crate::cli) fn run(args: &DeadLettersArgs) -> anyhow::Result<()> {
         DeadLettersCommand::Retry(letters) => letters.run("retried", request(DeadLetterAction::Retry)),
         DeadLettersCommand::Discard(letters) => letters.run("discarded", request(DeadLetterAction::Discard)),
         DeadLettersCommand::Redirect { to_device, to_queue, letters } => {
-            let (to_device, to_queue) = (to_device.clone(), to_queue.clone());
+            let to_device = to_device.clone();
+            let to_queue = to_queue.clone();
             letters.run(
                 "redirected",
                 DeadLetterRequest { to_device, to_queue, ..request(DeadLetterAction::Redirect) },
@@ -176,7 +177,9 @@ impl ActionArgs {
             "select the letters by ID, --device or --reason, or pass --all"
         );
         let DeadLetterCauses { total, through, queue, .. } = self.count_and_confirm(verb)?;
-        let (ids, device, reason) = (ids.clone(), device.clone(), reason.clone());
+        let ids = ids.clone();
+        let device = device.clone();
+        let reason = reason.clone();
         let mut request = DeadLetterRequest {
             ids,
             device,
@@ -200,7 +203,10 @@ impl ActionArgs {
                 })?,
             };
             add_batch(&mut sum, batch);
-            let Some(next) = sum.next.take().filter(|_| sum.selected < total) else { break };
+            let Some(next) = sum.next.take() else { break };
+            if sum.selected >= total {
+                break;
+            }
             request.after = Some(next);
             _ = writeln!(io::stderr(), "{} of {}", sum.selected, count(total, "dead letter"));
         }
@@ -312,7 +318,11 @@ fn format_letter(
     lines.extend(letter.explanation.map(|text| ("detail", text)));
     lines.extend(letter.since_ms.map(|at_ms| ("since", time_and_age(at_ms, clock::now().wall_ms))));
     lines.extend([("fix", letter.remedy.into_owned()), ("data", count(letter.payload_bytes, "byte"))]);
-    format!("{}\n{}\n", format_pairs(&lines), text.filter(|_| !is_verbose).unwrap_or(decoded).trim_end())
+    let content = match text {
+        Some(text) if !is_verbose => text,
+        _ => decoded,
+    };
+    format!("{}\n{}\n", format_pairs(&lines), content.trim_end())
 }
 
 fn add_batch(sum: &mut DeadLetterOutcome, batch: DeadLetterOutcome) {

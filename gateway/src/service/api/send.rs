@@ -35,7 +35,8 @@ async fn send(context: Context, request: SendRequest) -> Result<SendReport, Prob
     let details = json!({ "to": request.to, "queue": request.queue, "message_id": msg_id.to_string() });
     let user = UserId::truncated(context.actor.operator.as_deref().unwrap_or(UNNAMED_OPERATOR));
     let work = async {
-        let (backend, source) = (&context.backend, request.from.clone());
+        let backend = &context.backend;
+        let source = request.from.clone();
         let mut put = to_put(backend, request).await?;
         put.md = Mqmd { msg_id, user_identifier: user, ..put.md };
         Ok(SendReport {
@@ -52,7 +53,8 @@ pub(crate) async fn submit(
     put: TransactionalPut,
     source: Option<&str>,
 ) -> Result<Vec<StoredAt>, Problem> {
-    let (config, core) = (backend.config().await, backend.core.live_connection().await?);
+    let config = backend.config().await;
+    let core = backend.core.live_connection().await?;
     let submitter = Submitter {
         exits: Exits::new(&config, Arc::clone(&backend.chain), false),
         origin: backend.routing.origin(source, Origin::new)?,
@@ -82,8 +84,8 @@ pub(crate) async fn submit(
 
 async fn to_put(backend: &Backend, request: SendRequest) -> Result<TransactionalPut, Problem> {
     let SendRequest { to, queue, data_base64, properties, priority, expiry_s, .. } = request;
-    let (recipient, queue) =
-        (parse_recipient(&backend.core, "to", &to).await?, parse_queue("queue", &queue)?);
+    let recipient = parse_recipient(&backend.core, "to", &to).await?;
+    let queue = parse_queue("queue", &queue)?;
     let message = test_message(&RouteRequest { data_base64, properties, ..RouteRequest::default() }, queue)?;
     if message.payload.len() > SEND_DATA_MIB_MAX << 20 {
         return Err(Problem::invalid(

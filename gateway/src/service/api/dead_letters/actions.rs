@@ -125,7 +125,8 @@ impl<'a> Batch<'a> {
     }
 
     async fn run(&mut self) -> Result<DeadLetterOutcome, Problem> {
-        let (mut outcome, deadline) = (DeadLetterOutcome::default(), clock::instant() + BATCH_TIME_MAX);
+        let mut outcome = DeadLetterOutcome::default();
+        let deadline = clock::instant() + BATCH_TIME_MAX;
         while let Some(message) = self.selection.cursor.next().await? {
             if self.through.is_none_or(|newest| message.entry.id <= newest)
                 && self.selection.contains(&message).await?
@@ -209,11 +210,13 @@ impl<'a> Batch<'a> {
             let address = self.selection.device_address(&destination);
             let (queue, device) =
                 address.ok_or_else(|| Problem::refused("its address names no device; redirect it"))?;
-            (destination.queue, destination.q_mgr) = (queue, device.queue_manager());
+            destination.queue = queue;
+            destination.q_mgr = device.queue_manager();
         }
         let Destination { queue, q_mgr, route } = destination;
         let (md, body) = letter.map_or((md, bytes), |letter| letter.original());
-        let (put, core) = (TransactionalPut { queue, q_mgr, md, body }, &self.selection.cursor.core);
+        let put = TransactionalPut { queue, q_mgr, md, body };
+        let core = &self.selection.cursor.core;
         match route {
             RetryRoute::QueueManager(RouteOutcome::Local { queue }) if queue == message.entry.queue => {
                 Err(Problem::refused(format!("{queue} is the dead-letter queue itself")))
