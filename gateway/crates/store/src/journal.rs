@@ -290,7 +290,6 @@ impl Journal {
             index.stage(&journal.ledger, written);
             index.flush(checkpoint, &journal.segments, journal.shared.disk_space());
         }
-        journal.measure_remaining_segments();
         Ok((journal, recovered))
     }
 
@@ -636,6 +635,11 @@ impl Store for Journal {
 
     fn message_bytes_bound(&self) -> Option<u64> {
         Some(self.ledger.counted_bytes())
+    }
+
+    fn measure_live_bytes(&mut self) {
+        measure::measure_unmeasured(&mut self.ledger, &self.segments, measure::REQUESTED_RECORDS_MAX);
+        self.measure_remaining_segments();
     }
 
     fn live_bytes_by_segment(&self) -> Vec<u64> {

@@ -138,6 +138,10 @@ pub trait Store: Send + Debug {
         None
     }
 
+    /// Lowers [`Self::message_bytes_bound`] after a start as far as that is quick, instead of leaving it to maintenance.
+    #[doc(hidden)]
+    fn measure_live_bytes(&mut self) {}
+
     /// Returns the part of [`Stat::live_bytes`] in each segment of [`Stat::by_segment`].
     #[doc(hidden)]
     fn live_bytes_by_segment(&self) -> Vec<u64> {

@@ -140,6 +140,10 @@ impl RecoveredState {
         enrolment_times.record(state_machines.area.next_device_number(), clock::now().wall_ms, &mut batch);
         drop(recovered);
         let first_position = store.submit(batch);
+        // Until a segment is measured it counts in full, which matters only near the gateway-wide limits.
+        if !state_machines.area.has_room(state_machines.area.total_usage()) {
+            store.measure_live_bytes();
+        }
         Ok(Self {
             store,
             state_machines,

@@ -12,7 +12,9 @@ use crate::ledger::{CountedOwners, Ledger, RecordSize, Sizes};
 use crate::{Op, StoreError};
 
 /// The number of records whose footer entries a start reads. The other segments are measured afterwards.
-const START_RECORDS_MAX: u32 = if cfg!(test) { 40 } else { 200_000 };
+const START_RECORDS_MAX: u32 = if cfg!(test) { 40 } else { 20_000 };
+/// The number that [`crate::Store::measure_live_bytes`] reads.
+pub(super) const REQUESTED_RECORDS_MAX: u32 = 200_000;
 /// The number of footer entries that are read again in each maintenance interval.
 const INTERVAL_RECORDS_MAX: u32 = 1_000_000;
 
@@ -55,26 +57,29 @@ pub(super) fn measure_at_start(
     segments: &Segments,
     current: u32,
 ) -> Result<(), StoreError> {
-    let mut budget = START_RECORDS_MAX;
-    let mut selected = Vec::new();
-    for (number, segment) in ledger.segments() {
-        if let Some(left) = budget.checked_sub(segment.records()) {
-            budget = left;
-        } else if number != current {
-            continue;
-        }
-        selected.extend(ledger.entry(number).zip(segments.get(number)));
+    if let (Some(entry), Some(segment)) = (ledger.entry(current), segments.get(current)) {
+        ledger.set_sizes(&entry, read_sizes(&segment, &entry, ledger.counted_owners())?);
     }
-    for (entry, segment) in selected {
-        match read_sizes(&segment, &entry, ledger.counted_owners()) {
-            Ok(sizes) => ledger.set_sizes(&entry, sizes),
-            Err(error) if entry.number == current => return Err(error),
-            // Maintenance tries again, and reports the error.
-            Err(_) => {}
-        }
-    }
+    measure_unmeasured(ledger, segments, START_RECORDS_MAX);
     ledger.measure_new_segments();
     Ok(())
+}
+
+/// Measures segments that were never measured, with at most `budget` records together.
+pub(super) fn measure_unmeasured(ledger: &mut Ledger, segments: &Segments, mut budget: u32) {
+    let mut selected = Vec::new();
+    for (number, segment) in ledger.segments().filter(|(_, segment)| !segment.was_measured()) {
+        if let Some(left) = budget.checked_sub(segment.records()) {
+            budget = left;
+            selected.extend(ledger.entry(number).zip(segments.get(number)));
+        }
+    }
+    for (entry, segment) in selected {
+        // After an error, maintenance tries again and reports it.
+        if let Ok(sizes) = read_sizes(&segment, &entry, ledger.counted_owners()) {
+            ledger.set_sizes(&entry, sizes);
+        }
+    }
 }
 
 /// Reads the sizes of the records that are live in `entry`.

@@ -155,6 +155,10 @@ impl Sum {
     }
 
     fn position(&self, tail: Tail) -> Result<usize, usize> {
+        // Most records bring a new body, which belongs at the end.
+        if self.tails.last().is_none_or(|(last, _)| *last < tail) {
+            return Err(self.tails.len());
+        }
         self.tails.binary_search_by_key(&tail, |(tail, _)| *tail)
     }
 

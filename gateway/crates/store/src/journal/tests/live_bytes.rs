@@ -296,3 +296,14 @@ fn full_disk_recovers_by_compaction() {
 fn full_disk_recovers_when_no_segment_fits_in_reserve() {
     check_full_disk_recovers(4, true);
 }
+
+#[test]
+fn large_store_is_measured_on_request() {
+    let mut fleet = Fleet::new();
+    fleet.put_copies(10_000, 200);
+    fleet.restart();
+    let (_, counted) = fleet.recount();
+    assert!(fleet.rig.journal().message_bytes_bound().unwrap() > counted);
+    fleet.rig.journal().measure_live_bytes();
+    assert_eq!(fleet.rig.journal().message_bytes_bound(), Some(counted));
+}
