@@ -75,6 +75,11 @@ impl RecordSize {
         Self::new(offset, planned.length as u32, tail, owners.contains(new.owner).then_some(content))
     }
 
+    /// Returns each sum that the record is in, with its length there apart from the tail.
+    fn parts(self) -> impl Iterator<Item = (usize, u32)> {
+        std::iter::once((RECORDS, self.stored)).chain(self.counted.map(|counted| (COUNTED, counted)))
+    }
+
     fn new(offset: u32, length: u32, tail: Tail, content: Option<u32>) -> Self {
         let held = if tail.end > offset { tail.length } else { 0 };
         let counted = content.map(|content| content.saturating_sub(tail.length));
@@ -82,94 +87,101 @@ impl RecordSize {
     }
 }
 
-/// The sizes of a segment's records, and the sums of the live ones.
+/// The two sums of [`LiveBytes`], as indexes.
+const RECORDS: usize = 0;
+const COUNTED: usize = 1;
+
+/// The sizes of a segment's records, and the sums of the live ones, in which each stored body counts once.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
-    /// The size of each live record, by its number.
-    records: Vec<RecordSize>,
-    stored: Sum,
-    counted: Sum,
+    /// Each live record, by its number.
+    records: Vec<LiveRecord>,
+    /// The tails in order. Records can share different lengths of one body.
+    tails: Vec<SharedTail>,
+    sums: [u64; 2],
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct LiveRecord {
+    size: RecordSize,
+    /// The index that its tail had when it was added, which usually saves a search.
+    tail_hint: u32,
+}
+
+#[derive(Debug)]
+struct SharedTail {
+    tail: Tail,
+    /// The number of live records in each sum that use it.
+    users: [u32; 2],
 }
 
 impl Sizes {
     /// Adds a live record. Records must be added in order.
     pub(crate) fn add(&mut self, record: u32, size: RecordSize) {
-        self.records.resize(record as usize, RecordSize::default());
-        self.records.push(size);
-        self.stored.add(size.stored, size.tail);
-        if let Some(counted) = size.counted {
-            self.counted.add(counted, size.tail);
+        let at = (size.tail.length > 0).then(|| self.find_or_insert(size.tail));
+        self.records.resize(record as usize, LiveRecord::default());
+        self.records.push(LiveRecord { size, tail_hint: at.unwrap_or(0) as u32 });
+        for (sum, own_bytes) in size.parts() {
+            self.sums[sum] += u64::from(own_bytes);
+            let Some(at) = at else { continue };
+            if self.tails[at].users[sum] == 0 {
+                self.sums[sum] += self.exclusive_bytes(at, sum);
+            }
+            self.tails[at].users[sum] += 1;
         }
     }
 
     /// Removes a record, unless it is dead already.
     pub(crate) fn remove(&mut self, record: u32) {
-        let Some(size) = self.records.get_mut(record as usize).map(std::mem::take) else { return };
-        self.stored.remove(size.stored, size.tail);
-        if let Some(counted) = size.counted {
-            self.counted.remove(counted, size.tail);
+        let Some(LiveRecord { size, tail_hint }) = self.records.get_mut(record as usize).map(std::mem::take)
+        else {
+            return;
+        };
+        let at = match self.tails.get(tail_hint as usize) {
+            _ if size.tail.length == 0 => None,
+            Some(shared) if shared.tail == size.tail => Some(tail_hint as usize),
+            _ => self.position(size.tail).ok(),
+        };
+        for (sum, own_bytes) in size.parts() {
+            self.sums[sum] -= u64::from(own_bytes);
+            let Some(at) = at else { continue };
+            self.tails[at].users[sum] -= 1;
+            if self.tails[at].users[sum] == 0 {
+                self.sums[sum] -= self.exclusive_bytes(at, sum);
+            }
         }
     }
 
     pub(crate) fn live_bytes(&self) -> LiveBytes {
-        LiveBytes { records: self.stored.bytes, counted: self.counted.bytes }
+        LiveBytes { records: self.sums[RECORDS], counted: self.sums[COUNTED] }
     }
 
     pub(crate) fn memory(&self) -> usize {
-        let tails = self.stored.tails.capacity() + self.counted.tails.capacity();
-        self.records.capacity() * size_of::<RecordSize>() + tails * size_of::<(Tail, u32)>()
+        self.records.capacity() * size_of::<LiveRecord>() + self.tails.capacity() * size_of::<SharedTail>()
     }
-}
 
-/// A sum of records in which each stored body counts once.
-#[derive(Debug, Default)]
-struct Sum {
-    bytes: u64,
-    /// Each tail with its number of users, in order. Records can share different lengths of one body.
-    tails: Vec<(Tail, u32)>,
-}
-
-impl Sum {
-    fn add(&mut self, own_bytes: u32, tail: Tail) {
-        self.bytes += u64::from(own_bytes);
-        if tail.length == 0 {
-            return;
-        }
-        let at = self.position(tail).unwrap_or_else(|at| {
-            self.tails.insert(at, (tail, 0));
+    fn find_or_insert(&mut self, tail: Tail) -> usize {
+        self.position(tail).unwrap_or_else(|at| {
+            self.tails.insert(at, SharedTail { tail, users: [0; 2] });
             at
-        });
-        if self.tails[at].1 == 0 {
-            self.bytes += self.exclusive_bytes(at);
-        }
-        self.tails[at].1 += 1;
-    }
-
-    fn remove(&mut self, own_bytes: u32, tail: Tail) {
-        self.bytes -= u64::from(own_bytes);
-        let Ok(at) = self.position(tail) else { return };
-        self.tails[at].1 -= 1;
-        if self.tails[at].1 == 0 {
-            self.bytes -= self.exclusive_bytes(at);
-        }
+        })
     }
 
     fn position(&self, tail: Tail) -> Result<usize, usize> {
         // Most records bring a new body, which belongs at the end.
-        if self.tails.last().is_none_or(|(last, _)| *last < tail) {
+        if self.tails.last().is_none_or(|last| last.tail < tail) {
             return Err(self.tails.len());
         }
-        self.tails.binary_search_by_key(&tail, |(tail, _)| *tail)
+        self.tails.binary_search_by_key(&tail, |shared| shared.tail)
     }
 
     /// Returns the part of the unused tail at this index that no other tail in use covers.
-    fn exclusive_bytes(&self, at: usize) -> u64 {
-        let Tail { end, length } = self.tails[at].0;
-        let is_same_body = |(other, _): &&(Tail, u32)| other.end == end;
+    fn exclusive_bytes(&self, at: usize, sum: usize) -> u64 {
+        let Tail { end, length } = self.tails[at].tail;
+        let is_same_body = |other: &&SharedTail| other.tail.end == end;
         let longer = self.tails[at..].iter().take_while(is_same_body);
         let shorter = self.tails[..at].iter().rev().take_while(is_same_body);
-        let covered =
-            longer.chain(shorter).find(|(_, users)| *users > 0).map_or(0, |(other, _)| other.length);
-        length.saturating_sub(covered).into()
+        let covering = longer.chain(shorter).find(|other| other.users[sum] > 0);
+        length.saturating_sub(covering.map_or(0, |other| other.tail.length)).into()
     }
 }
