@@ -11,6 +11,7 @@ mod compaction;
 #[cfg(test)]
 mod crash;
 mod entries;
+mod footer;
 #[cfg(test)]
 mod inline;
 mod measure;

@@ -10,9 +10,10 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
+use super::footer::visit_footer;
 use super::measure::read_sizes;
 use super::reader::{ReadAhead, SegmentFile};
-use super::recover::{read_footer, split_records};
+use super::recover::split_records;
 use super::shared::Shared;
 use super::shorten::{Boundary, find_boundary};
 use crate::format::Cursor;
@@ -271,10 +272,7 @@ pub(crate) fn visit_records(
     mut visit: impl FnMut(Location, &RecordHeader) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let number = segment.number;
-    if let Some(lines) = read_footer(segment)? {
-        for ((offset, head), record) in lines.iter().zip(0..) {
-            visit(Location { segment: number, offset, record }, &head)?;
-        }
+    if visit_footer(segment, &mut visit)? {
         return Ok(());
     }
     let mut at = JournalOffset { segment: number, offset: 0 };

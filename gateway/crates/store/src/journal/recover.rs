@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::chain::{Chain, JournalView};
 use super::checkpoints;
+use super::footer::visit_footer;
 use super::reader::{DIRECTORY, ReadAhead, SegmentFile, Segments, parse_segment_number, segment_path};
 use super::replay::{Replay, is_covered};
 use super::space::ReservedSpace;
@@ -20,7 +21,6 @@ use crate::bodies::{self, BodyFiles};
 use crate::files::{Files, Lock, map_io_error};
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::copies::Copier;
-use crate::format::footer::{self, Trailer};
 use crate::format::group;
 use crate::format::record::{self, ParsedRecord, RecordHeader};
 use crate::index::{Buffer, IndexConfig, IndexedSegment, RecoveredIndex, Row, SavedIndex, rebuild_at_start};
@@ -508,10 +508,7 @@ fn restore_segment(
         }
         restore(&row, replay)
     };
-    if let Some(lines) = read_footer(segment)? {
-        for ((offset, head), record) in lines.iter().zip(0..) {
-            restore_if_live(Location { segment: entry.number, offset, record }, &head)?;
-        }
+    if visit_footer(segment, &mut restore_if_live)? {
         return Ok(());
     }
     view.scan(entry.number, entry.end, |header, payload| {
@@ -533,24 +530,6 @@ fn restore_segment(
         }
         Ok(())
     })
-}
-
-/// Reads the footer's entries. Returns `None` if the footer is missing or invalid, or belongs to another
-/// segment.
-pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::FooterEntries>, StoreError> {
-    let length = segment.length()?;
-    let Some(at) = length.checked_sub(footer::TRAILER) else { return Ok(None) };
-    let bytes = segment.read(at, footer::TRAILER as usize)?;
-    let is_same_segment =
-        |t: &Trailer| t.segment == segment.number || is_injected(Bug::FooterSegmentUnchecked);
-    let Some(trailer) = Trailer::read(&bytes).filter(is_same_segment) else {
-        return Ok(None);
-    };
-    if u64::from(trailer.end) + u64::from(trailer.lines_length) != at {
-        return Ok(None);
-    }
-    let lines = segment.read(u64::from(trailer.end), trailer.lines_length as usize)?;
-    Ok(trailer.verify_lines(lines))
 }
 
 /// Replays the records in a group's payload. `location` is the location of the first record.
