@@ -123,12 +123,10 @@ impl Messages {
         commit: &mut Commit,
     ) {
         if releases > 0 {
-            self.set_attempts(
-                number,
-                id,
-                DeliveryAttempts { releases, ..DeliveryAttempts::default() },
-                commit,
-            );
+            // The device may repeat its last release when it resumes here.
+            let attempts =
+                DeliveryAttempts { releases, was_released_online: true, ..DeliveryAttempts::default() };
+            self.set_attempts(number, id, attempts, commit);
         }
     }
 
