@@ -331,7 +331,11 @@ impl<Q: TransmissionQueue> Listener<Q> {
                             next_max = Some(movable_count);
                             continue;
                         }
-                        if let Some(first) = parts.first().filter(|_| cause != Interruption::DiskFull) {
+                        // A message that waits for disk space or for its device's queue to load is not at fault.
+                        if cause != Interruption::DiskFull
+                            && refused.reason != Reason::STORAGE_NOT_AVAILABLE
+                            && let Some(first) = parts.first()
+                        {
                             let is_at_limit = refused.reason == Reason::Q_SPACE_NOT_AVAILABLE
                                 && refused.refused_by == RefusalSource::Destination;
                             self.waiting.needed = is_at_limit.then(|| needed_capacity(&parts));
