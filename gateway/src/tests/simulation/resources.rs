@@ -17,7 +17,9 @@ const SEGMENT_PERCENT_MAX: u64 = 250;
 pub(super) fn find_excess(host: &Host, status: &Status) -> Option<String> {
     let Some(recount) = &status.recount else { return Some("the core never rests".to_owned()) };
     let limited = shared_bytes(host, &recount.limited);
-    if recount.limited_bytes > limited * DISK_PERCENT_MAX / 100 {
+    if recount.limited_bytes
+        > (limited * DISK_PERCENT_MAX / 100).max(bytes_by_segment(host, &recount.limited))
+    {
         return Some(format!(
             "total_bytes_max counts {} bytes, but {limited} are live",
             recount.limited_bytes
@@ -53,6 +55,14 @@ pub(super) fn find_remainder(Status { report, health, recount, .. }: &Status) ->
         ("incoming bytes", report.incoming.bytes),
     ];
     totals.iter().find(|(_, total)| *total > 0).map(|(name, total)| format!("it still has {total} {name}"))
+}
+
+/// Like [`shared_bytes`], with the data of a message once in each segment, because records cannot share it across segments.
+fn bytes_by_segment(host: &Host, records: &[RecoveredMessage]) -> u64 {
+    let mut records = records.to_vec();
+    records.sort_by_key(|record| record.place.segment);
+    let segments = records.chunk_by(|one, other| one.place.segment == other.place.segment);
+    segments.map(|records| shared_bytes(host, records)).sum()
 }
 
 /// Returns the size of some records, in which the data of each message counts once.
