@@ -228,7 +228,11 @@ impl Application {
             self.run.require(message, data == message.changed_data(), "the application got other data");
             return (number, Event::Retrieved);
         };
-        self.run.require(message, is_complete_data(message, data), "the dead letter has other data");
+        self.run.require(
+            message,
+            is_complete_data(&self.run, message, data),
+            "the dead letter has other data",
+        );
         let destination = format!("{} {}", header.dest_q_name, header.dest_q_mgr_name);
         let named = (0..=REMOVED_DEVICE).find(|device| destination.contains(&device_name(*device)));
         // A dead letter has the address that the application used, even if an exit has redirected the
@@ -256,7 +260,7 @@ impl Application {
         let has_ids = md.correl_id.0 == correl_id && (md.msg_id.0 == id(b'M', number)) == has(R::PASS_MSG_ID);
         self.run.require(message, has_ids, "a report has the wrong MsgId or CorrelId");
         let has_data = match find_tag(data) {
-            Some((_, data)) if has(with_full_data) => is_complete_data(message, data),
+            Some((_, data)) if has(with_full_data) => is_complete_data(&self.run, message, data),
             Some((_, data)) => {
                 has(with_data)
                     && data.len() >= message.data().len().min(100)
@@ -280,8 +284,8 @@ fn presence_event(data: &[u8]) -> Option<Event> {
 }
 
 /// Returns `true` if `data` is the message's complete data, before or after the exits.
-fn is_complete_data(message: &Message, data: &[u8]) -> bool {
-    data == message.data() || data == message.changed_data()
+fn is_complete_data(run: &Run, message: &Message, data: &[u8]) -> bool {
+    (0..=run.exit_passes_max(message.number)).any(|passes| data == message.data_after_exits(passes))
 }
 
 pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {

@@ -64,6 +64,8 @@ pub(super) enum Event {
     },
     /// The operator tried to set the message aside while faults were injected.
     SetAsideEarly,
+    /// The operator set aside the message's dead letter in an outbox. If that parks it, a release retries the message.
+    LetterSetAside,
     /// A record with the message's data became durable.
     Written {
         host: &'static str,

@@ -147,8 +147,12 @@ impl Message {
 
     /// Returns the data after the exits.
     pub(super) fn changed_data(&self) -> Bytes {
+        self.data_after_exits(1)
+    }
+
+    pub(super) fn data_after_exits(&self, passes: usize) -> Bytes {
         let suffix = if self.exit == ExitAction::AppendSuffix { SUFFIX } else { b"" };
-        [&self.data(), suffix].concat().into()
+        [&self.data()[..], &suffix.repeat(passes)].concat().into()
     }
 
     /// Returns the devices that should receive the message. The crowd is not among them.

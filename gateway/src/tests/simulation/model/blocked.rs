@@ -73,6 +73,12 @@ impl Model<'_> {
         }
     }
 
+    /// Returns how often a release of the park area may have retried a message's dead letter.
+    pub(super) fn released_letters(&self, message: &Message) -> usize {
+        let was_released = self.occurred(|event| *event == Event::ParkedReleased);
+        if was_released { self.count(message, &Event::LetterSetAside) } else { 0 }
+    }
+
     pub(super) fn was_set_aside_early(&self, message: &Message) -> bool {
         self.count(message, &Event::SetAsideEarly) > 0
     }

@@ -156,15 +156,16 @@ impl Model<'_> {
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
         let may_fail = self.may_be_refused(message) || self.scenario.has(WhenFullDropOldest);
+        let retries = self.released_letters(message);
         let expected = [
-            (ReportKind::Arrival, ReportOptions::COA, (confirmed + unconfirmed).min(1), 1),
+            (ReportKind::Arrival, ReportOptions::COA, (confirmed + unconfirmed).min(1), 1 + retries),
             (ReportKind::Delivery, ReportOptions::COD, confirmed, confirmed + unconfirmed),
             (ReportKind::Expiration, ReportOptions::EXPIRATION, 0, if may_expire { unknown } else { 0 }),
             (
                 ReportKind::Exception,
                 ReportOptions::EXCEPTION,
                 dead_letters,
-                dead_letters + if may_fail { unknown } else { 0 },
+                dead_letters + retries + if may_fail { unknown } else { 0 },
             ),
         ];
         let mut dropped = 0;

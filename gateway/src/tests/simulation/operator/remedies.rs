@@ -66,10 +66,16 @@ impl Operator<'_> {
         let blocking = &report.blocking[random_below(report.blocking.len() as u64) as usize];
         match self.identify(blocking) {
             Some(number) => run.record(number, Event::SetAsideEarly),
-            // A report in an outbox has no number of its own.
+            // This is a dead letter or a report, which has no number of its own.
             None if blocking.blocks == Blocked::Outbox
                 && blocking.device.is_some()
-                && !blocking.destination.starts_with("EVENTS") => {}
+                && !blocking.destination.starts_with("EVENTS") =>
+            {
+                let letter = run.history().message_in(self.host.name, blocking.id.parse().unwrap());
+                if let Some(number) = letter {
+                    run.record(number, Event::LetterSetAside);
+                }
+            }
             None => return,
         }
         if self.operate(Operation::SetAside { id: blocking.id.clone() }).await {
@@ -155,6 +161,8 @@ impl Operator<'_> {
         let is_other = |message: &&Message| {
             message.sender().is_some_and(|device| !concerned.contains(&device_name(device)))
         };
+        let was_park_purged =
+            run.history().entries.iter().any(|entry| entry.event == Event::Purge { device: None });
         let has_finished = |message: &Message| {
             let has =
                 |matches: fn(&Event) -> bool| run.history().events_for_message(message.number).any(matches);
@@ -164,6 +172,7 @@ impl Operator<'_> {
                     Event::Retrieved | Event::DeadLetter { .. } | Event::Refused | Event::SentAtQos0
                 )
             }) || message.exit == ExitAction::Split(0) && has(|event| *event == Event::Accepted)
+                || was_park_purged && has(|event| *event == Event::SetAsideEarly)
         };
         if !run.scenario.messages.iter().filter(is_other).all(has_finished) {
             return false;
