@@ -20,7 +20,6 @@ const KIND: &[u8] = b"S";
 const WHAT: &str = "subscriptions";
 
 /// The state of an MQTT session, for display.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct MqttSessionView {
