@@ -62,7 +62,7 @@ pub enum AreaEffect {
     /// A device has permanently rejected a message. Read it, put it to the dead-letter queue with `reason`,
     /// and call [`Area::finish_reject`](crate::area::Area::finish_reject) in the unit of that put.
     ///
-    /// A failure need not be reported. The effect is emitted again after [`AreaSettings::resend_after`], and
+    /// A failure need not be reported. The effect is emitted again after [`crate::area::AreaSettings::resend_after`], and
     /// whenever the device repeats its rejection.
     DeadLetter {
         /// The device that rejected the message.

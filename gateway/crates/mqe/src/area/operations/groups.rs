@@ -90,7 +90,7 @@ impl Area {
         group.members(&self.registry, None, after, max)
     }
 
-    /// Makes the next copies of a message in response to [`PendingReport::Copies`]. The effect is emitted
+    /// Makes the next copies of a message in response to [`crate::area::PendingReport::Copies`]. The effect is emitted
     /// again if copies remain. The copies share a payload that the caller has offered to the batch.
     pub fn fan_out(
         &mut self,

@@ -45,7 +45,7 @@ impl Area {
     /// Enables offloading. Call it right after [`Area::new`].
     ///
     /// `summaries` describe the messages that the store omitted during recovery, and must not include any of
-    /// [`unsettled_owners`]. These messages are kept even with [`crate::area::NonPersistent::Lost`].
+    /// [`crate::area::unsettled_owners`]. These messages are kept even with [`crate::area::NonPersistent::Lost`].
     ///
     /// From then on the area emits only [`crate::area::OffloadRequest::Load`], and the caller must call
     /// [`Area::offload`].
