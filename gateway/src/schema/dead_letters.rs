@@ -176,7 +176,7 @@ pub(crate) struct DeadLetterOutcome {
     pub(crate) succeeded: u64,
     /// Of those, the number that are on their way to another queue manager, which may still refuse them.
     pub(crate) forwarded: u64,
-    /// Of those that left, the number whose message was cancelled or replaced, and is not delivered.
+    /// The number of succeeded letters that were removed without delivery, because they were cancelled or replaced.
     #[serde(default)]
     pub(crate) withdrawn: u64,
     /// The number that failed.

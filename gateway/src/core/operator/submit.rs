@@ -34,7 +34,7 @@ pub(crate) enum Submission {
     Nothing,
 }
 
-/// What became of a submission that was accepted.
+/// The outcome of an accepted submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Submitted {
     Finished,

@@ -28,7 +28,7 @@ const STEP_MAX: usize = 1_000;
 /// The maximum number of messages that a delivery mark lists as overtaken by copies of group messages.
 const UNSENT_MAX: usize = 256;
 
-/// What a device's new session says about the messages in doubt.
+/// The properties of a device's new session that decide which in-doubt messages are requeued.
 #[derive(Clone, Copy)]
 pub(crate) struct Resumption<'a> {
     pub(crate) is_hosted: bool,

@@ -20,7 +20,7 @@ pub(crate) struct Transaction {
     devices: BTreeMap<DeviceNumber, Changes>,
 }
 
-/// What a transaction has changed in one mailbox.
+/// A transaction's changes to one mailbox.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) counters: bool,

@@ -16,7 +16,7 @@ use crate::area::registry::{Recipient, Registry, Role};
 use crate::peer::{DeliveryState, Handover, MoveId, Request, Response};
 use crate::{ConnId, DeviceMessage, DeviceName, Now, StoreIdentity, Uid};
 
-/// What a peer's request requires of the other parts of the area.
+/// The action that the rest of the area must take for a peer's request.
 pub(crate) enum Demand {
     Respond(Response),
     Begin(MoveId),

@@ -42,7 +42,7 @@ impl BatchBudget {
     }
 }
 
-/// What a peer's response requires of the other parts of the area.
+/// The action that the rest of the area must take after a peer's response.
 pub(crate) enum Consequence {
     /// The next request may follow.
     Continue,

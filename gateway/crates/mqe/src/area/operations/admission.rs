@@ -19,7 +19,7 @@ pub enum EnqueueOutcome {
     Expired,
 }
 
-/// What the caller asks for when it offers a message.
+/// The kind of admission that the caller requests for a message.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

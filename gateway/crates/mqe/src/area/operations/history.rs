@@ -1,4 +1,4 @@
-//! What has happened: the events of messages, the notices for operators, and the changes of presence.
+//! Message history, operator notices and presence changes.
 
 use mq_wire::{MsgId, Reason};
 use store::Id;

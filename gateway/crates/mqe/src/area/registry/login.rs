@@ -99,7 +99,7 @@ pub(crate) enum CredentialError {
     UnknownDevice,
 }
 
-/// What a failed login leads to.
+/// The consequences of a failed login.
 pub(crate) struct LoginFailure {
     /// Whether it is counted, and reported to the operator.
     pub(crate) is_recorded: bool,
