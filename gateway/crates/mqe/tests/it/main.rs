@@ -2,3 +2,4 @@
 
 mod move_model;
 mod python_device;
+mod slot_model;
