@@ -14,6 +14,7 @@ pub(crate) mod last_backup;
 pub(crate) mod metrics;
 mod operators;
 pub(crate) mod params;
+mod relay;
 mod router;
 mod serve;
 mod socket;
@@ -24,6 +25,7 @@ mod token;
 mod tests;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::http::StatusCode;
@@ -40,6 +42,7 @@ pub(crate) use api::openapi;
 pub(crate) use context::RequestContext;
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
 pub(crate) use operators::{Operators, Role};
+pub(crate) use relay::{LocalApi, RelayedRequest};
 pub use serve::AdminBounds;
 pub(crate) use serve::{AccessConfig, serve_api, serve_monitoring};
 pub(crate) use socket::{AdminSocket, connect_to_socket};
@@ -70,6 +73,22 @@ pub(crate) trait AdminService: Send + Sync + 'static {
     /// Returns the groups with their sizes, which can take a pass over all devices.
     async fn groups(&self) -> Result<Vec<schema::GroupReport>, schema::Problem> {
         Ok(Vec::new())
+    }
+    /// Returns whether this is a hub, and [`Self::gather`] may have the answer to a request.
+    fn gathers(&self, _target: &str, _is_post: bool) -> bool {
+        false
+    }
+    /// Returns the answer for all members, or `None` if this process's own is the right one.
+    async fn gather(
+        self: Arc<Self>,
+        _: RelayedRequest,
+        _: bytes::Bytes,
+    ) -> Result<Option<serde_json::Value>, schema::Problem> {
+        Ok(None)
+    }
+    /// Returns where a proxy finds the devices of each slot, if this is a hub.
+    fn slot_table(&self) -> Option<String> {
+        None
     }
     /// Serves an authenticated operator's connection as an MQ client with every permission.
     fn serve_mq(&self, stream: Stream, peer: SocketAddr);

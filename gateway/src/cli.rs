@@ -141,6 +141,8 @@ enum Command {
     Restore(store::restore::RestoreArgs),
     /// Show, switch, import or export a gateway that is mirrored into PostgreSQL
     Ha(ha::HaArgs),
+    /// List, add or drain the members of a sharded gateway
+    Members(admin::members::MembersArgs),
     /// Run MQSC commands to define, alter, display and delete objects
     Runmqsc(mq::runmqsc::RunmqscArgs),
     /// Export a queue manager's object definitions as MQSC
@@ -256,6 +258,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Clock(admin::accept_clock::ClockCommand::Accept(args)) | Command::AcceptClock(args) => {
             admin::accept_clock::run(&args)
         }
+        Command::Members(args) => admin::members::run(args),
         Command::Devices(args) => admin::devices::run(&args),
         Command::Messages(args) => admin::messages::run(&args),
         Command::Trace(args) => admin::trace::run(&args),

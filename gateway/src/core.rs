@@ -26,10 +26,11 @@ mod merge;
 mod operator;
 mod presence;
 mod reload;
+pub(crate) mod sharding;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
-mod watch;
+pub(crate) mod watch;
 mod wiring;
 
 pub(crate) use application::Application;
@@ -54,7 +55,7 @@ pub(crate) use delivery::transfer::{
     APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name, needed_capacity,
 };
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
-pub(crate) use devices::moving::PeerCommand;
+pub(crate) use devices::moving::{MovingMessage, PeerCommand};
 pub(crate) use devices::permissions::{DeviceRights, TopicRules};
 pub(crate) use devices::{DESTINATION_PROPERTY, SENDER_PROPERTY};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};

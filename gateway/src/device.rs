@@ -8,7 +8,7 @@ mod core_connection;
 mod handshake;
 mod http;
 mod metadata;
-mod mover;
+pub(crate) mod mover;
 mod mqtt;
 mod pacing;
 mod parts;
@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use mqtt::describe_mqtt;
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use parts::MultipartPuts;
-pub(crate) use peer_link::peers;
+pub(crate) use peer_link::{IDLE_TIMEOUT, Link, Peer, Peers, peers};
 pub(crate) use policy::{fleet_rules, token_digest};
 #[cfg(test)]
 pub(crate) use puts::put_fingerprint;
@@ -44,7 +44,6 @@ use crate::core::{BodyBudget, ConnectionCount, CoreHandle, Identity};
 use crate::net::{self, AcceptedConnection, Certificates, IncomingBudget, Listener};
 use crate::settings::{Config, DeviceListener, DeviceProtocol};
 use crate::supervisor::Supervisor;
-use peer_link::Peer;
 
 /// The size of [`DeviceServer::read_ahead`].
 pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 32 << 20;
@@ -60,9 +59,11 @@ pub(crate) struct DeviceServer {
     pub(crate) traffic: TrafficLimiter,
     pub(crate) incoming: IncomingBudget,
     pub(crate) parts: MultipartPuts,
-    /// The peer gateways that may also connect to the native listener.
-    pub(crate) peers: Vec<Peer>,
+    /// The gateways or members to which devices can move.
+    pub(crate) peers: Arc<Peers>,
     pub(crate) certificates: Arc<Certificates>,
+    /// The proxies in front of all listeners, which may terminate TLS.
+    pub(crate) sharding_proxies: Vec<ipnet::IpNet>,
     /// The time allowed for a new connection to send HELLO.
     pub(crate) handshake_timeout: Duration,
     pub(crate) bodies: BodyBudget,
@@ -93,9 +94,7 @@ pub(crate) fn start(
     listeners: Vec<(DeviceListener, Listener)>,
     tasks: &Supervisor,
 ) -> std::io::Result<()> {
-    for peer in &server.peers {
-        tasks.spawn(format!("link to peer {}", peer.name), mover::run(Arc::clone(server), peer.clone()));
-    }
+    tasks.spawn_cancellable("links to peers", mover::run(Arc::clone(server), tasks.clone()));
     let sweeper_server = Arc::clone(server);
     tasks.spawn_job("sweeper of interrupted puts", async move {
         sweeper_server.quiesce.run_until_cancelled(sweeper_server.parts.sweep()).await;
@@ -139,7 +138,9 @@ fn listen<F: Future<Output = ()> + Send + 'static>(
     let serve = move |mut accepted: AcceptedConnection| {
         let (server, settings, serve) = (Arc::clone(&server), Arc::clone(&settings), serve.clone());
         async move {
-            if !settings.is_proxy(accepted.peer) || handshake::resolve_proxy(&server, &mut accepted).await {
+            if !settings.is_proxy(accepted.peer)
+                || handshake::resolve_proxy(&server, &settings, &mut accepted).await
+            {
                 serve(server, settings, accepted).await;
             }
         }
@@ -161,7 +162,7 @@ pub(crate) fn build_device_store(
 ) -> Result<Area, RecoverError> {
     let settings = AreaSettings {
         limits: limits(config),
-        peers: config.peers.iter().map(|peer| (peer.name, peer.redirect().to_owned())).collect(),
+        peers: config.peer_redirects(),
         history_events_max: config.admin.trace_events_max as usize,
         index_bytes_max: config.store.index_bytes_max,
         ..AreaSettings::new(config.gateway.name, StoreIdentity(identity.store)).with_rules(rules)
@@ -170,15 +171,20 @@ pub(crate) fn build_device_store(
     let mut area = Area::new(settings, recovered, now, batch)?;
     area.set_group_rules(config.group_rules());
     area.set_tracking_rules(config.tracking_rules());
+    Ok(area)
+}
+
+/// Adds the configured devices that are missing, and that belong here.
+pub(crate) fn add_listed_devices(config: &Config, area: &mut Area, batch: &mut Batch) {
     for name in &config.devices.listed {
         if let Ok(device) = mqe::DeviceName::try_from(*name)
+            && area.owns(&device)
             && area.device(&device).is_none()
             && let Err(error) = area.add_device(device, batch)
         {
             tracing::warn!(%device, %error, "cannot add a listed device");
         }
     }
-    Ok(area)
 }
 
 /// Returns the limits that WELCOME announces.

@@ -11,7 +11,7 @@ use anyhow::Context;
 use mqe_tls::Connector;
 use pg_mirror::{Database, Options};
 
-pub(crate) use digests::digests;
+pub(crate) use digests::{digests, member_digests};
 
 use crate::settings::{Config, Replication, SecretFile};
 

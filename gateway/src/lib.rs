@@ -55,6 +55,7 @@ mod schema;
 mod service;
 #[allow(unreachable_pub, reason = "`config` exports a part of it")]
 mod settings;
+mod sharding;
 mod source;
 mod standby;
 mod supervisor;

@@ -30,7 +30,7 @@ pub(crate) use incoming::{
     IncomingBudget, MemoryReservation, PartialMessage, SenderKind, Upload, UploadError,
 };
 pub(crate) use pipe_io::{PipeIo, ReadReceipt};
-pub(crate) use proxy::ProxyError;
+pub(crate) use proxy::{ProxiedClient, ProxyError};
 use send_queue::{SendQueue, StallDetector, peer_read_all_output};
 pub(crate) use tls::{Certificates, at_low_priority, handshake_counts, renewal_advice};
 
@@ -383,6 +383,7 @@ pub(crate) struct Pipe {
     /// Whether the peer has sent anything.
     has_received: bool,
     client_attempted_tls: bool,
+    terminated_tls: Option<Box<proxy::TerminatedTls>>,
     /// Declared after the stream, so that the socket is closed before its slot is released.
     _slot: Option<DescriptorPermit>,
 }
@@ -399,6 +400,7 @@ impl Pipe {
             read_bytes,
             has_received: false,
             client_attempted_tls: false,
+            terminated_tls: None,
             _slot: None,
         }
     }

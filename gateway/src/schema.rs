@@ -17,6 +17,7 @@ mod ha;
 mod health;
 pub(crate) mod human;
 mod index;
+mod members;
 mod messages;
 mod operation;
 pub(crate) mod pattern;
@@ -59,6 +60,7 @@ pub use health::{
 };
 pub(crate) use health::{PresenceReport, ProblemKind};
 pub use index::IndexReport;
+pub(crate) use members::{MemberChange, MemberReport, MembersReport, StepReport};
 pub(crate) use messages::NEVER_SEEN;
 pub(crate) use messages::{
     DeviceDiagnosis, DeviceQuery, EventPage, EventQuery, MessageContent, MessageReport, TraceEvent,
@@ -146,6 +148,12 @@ pub(crate) struct StatusReport {
     /// Memory used by messages that are being received.
     #[serde(default)]
     pub(crate) incoming: IncomingReport,
+    /// The members, if this is the hub of a sharded gateway. The figures of devices then cover all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) members: Option<MembersReport>,
+    /// The members that did not respond, and that the figures therefore lack.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_members: Vec<String>,
 }
 
 impl StatusReport {

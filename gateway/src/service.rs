@@ -56,15 +56,17 @@ use tokio_util::sync::CancellationToken;
 use crate::admin::{self, Endpoints, Stage};
 use crate::channels::{ChannelServer, ChannelStarter, RunningChannels, exit_names};
 use crate::clock;
+use crate::core::sharding::Topology;
 use crate::core::{
     BodyBudget, ChannelStarterRequest, Command, ConnectionCount, Core, CoreContext, CoreHandle,
-    DurabilityNotifier, DurabilityWatcher, Lane, ObjectCommand, OutboxShared,
+    DurabilityNotifier, DurabilityWatcher, Lane, ObjectCommand, OutboxShared, watch,
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
 use crate::net::{self, Certificates, DESCRIPTORS};
 use crate::schema::Listeners;
 use crate::settings::{Config, SourceSection};
+use crate::sharding::Shard;
 use crate::supervisor::Supervisor;
 use crate::users::Users;
 
@@ -238,6 +240,7 @@ pub(crate) struct CoreParts {
     serving: Arc<AtomicBool>,
     chain: crate::core::SharedChain,
     node: Option<Arc<node::NodeState>>,
+    topology: watch::Receiver<Arc<Topology>>,
 }
 
 /// Opens the store and starts the core on it. Returns the core and the handles that other tasks need.
@@ -266,6 +269,10 @@ pub(crate) async fn start_core_with_store(
     durable: DurabilityWatcher,
     lease: Option<Arc<Lease>>,
 ) -> anyhow::Result<(Core, CoreParts)> {
+    anyhow::ensure!(
+        !config.sharding.is_on() || lease.as_ref().is_none_or(|lease| lease.is_upgraded()),
+        "the mirrored store cannot be sharded yet; upgrade every node and run `ha upgrade` before you add [sharding]"
+    );
     let bodies = BodyBudget::new(config.limits.in_flight_bytes_max);
     let (message_arrived, command_arrived, serving) =
         <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
@@ -288,6 +295,7 @@ pub(crate) async fn start_core_with_store(
         users: Arc::new(Users::open(&config.store.directory)?),
     };
     let chain = Arc::default();
+    let (topology_sender, topology) = watch::channel(Arc::default());
     let wiring = CoreContext {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
         notifier,
@@ -307,6 +315,7 @@ pub(crate) async fn start_core_with_store(
         serving: Arc::clone(&serving),
         exits: Some(Arc::clone(&chain)),
         lease,
+        topology: topology_sender,
         state_factory: Arc::new(state_factory.clone()),
     };
     let (core, identity) = Core::start(store, recovered, durable, wiring).await?;
@@ -325,6 +334,7 @@ pub(crate) async fn start_core_with_store(
         serving,
         chain,
         node: None,
+        topology,
     };
     Ok((core, parts))
 }
@@ -368,7 +378,11 @@ impl Service {
             parts.node.as_ref().map_or_else(|| Certificates::load(config), |node| node.certificates())?,
         );
         parts.chain.get_or_init(|| Arc::downgrade(&chain));
-        let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
+        let upload_stall = Duration::from_secs(config.limits.upload_stall_seconds_max.into());
+        let incoming = net::IncomingBudget::new(config.limits.incoming_bytes_max, upload_stall);
+        let shard =
+            Shard::new(config, (parts.core.connection(), parts.topology.clone()), &certificates, &incoming)?;
+        let (source_tasks, sources) = SourceTasks::new(config, &parts, shard.as_ref(), &chain, &rule)?;
         source_tasks.watch_certificates(&certificates);
         let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;
         let listeners = sockets.addresses()?;
@@ -377,8 +391,6 @@ impl Service {
         let handshake = Duration::from_secs(config.limits.handshake_seconds_max.into());
         let count = Arc::new(ConnectionCount::default());
         let exit_limit = Duration::from_millis(config.queue_manager.channel_exit_limit_ms.into());
-        let upload_stall = Duration::from_secs(config.limits.upload_stall_seconds_max.into());
-        let incoming = net::IncomingBudget::new(config.limits.incoming_bytes_max, upload_stall);
         let channels = Arc::new(ChannelServer {
             incoming: incoming.clone(),
             exits: ExitHost::new(Arc::clone(&invocation.registry), config.gateway_names(), exit_limit),
@@ -413,7 +425,8 @@ impl Service {
         let devices = Arc::new(DeviceServer {
             core: core.connection(),
             limits: device::limits(config),
-            peers: device::peers(config)?,
+            peers: Arc::new(device::Peers::new(device::peers(config)?)),
+            sharding_proxies: config.sharding.proxies.clone(),
             traffic: device::TrafficLimiter::new(&config.limits),
             parts: device::MultipartPuts::new(incoming.clone()),
             incoming,
@@ -443,6 +456,7 @@ impl Service {
             core: core.connection(),
             serving: parts.serving,
             node: parts.node.clone(),
+            shard: shard.clone(),
             origin: identity.origin(),
             listeners,
             open_listeners: Arc::default(),
@@ -464,6 +478,8 @@ impl Service {
                 core: core.connection(),
                 chain: Arc::clone(&chain),
                 certificates: Arc::clone(&certificates),
+                peers: Arc::clone(&devices.peers),
+                shard,
                 current: state_factory.into(),
                 changed: Notify::new(),
                 needs_restart: Default::default(),
@@ -521,8 +537,9 @@ impl Service {
             self.tasks.spawn("command server", command_server.run());
         }
         std::mem::take(&mut self.source_tasks).start(&self.tasks);
-        let Some(sockets) = self.sockets.take() else { return Ok(()) };
-        self.register_listeners(&sockets)?;
+        let Some(mut sockets) = self.sockets.take() else { return Ok(()) };
+        self.register_listeners(config, &sockets)?;
+        self.start_sharding(config, &mut sockets);
         self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.quiesce.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);

@@ -18,6 +18,7 @@ mod secret_file;
 mod section;
 mod sections;
 mod setting;
+mod sharding;
 mod source;
 mod store;
 mod tls;
@@ -43,6 +44,7 @@ pub use class::{Destinations, DeviceClass};
 pub(crate) use group::{GroupSection, InvalidGroupName, group_address, group_or_class_address};
 pub use ha::Ha;
 pub use listener::DeviceListener;
+pub(crate) use listener::is_listed;
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
@@ -50,6 +52,8 @@ pub use protocols::{Http, Mqtt, QueueAddress};
 pub use section::Section;
 pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
+pub use sharding::Sharding;
+pub(crate) use sharding::{HUB_SOURCE, MEMBERS_SOURCE, is_address_list};
 pub use source::SourceSection;
 pub use store::StoreSection;
 pub(crate) use tls::TLS_RECORD_BYTES_MAX;
@@ -109,6 +113,8 @@ pub struct Config {
     pub store: StoreSection,
     /// `[ha]`
     pub ha: Ha,
+    /// `[sharding]`
+    pub sharding: Sharding,
     /// `[admin]`
     pub admin: Admin,
     /// `[log]`
@@ -138,6 +144,7 @@ impl Default for Config {
             tls: Tls::default(),
             store: StoreSection::default(),
             ha: Ha::default(),
+            sharding: Sharding::default(),
             admin: Admin::default(),
             log: Log::default(),
             limits: Limits::default(),
@@ -249,7 +256,9 @@ impl Config {
 
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
-        let is_local = self.device_listeners().all(|(_, address)| address.ip().is_loopback());
+        let mut listeners =
+            self.device_listeners().filter(|(listener, _)| !self.is_sharding_listener(listener));
+        let is_local = listeners.all(|(_, address)| address.ip().is_loopback());
         match self.devices.onboarding {
             Onboarding::Auto if is_local && self.queue_manager.dev_objects => Onboarding::Pattern,
             Onboarding::Auto => Onboarding::Registered,
@@ -269,6 +278,9 @@ impl Config {
     /// Returns the section and address of each listener, and whether it is secured as [`Config::exposed`] requires.
     fn all_listeners(&self) -> impl Iterator<Item = (&'static str, SocketAddr, bool)> {
         let devices = self.device_listeners().map(|(listener, address)| {
+            if self.is_sharding_listener(&listener) {
+                return (Sharding::NAME, address, true);
+            }
             (listener.section(), address, self.requires_tokens() || listener.needs_certificate())
         });
         let mq = std::iter::once((QueueManager::NAME, self.queue_manager.listen, false));
@@ -340,6 +352,7 @@ impl Config {
             Tls::NAME => self.tls = read_section(table, source),
             StoreSection::NAME => self.store = read_section(table, source),
             Ha::NAME => self.ha = read_section(table, source),
+            Sharding::NAME => self.sharding = read_section(table, source),
             Admin::NAME => self.admin = read_section(table, source),
             Log::NAME => self.log = read_section(table, source),
             Limits::NAME => self.limits = read_section(table, source),
@@ -390,6 +403,7 @@ impl Config {
         self.check_peer_conflicts(&mut problems);
         self.check_tls_conflicts(&mut problems);
         self.check_ha_conflicts(&mut problems);
+        self.check_sharding_conflicts(&mut problems);
         self.check_exit_conflicts(&mut problems);
         problems
     }
@@ -455,6 +469,7 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
         (Tls::NAME, Tls::KEYS),
         (StoreSection::NAME, StoreSection::KEYS),
         (Ha::NAME, Ha::KEYS),
+        (Sharding::NAME, Sharding::KEYS),
         (Admin::NAME, Admin::KEYS),
         (Log::NAME, Log::KEYS),
         (Limits::NAME, Limits::KEYS),

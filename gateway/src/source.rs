@@ -29,11 +29,11 @@ pub(crate) use control::{
 pub(crate) use exits::Exits;
 pub(crate) use fallback::{Fallback, Optimisation};
 pub(crate) use headers::wrap;
-pub(crate) use listener::{Interruption, Listener, SourceMessage};
+pub(crate) use listener::{ChunkKind, Interruption, Listener, SourceMessage, TransmissionQueue};
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
 pub(crate) use undelivered::UndeliveredHandler;
-pub(crate) use waiting::Waiting;
+pub(crate) use waiting::{BrowseStep, Waiting};
 
 /// The name of the source that drains the re-drive queue.
 pub(crate) const REDRIVE_SOURCE: &str = "(re-drive)";

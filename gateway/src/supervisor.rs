@@ -37,6 +37,16 @@ impl Supervisor {
         self.spawn_until(name, self.stopping.clone(), task);
     }
 
+    /// Starts a task that never returns, and that is dropped when the service stops.
+    pub(crate) fn spawn_cancellable(
+        &self,
+        name: impl Into<String>,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stopping = self.stopping.clone();
+        self.spawn(name, async move { stopping.run_until_cancelled(task).await.unwrap_or_default() });
+    }
+
     /// Starts a task that may also return once `stop` is cancelled.
     pub(crate) fn spawn_until(
         &self,

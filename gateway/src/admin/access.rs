@@ -21,7 +21,7 @@ use crate::system;
 
 const AUDIT_INTERFACE: &str = "admin-api";
 /// Routes that need no token.
-const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
+const PUBLIC_PATHS: [&str; 5] = ["/healthz", "/readyz", "/readyz/node", "/metrics", "/openapi.json"];
 /// The maximum number of characters of a claimed operator name that are recorded in the audit trail.
 const NAME_CHARS_MAX: usize = 64;
 
@@ -31,7 +31,7 @@ pub(super) struct AuthenticatedOperator {
     pub(super) name: Option<String>,
     pub(super) role: Role,
     /// The interface that the request arrived through, for the audit trail.
-    interface: &'static str,
+    pub(super) interface: &'static str,
 }
 
 pub(super) async fn check_token(

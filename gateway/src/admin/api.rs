@@ -44,8 +44,9 @@ impl<S: AdminService> ApiBuilder<S> {
         settings.definitions_path = "/components/schemas".into();
         let mut api = Self { routes: Vec::new(), paths: json!({}), schemas: settings.into_generator() };
         for route in public_routes() {
-            let id = route.path.trim_matches('/');
-            let mut operation = operation(id, route.summary, route.content_type, json!({ "type": "string" }));
+            let id = route.path.trim_matches('/').replace('/', "-");
+            let mut operation =
+                operation(&id, route.summary, route.content_type, json!({ "type": "string" }));
             operation["security"] = json!([]);
             api.paths[route.path]["get"] = operation;
         }

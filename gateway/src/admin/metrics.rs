@@ -14,7 +14,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::schema::{
     CertificateHealth, ChannelHealth, ClassReport, ExitHistogram, ExitReport, GroupReport, HaReport,
-    HealthReport, HistogramReport, NodeRole, SourceReport, StatusReport,
+    HealthReport, HistogramReport, MemberReport, NodeRole, SourceReport, StatusReport,
 };
 
 /// The content type that OpenMetrics requires.
@@ -317,6 +317,18 @@ const GROUPS: &[Metric<GroupReport>] = &[
     ("mqe_group_messages_copying", Gauge, "Messages not yet copied to all members.", |g| g.fanning_out),
 ];
 
+/// Metrics that a hub has for each member, with the label `member`.
+const MEMBERS: &[Metric<MemberReport>] = &[
+    ("mqe_member_up", Gauge, "1 if the member answered the hub's last call.", |m| m.responds.into()),
+    ("mqe_member_slots", Gauge, "Slots that the member owns.", |m| m.slots),
+    ("mqe_member_messages_from_hub", Gauge, "Entries in the hub's queue for the member.", |m| {
+        m.queued_at_hub
+    }),
+    ("mqe_member_messages_to_hub", Gauge, "Entries in the member's queue for the hub.", |m| {
+        m.queued_at_member
+    }),
+];
+
 /// Metrics for each exit in the chain, with the label `exit`.
 const EXITS: &[Metric<ExitReport>] = &[
     ("mqe_exit_calls", Counter, "Messages processed by the exit.", |e| e.calls),
@@ -481,6 +493,9 @@ impl Collector for StatusCollector {
         encode_exit_metrics(&report.exits, out)?;
         encode_labelled(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
         encode_labelled(GROUPS, &health.groups, out, |g| vec![("group", &g.name)])?;
+        if let Some(sharded) = &report.members {
+            encode_labelled(MEMBERS, &sharded.members, out, |m| vec![("member", &m.name)])?;
+        }
         // Exported as gauges, because these counts can decrease and a histogram's buckets must not.
         let help = "Devices with at least the given number of messages.";
         let mut family = encode_descriptor("mqe_devices_with_backlog", Gauge, help, out)?;

@@ -42,12 +42,14 @@ pub(super) struct PublicRoute {
     handler: MethodRouter<Arc<Shared>>,
 }
 
-pub(super) fn public_routes() -> [PublicRoute; 3] {
+pub(super) fn public_routes() -> [PublicRoute; 4] {
     let route = |path, summary, content_type, handler| PublicRoute { path, summary, content_type, handler };
     let readiness = "Check readiness; returns 503 on a standby, and during startup, recovery and shutdown";
+    let node_readiness = "Check readiness for a rolling update; a standby that has caught up passes too";
     [
         route("/healthz", "Check that the process is alive", "text/plain", get(async || "alive\n")),
         route("/readyz", readiness, "text/plain", get(ready)),
+        route("/readyz/node", node_readiness, "text/plain", get(ready)),
         route("/metrics", "Get metrics in OpenMetrics format", metrics::CONTENT_TYPE, get(metrics_text)),
     ]
 }
@@ -72,8 +74,17 @@ pub(super) fn router(shared: &Arc<Shared>, routes: Router<Arc<Shared>>, openapi:
 
 /// Returns a router that serves only health checks and metrics.
 pub(super) fn monitoring_router(shared: Arc<Shared>) -> Router {
-    let unknown = async || Problem::not_found("this listener serves only /healthz, /readyz and /metrics");
-    let router = public_router().fallback(unknown);
+    let unknown = async || {
+        Problem::not_found("this listener serves only /healthz, /readyz, /readyz/node, /metrics and /slots")
+    };
+    let slots = async |State(shared): State<Arc<Shared>>| {
+        let table = shared
+            .backend
+            .slot_table()
+            .ok_or_else(|| Problem::not_found("only the hub of a sharded gateway has /slots"))?;
+        ready(State(shared)).await.map(|_| table)
+    };
+    let router = public_router().route("/slots", get(slots)).fallback(unknown);
     router.layer(from_fn_with_state(Arc::clone(&shared), enforce_timeout)).with_state(shared)
 }
 

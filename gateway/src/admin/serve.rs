@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::check_token;
+use super::relay::gather;
 use super::router::{Shared, monitoring_router, router};
 use super::socket::LocalPeer;
 use super::{AdminService, AdminSocket, ApiBuilder, console};
@@ -85,7 +86,8 @@ pub(crate) async fn serve_api<S: AdminService>(
     let (builder, tracker) = (ApiBuilder::new(declare), TaskTracker::new());
     let declared = builder.router(&backend);
     let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
-    let api = router(&shared, declared, builder.into_openapi());
+    let api = router(&shared, declared, builder.into_openapi())
+        .layer(from_fn_with_state(Arc::clone(&shared), gather));
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
     let local = serve_admin_socket(socket, routes.clone(), tracker.clone(), stop.clone());
     if console {

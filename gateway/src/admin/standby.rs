@@ -17,6 +17,9 @@ use super::access::{bearer_token, identify_operator_in};
 use super::{API, AdminSocket, console, metrics, serve};
 use crate::schema::{HaReport, Problem};
 
+/// The lag up to which a standby has caught up. It follows a busy node in steps of about this size.
+const LAG_BYTES_MAX: u64 = 16 << 20;
+
 /// The configuration and state of a standby's admin listener.
 pub(crate) struct StandbyAdmin {
     pub(crate) report: Box<dyn Fn() -> HaReport + Send + Sync>,
@@ -75,8 +78,19 @@ fn monitoring_routes() -> Router<Arc<StandbyAdmin>> {
     };
     Router::new()
         .route("/healthz", get(async || "alive\n"))
+        .route("/readyz/node", get(caught_up))
         .route("/metrics", get(metrics))
         .fallback(not_ready)
+}
+
+/// Succeeds if this node could take over now.
+async fn caught_up(State(admin): Standby) -> Result<String, Problem> {
+    let report = (admin.report)();
+    // The epoch is known once the node has followed the database to its end.
+    if report.own.problem.is_none() && report.own.epoch > 0 && report.own.lag_bytes <= LAG_BYTES_MAX {
+        return Ok(format!("ready: {report}\n"));
+    }
+    Err(Problem::unavailable(format!("not ready to take over: {report}")))
 }
 
 /// Returns 503 with the node's role. The nodes' problems may name hosts and database roles, so only

@@ -11,6 +11,7 @@ pub(super) mod devices;
 pub(super) mod exits;
 pub(super) mod explain_trigger;
 pub(super) mod groups;
+pub(super) mod members;
 pub(super) mod messages;
 pub(super) mod move_device;
 pub(super) mod pages;

@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["send", "devices", "groups", "deliveries", "messages", "trace", "route", "dead-letters", "park"],
     ),
     ("Monitor and operate", &["status", "queues", "sources", "channels", "exits", "clock", "query"]),
-    ("Store", &["backup", "restore", "store", "ha"]),
+    ("Store and scale", &["backup", "restore", "store", "ha", "members"]),
     (
         "MQ tools",
         &[

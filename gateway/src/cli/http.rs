@@ -383,7 +383,7 @@ impl ServiceArgs {
 
     fn token(&self) -> anyhow::Result<String> {
         let token = match std::env::var("MQE_ADMIN_TOKEN") {
-            Ok(token) if !token.is_empty() => token,
+            Ok(token) if !token.is_empty() => token.trim().to_owned(),
             _ => {
                 let data = self.data_directory()?;
                 read_token(&data).with_context(|| {

@@ -48,6 +48,19 @@ impl ReportArgs {
         let text = if self.json { json + "\n" } else { layout(parse(&json)?) };
         Ok(io::stdout().write_all(user_input::escape_lines(&text).as_bytes())?)
     }
+
+    /// Like [`Self::print`], and returns the report.
+    pub(super) fn print_and_return<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        layout: impl FnOnce(&T) -> String,
+    ) -> anyhow::Result<T> {
+        let json = self.service.get_json(path)?;
+        let report = parse(&json)?;
+        let text = if self.json { json + "\n" } else { layout(&report) };
+        io::stdout().write_all(user_input::escape_lines(&text).as_bytes())?;
+        Ok(report)
+    }
 }
 
 /// The options of a command that prints a list from the service.

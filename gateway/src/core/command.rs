@@ -266,7 +266,7 @@ pub(crate) enum Delivery {
     /// Stores the message for a device.
     Device { device: DeviceName, message: Box<DeviceMessage> },
     /// Parks the message until the device is known.
-    Park { device: DeviceName, message: Box<DeviceMessage>, detail: String },
+    Park { device: DeviceName, message: Box<DeviceMessage>, reason: Reason, detail: String },
     /// Adds a retried dead letter to a source's outbox.
     Outbox { source: String, message: Box<DeviceMessage> },
     /// Puts the message to one of the gateway's own queues, or to the target of a reply token.

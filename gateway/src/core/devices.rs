@@ -8,13 +8,13 @@ pub(super) mod passwords;
 pub(super) mod permissions;
 pub(super) mod registry;
 
-use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
+use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions, UserId};
 use mqe::area::{Counter, DisconnectReason, EnqueueError, Intake, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
-use store::{BodyRef, Commit, Id, Record, UnitId};
+use store::{BodyRef, Commit, Deletion, Id, Record, UnitId};
 
 use self::blocked::PutId;
 use super::command::{
@@ -23,6 +23,7 @@ use super::command::{
 };
 use super::event_loop::{Core, Turn};
 use super::lanes::Lane;
+use super::sharding::Sender;
 use crate::core::{DeviceCommand, RefusedAction, to_mq_even_if_expired};
 use crate::refusal::RefusedBy;
 use crate::settings::QueueAddress;
@@ -366,7 +367,7 @@ impl Core {
         self.inspector.refusals.record(device, action, &reason.to_string());
     }
 
-    /// Routes a device's message to another device, an outbox or the embedded queue manager.
+    /// Authorises a device's message, and forwards it or sends it to the hub.
     ///
     /// Returns the outbox entry that the response must wait for, if any. Sets `msg_id` if the queue manager
     /// generates one.
@@ -380,6 +381,24 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
         let user = self.authorise_put(device, body)?;
+        if self.sharding.is_some() {
+            return self.send_put(device, body, unit, turn);
+        }
+        let is_to_device =
+            DeviceName::try_from(body.q_mgr).is_ok_and(|target| self.area.device(&target).is_some());
+        self.forward_device_message((device, user), (body, is_to_device), msg_id, (unit, commit), turn)
+    }
+
+    /// Forwards a device's message to another device, an outbox or the embedded queue manager. `is_to_device` is whether a
+    /// device has the name of its queue manager.
+    pub(super) fn forward_device_message(
+        &mut self,
+        (device, user): (DeviceName, UserId),
+        (body, is_to_device): (&DevicePutBody, bool),
+        msg_id: &mut MsgId,
+        (unit, commit): (UnitId, &mut Commit),
+        turn: &mut Turn,
+    ) -> Result<Option<Id>, Reason> {
         let DevicePutBody { queue, q_mgr, ref message, .. } = *body;
         // A device that has the name of this queue manager, a source's queue manager or the gateway must not
         // receive their messages.
@@ -390,13 +409,11 @@ impl Core {
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn);
         }
         let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
-        if let Some(target) = target
-            && self.area.device(&target).is_some()
-        {
-            return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
+        if let Some(target) = target.filter(|_| is_to_device) {
+            return self.put_to_device((device, &target), message, unit, commit, turn).map(|()| None);
         }
         let default = if is_local { None } else { self.context.default_source.clone() };
-        let is_device = target.is_some_and(|target| self.area.may_enrol(&target));
+        let is_device = target.is_some_and(|target| self.may_enrol_anywhere(&target));
         if !q_mgr.is_blank() && !is_gateway && !is_device && self.is_ambiguous(&q_mgr, default.as_deref()) {
             tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
             return Err(Reason::Q_MGR_QUIESCING);
@@ -404,7 +421,7 @@ impl Core {
         if let Some(source) = default {
             // An unknown name that may enrol is treated as a device. MQ resolves any other name.
             if is_device && let Some(target) = target {
-                return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
+                return self.put_to_device((device, &target), message, unit, commit, turn).map(|()| None);
             }
             return self.put_into_outbox(&source, &device, q_mgr, message.clone(), unit, turn);
         }
@@ -433,8 +450,10 @@ impl Core {
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
             Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_local => match DeviceName::try_from(q_mgr) {
-                Ok(target) => self.put_to_device(&target, message, unit, commit, turn).map(|()| None),
-                Err(_) => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
+                Ok(target) if is_device || self.sharding.is_none() => {
+                    self.put_to_device((device, &target), message, unit, commit, turn).map(|()| None)
+                }
+                _ => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
             },
             Err(Reason::NOT_AUTHORIZED) => {
                 Err(self.not_authorized(device, format!("put to {queue}: user {user} is not authorised")))
@@ -445,35 +464,28 @@ impl Core {
 
     fn put_to_device(
         &mut self,
-        target: &DeviceName,
+        (sender, target): (DeviceName, &DeviceName),
         message: &DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        match self.store_for_device(*target, message, Intake::Deliver, unit, turn) {
+        let stored = match self.sharding {
+            Some(_) => self.route((*target, message), Sender::Device(sender), unit, turn),
+            None => self.store_here(*target, message, Intake::Deliver, unit, turn),
+        };
+        match stored {
             Ok(None) => Ok(()),
             Ok(Some((kind, md, data))) => {
                 self.put_report(Some(target), message.origin_qmgr, kind, (&md, &data), commit, turn).map(drop)
             }
-            // Dead-letter the message, as for messages from MQ, so that a full device that never connects
-            // cannot block the sender.
-            Err(
-                undelivered @ (EnqueueError::Full { .. }
-                | EnqueueError::ClassFull { .. }
-                | EnqueueError::Disabled { .. }),
-            ) => {
-                let (queue, q_mgr) = message.address(target);
-                let (md, body) = to_mq_even_if_expired(message, turn.now.wall_ms);
-                let dead_letter = DeadLetter {
-                    reason: undelivered.reason(),
-                    queue,
-                    q_mgr,
-                    md,
-                    body,
-                    file: message.file.clone(),
-                    explanation: None,
-                };
+            Err(error) if is_recipients_fault(&error) => {
+                let dead_letter = DeadLetter::of_message(
+                    message,
+                    message.address(target),
+                    error.reason(),
+                    turn.now.wall_ms,
+                );
                 self.put_dead_letter(dead_letter, super::reporter(target), commit, turn)
             }
             // The device is unknown only until the enrolment rate limit admits it.
@@ -492,11 +504,18 @@ impl Core {
     /// Backs out a unit that will not be committed.
     pub(super) fn back_out_unit(&mut self, unit: UnitId, turn: &mut Turn) {
         self.queue_manager.unit_dropped(unit, &mut turn.batch);
-        let mut written = self.area.on_rollback(unit);
-        written.extend(self.outbox.unit_dropped(unit));
+        let written = self.forget_unit(unit);
         if !written.is_empty() {
             turn.batch.back_out(unit, written);
         }
+    }
+
+    /// Drops what a unit has for devices, outboxes and members. Returns the deletions for the records that it wrote.
+    pub(super) fn forget_unit(&mut self, unit: UnitId) -> Vec<Deletion> {
+        self.sharding.iter_mut().for_each(|sharding| sharding.on_unit_ended(unit, false));
+        let mut written = self.area.on_rollback(unit);
+        written.extend(self.outbox.unit_dropped(unit));
+        written
     }
 
     /// Spawns a job that reads a permanently rejected message and returns it to the core as a command.
@@ -523,7 +542,7 @@ impl Core {
         let RejectedMessage { device, uid, reason, record } = rejected;
         let Record { envelope, body, file, .. } = record;
         let message = match DeviceMessage::from_envelope(&envelope, body) {
-            Ok(message) => message,
+            Ok(message) => message.with_file(file),
             Err(error) => {
                 tracing::error!(%device, %uid, %error, "cannot read a rejected message");
                 return;
@@ -531,12 +550,10 @@ impl Core {
         };
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let (queue, q_mgr) = message.address(&device);
-        // A rejected message is dead-lettered even if it has expired.
-        let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
-        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None };
+        let dead_letter =
+            DeadLetter::of_message(&message, message.address(&device), reason, turn.now.wall_ms);
         if let Err(reason) =
-            self.dead_letter_to_origin(&device, message.origin_qmgr, dead_letter, &mut commit, turn)
+            self.dead_letter_to_origin(Some(&device), message.origin_qmgr, dead_letter, &mut commit, turn)
         {
             // The message stays in doubt, and this is retried when the device repeats the rejection.
             tracing::warn!(%device, %uid, %reason, "the dead-letter queue refused a rejected message");
@@ -548,6 +565,15 @@ impl Core {
             self.back_out_unit(unit, turn);
         }
     }
+}
+
+/// Returns whether a refusal is due to the device that a message is for. Another device's message then becomes a dead
+/// letter, as one from MQ does, so that a full device that never connects cannot block the sender.
+pub(super) fn is_recipients_fault(error: &EnqueueError) -> bool {
+    matches!(
+        error,
+        EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } | EnqueueError::Disabled { .. }
+    )
 }
 
 /// Returns the retry delay after BUSY. It varies from one to two seconds, so that devices do not all retry at

@@ -25,6 +25,7 @@ use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
 use super::operator::scan::DeviceScans;
 use super::presence::Presence;
+use super::sharding::Sharding;
 use super::storage::downtime::LastWrite;
 use super::storage::durable::DurabilityWatcher;
 use super::storage::enrolment_times::EnrolmentTimes;
@@ -119,6 +120,8 @@ pub(crate) struct Core {
     /// The message channels that are waiting for messages.
     pub(super) channels: channels::WaitingChannels,
     pub(super) links: PeerLinks,
+    /// `None` unless this is the hub or a member of a sharded gateway.
+    pub(super) sharding: Option<Sharding>,
     pub(super) context: CoreContext,
     pub(super) process: ProcessState,
 }
@@ -184,7 +187,7 @@ impl Core {
     ) -> Self {
         let RecoveredState {
             store,
-            state_machines: StateMachines { queue_manager, area, outbox, .. },
+            state_machines: StateMachines { queue_manager, area, outbox, sharding, .. },
             tokens,
             remotes,
             targets,
@@ -222,6 +225,7 @@ impl Core {
             apply_us: store::Histogram::default(),
         });
         process.generations.update(|latest| *latest = Arc::clone(&generation));
+        context.topology.update(|latest| sharding.iter().for_each(|it| *latest = Arc::clone(it.topology())));
         Self {
             store,
             queue_manager,
@@ -265,6 +269,7 @@ impl Core {
             last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),
             links: PeerLinks::default(),
+            sharding,
             context,
             process,
         }
@@ -296,7 +301,7 @@ impl Core {
                 biased;
                 () = &mut notified => notified.set(notifier.notified()),
                 ready = lanes.ready(), if !full => if !ready { break },
-                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || (self.has_summary_work() && !full) => {}
+                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || ((self.has_summary_work() || self.has_merge_work()) && !full) => {}
                 () = alarm.sleep_until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {
@@ -327,6 +332,7 @@ impl Core {
             let maintained = self.handle_timeouts(&mut current);
             self.step_presence(&mut current);
             self.step_summaries(&mut current);
+            self.step_sharding(&mut current);
             self.dispatch_to_waiting_channels(&mut current);
             // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
@@ -461,7 +467,7 @@ impl Core {
             reply(responder, Ok(bodies.collect()));
         }
         self.reply_to_channels(channels, position);
-        self.reply_to_outboxes(outbox, position);
+        self.reply_to_outboxes(outbox, latest);
         self.reply_to_inspections();
         self.begin_reads();
         self.begin_scans();

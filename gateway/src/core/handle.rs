@@ -163,6 +163,16 @@ impl CoreHandle {
         .await
     }
 
+    /// Like [`Self::update`], and waits until all changes so far are durable.
+    pub(crate) async fn update_durably<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Core, &mut Turn) -> T + Send + Sync + 'static,
+    ) -> Result<T, Stopped> {
+        let (result, position) = self.update(change).await?;
+        self.wait_durable(Some(position)).await.map_err(|_| Stopped)?;
+        Ok(result)
+    }
+
     /// Returns the settings of a server-connection channel, or `None` if there is no such channel.
     pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelSettings>, Stopped> {
         self.call(Lane::Control, |responder| Command::Mq(MqCommand::ChannelSettings { channel, responder }))

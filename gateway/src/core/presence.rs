@@ -11,12 +11,15 @@ use bytes::Bytes;
 use mq_wire::{Mqmd, QMgrName, Reason};
 use mqe::area::DisconnectReason;
 use mqe::outbox::{EntryKind, OutboxEntry};
+use mqe::slots::SlotSet;
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{Commit, DiskSpace, Id, Recovered};
 
 use super::delivery::transfer::gateway_put_identity;
 use super::event_loop::{Core, Turn};
+use super::sharding::{Queue, Upstream};
+use super::to_mq_even_if_expired;
 use crate::schema::{PresenceReport, human};
 use crate::settings::{Config, QueueAddress};
 use backlog::{Backlog, Observation, State};
@@ -61,6 +64,8 @@ pub(super) struct Presence {
     /// Why the last step failed.
     refusal: Option<Reason>,
     sent: u64,
+    /// The version of the topology for which the held events were last checked.
+    topology_version: u64,
 }
 
 impl Presence {
@@ -105,22 +110,29 @@ impl IdleDevices {
 impl Core {
     /// Turns the changes of this iteration into events, and puts some if a step is due.
     pub(super) fn step_presence(&mut self, turn: &mut Turn) {
-        let (settings, now, at_ms) = (self.context.presence, turn.now.instant, turn.now.wall_ms);
+        let settings = self.context.presence;
+        let now = turn.now.instant;
         // A tool that opens a stopped store sends nothing, and neither does a service that is closing its
         // connections. The next start reports the difference.
         let queue = settings.queue.filter(|_| self.context.serving.load(Ordering::Acquire));
         if queue != self.presence.queue {
-            self.restart_presence(queue, at_ms);
+            self.restart_presence(queue, turn);
         }
         let Some(queue) = queue else { return };
         for (number, reason) in self.area.take_presence_changes() {
             match reason {
                 Some(DisconnectReason::Idle) => self.presence.idle.insert(number, now + settings.http_idle),
-                _ => self.observe_presence(number, reason, at_ms),
+                _ => self.observe_presence(number, reason, turn),
+            }
+        }
+        if let Some(sharding) = &mut self.sharding {
+            self.presence.backlog.raise_sequence(sharding.presence_sequence());
+            for number in sharding.take_held_events(&mut self.presence.topology_version) {
+                self.observe_presence(number, None, turn);
             }
         }
         while let Some(number) = self.presence.idle.first_due(now) {
-            self.observe_presence(number, Some(DisconnectReason::Idle), at_ms);
+            self.observe_presence(number, Some(DisconnectReason::Idle), turn);
         }
         if self.presence.backlog.device_count() > 0 && self.presence.next_step.is_none_or(|at| at <= now) {
             let refusal = self.put_events(queue, turn).err();
@@ -158,40 +170,103 @@ impl Core {
     }
 
     /// Compares every device with what was announced. This visits all devices in one turn.
-    fn restart_presence(&mut self, queue: Option<QueueAddress>, at_ms: u64) {
+    fn restart_presence(&mut self, queue: Option<QueueAddress>, turn: &mut Turn) {
         let Presence { backlog, sent, .. } = std::mem::take(&mut self.presence);
         self.presence = Presence { backlog, sent, queue, ..Presence::default() };
         self.area.watch_presence(queue.is_some());
         let Some(queue) = queue else { return self.presence.backlog.clear() };
         let stream = [&self.area.store_identity().0, queue.to_string().as_bytes()].concat();
+        let is_new_stream = !self.presence.backlog.has_stream(&stream);
         let mut numbers = self.presence.backlog.restart(stream);
         numbers.retain(|number| self.area.presence(*number).is_none());
         numbers.extend(self.area.presences().map(|device| device.number));
         for number in numbers {
-            self.observe_presence(number, Some(DisconnectReason::Restart), at_ms);
+            self.observe_presence(number, Some(DisconnectReason::Restart), turn);
+        }
+        if is_new_stream && self.sharding.is_some() {
+            // The stream starts with every device, wherever it was enrolled.
+            self.presence.backlog.announce_arrivals();
+            let mut commit = Commit::default();
+            self.presence.backlog.save_stream(&mut commit);
+            turn.batch.commit(commit);
         }
     }
 
-    fn observe_presence(&mut self, number: u32, reason: Option<DisconnectReason>, at_ms: u64) {
+    fn observe_presence(&mut self, number: u32, reason: Option<DisconnectReason>, turn: &mut Turn) {
         let device = self.area.presence(number);
+        self.presence.idle.remove(number);
+        let is_move = match (&mut self.sharding, device) {
+            (None, _) => false,
+            (Some(sharding), Some(device)) => {
+                if sharding.holds_events_of(number, &device.id.name()) {
+                    return;
+                }
+                self.area.has_moved_here(number) && self.presence.backlog.announced_id(number).is_none()
+            }
+            // After a restart, the device store may have forgotten why a device is absent.
+            (Some(_), None) => {
+                let announced = self.presence.backlog.announced_id(number);
+                self.area.absence_reason(number) == DisconnectReason::Moved
+                    || reason == Some(DisconnectReason::Restart)
+                        && announced.is_some_and(|id| !self.area.owns(&id.name()))
+            }
+        };
         let protocol = device.and_then(|device| device.protocol);
         let (state, reason) = match (device, protocol) {
             (None, _) => (State::Absent, Some(self.area.absence_reason(number))),
             (_, None) => (State::Offline, reason.or(Some(DisconnectReason::Closed))),
             _ => (State::Online, None),
         };
-        self.presence.idle.remove(number);
-        let observed = Observation { state, at_ms, protocol, reason };
+        if is_move && state == State::Absent {
+            let mut commit = Commit::default();
+            self.presence.backlog.keep_enrolment(number, &mut commit);
+            turn.batch.commit(commit);
+        }
+        let observed = Observation { state, at_ms: turn.now.wall_ms, protocol, reason, is_move };
         self.presence.backlog.observe(number, device.map(|device| device.id), observed);
     }
 
-    /// Puts the next events in one unit of work.
-    fn put_events(&mut self, mut address: QueueAddress, turn: &mut Turn) -> Result<(), Reason> {
-        if self.store.room() == DiskSpace::Short {
-            return Err(Reason::STORAGE_MEDIUM_FULL);
+    /// Returns the last sequence number, unless an event for a device in these slots has yet to be put.
+    pub(super) fn sequence_after_events_of(&self, slots: &SlotSet) -> Option<u64> {
+        let Presence { backlog, queue, .. } = &self.presence;
+        let is_waiting =
+            *queue != self.context.presence.queue || backlog.waiting_ids().any(|id| slots.covers(&id.name()));
+        (!is_waiting).then(|| backlog.last_sequence())
+    }
+
+    /// Puts a member's event, unless the outbox for it is half full.
+    pub(super) fn put_members_event(
+        &mut self,
+        q_mgr: QMgrName,
+        event: &DeviceMessage,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        let (source, address) = self.route_event(QueueAddress { queue: event.queue, q_mgr })?;
+        if source
+            .as_ref()
+            .is_some_and(|it| self.outbox.free_entries(it, ENTRY_BYTES_MAX) <= self.outbox.depth(it).messages)
+        {
+            return Err(Reason::Q_FULL);
         }
-        // The queue manager is chosen as for a device's put.
-        let (named, q_mgr) = (self.source_for(&address.q_mgr), address.q_mgr);
+        self.put_event(
+            source.as_deref(),
+            address,
+            to_mq_even_if_expired(event, turn.now.wall_ms),
+            commit,
+            turn,
+        )
+        .map(drop)
+    }
+
+    /// Returns the outbox that takes the events for a queue, if any, and their address from there. The queue manager is
+    /// chosen as for a device's put.
+    fn route_event(&self, mut address: QueueAddress) -> Result<(Option<String>, QueueAddress), Reason> {
+        if self.is_remote_member() {
+            return Ok((Some(Queue::ToHub.name()), address));
+        }
+        let q_mgr = address.q_mgr;
+        let named = self.source_for(&q_mgr);
         let is_local = q_mgr == self.queue_manager.name() || self.context.names.contains(&q_mgr);
         let default = self.context.default_source.clone().filter(|_| !is_local);
         if named.is_some() {
@@ -199,7 +274,15 @@ impl Core {
         } else if !q_mgr.is_blank() && self.is_ambiguous(&q_mgr, default.as_deref()) {
             return Err(Reason::Q_MGR_NOT_AVAILABLE);
         }
-        let source = named.or(default);
+        Ok((named.or(default), address))
+    }
+
+    /// Puts the next events in one unit of work.
+    fn put_events(&mut self, address: QueueAddress, turn: &mut Turn) -> Result<(), Reason> {
+        if self.store.room() == DiskSpace::Short {
+            return Err(Reason::STORAGE_MEDIUM_FULL);
+        }
+        let (source, address) = self.route_event(address)?;
         let max = match &source {
             Some(_) if self.presence.last_entry.is_some_and(|(id, _)| self.outbox.has(id)) => return Ok(()),
             Some(source) => self.outbox.free_entries(source, ENTRY_BYTES_MAX) / OUTBOX_SHARE,
@@ -212,11 +295,16 @@ impl Core {
             now_ms,
             &mut commit,
             |id, event, sequence, commit| {
+                if event.is_silent() {
+                    return Ok(());
+                }
                 let has_jms_properties = self.context.presence.has_jms_properties;
                 let message =
                     message::build(self.context.primary_name(), id, event, sequence, has_jms_properties);
-                self.put_event(source.as_deref(), address, message, commit, turn)
-                    .map(|()| self.presence.sent += 1)
+                let entry = self.put_event(source.as_deref(), address, message, commit, turn)?;
+                self.presence.last_entry = entry.map(|id| (id, turn.now.instant));
+                self.presence.sent += 1;
+                Ok(())
             },
         );
         self.presence.backlog = backlog;
@@ -227,6 +315,7 @@ impl Core {
         outcome
     }
 
+    /// Puts an event, and returns its outbox entry if it has one.
     fn put_event(
         &mut self,
         source: Option<&str>,
@@ -234,21 +323,22 @@ impl Core {
         (md, body): (Mqmd, Bytes),
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<(), Reason> {
+    ) -> Result<Option<Id>, Reason> {
         let Some((source, unit)) = source.zip(commit.unit) else {
             let putter = PutIdentity { context: PutContext::Default, ..gateway_put_identity(Rights::Device) };
             let (now, put) = (turn.qmgr_now(), TransactionalPut { queue, q_mgr, md, body });
             return self
                 .queue_manager
                 .put_in_unit_with_file(now, &putter, put, None, commit, &mut turn.batch)
-                .map(drop);
+                .map(|_| None);
         };
         let message = DeviceMessage::from_mq(queue, self.context.primary_name(), &md, body, turn.now.wall_ms);
         let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
+        if self.is_remote_member() {
+            return Ok(self.send_to_hub(self.events_lane(), &entry, &Upstream::Event, unit, turn));
+        }
         // Events are ordered under the gateway's name, so that a full queue holds back no device's puts.
         let owner = DeviceName::try_from(self.context.primary_name()).ok();
-        let id = self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn)?;
-        self.presence.last_entry = Some((id, turn.now.instant));
-        Ok(())
+        self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn).map(Some)
     }
 }

@@ -1,8 +1,9 @@
 //! The core's part of a reload: applies new device rules and the configured device list, atomically.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mq_wire::QMgrName;
 use mqe::DeviceName;
 use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, Role, TrackingRules};
 use store::DiskSpace;
@@ -21,6 +22,8 @@ pub(crate) struct Reconfiguration {
     pub(crate) tracking: TrackingRules,
     pub(crate) presence: PresenceSettings,
     pub(crate) rights: DeviceRights,
+    /// The address for devices of each peer gateway.
+    pub(crate) peers: BTreeMap<QMgrName, String>,
     /// The factory with the new settings, so that a journal recovery does not restore the old rules.
     pub(crate) state_factory: Arc<dyn StateFactory>,
     pub(crate) configured_devices: BTreeSet<DeviceName>,
@@ -35,8 +38,8 @@ impl Core {
     /// Applies a configuration. Returns a sentence for each device added or removed, or for each problem that
     /// prevents the reload.
     pub(super) fn reconfigure(&mut self, new: Reconfiguration, turn: &mut Turn) -> OperationResult {
-        let to_add: Vec<_> =
-            new.configured_devices.iter().filter(|device| self.area.device(device).is_none()).collect();
+        let is_missing = |device: &&DeviceName| self.area.device(device).is_none() && self.area.owns(device);
+        let to_add: Vec<_> = new.configured_devices.iter().filter(is_missing).collect();
         let to_remove: Vec<_> = new
             .previous_devices
             .difference(&new.configured_devices)
@@ -84,6 +87,9 @@ impl Core {
         self.area.set_rules(new.rules);
         self.area.set_group_rules(new.groups);
         self.area.set_tracking_rules(new.tracking);
+        if self.sharding.is_none() {
+            self.area.set_peers(turn.mqe_now(), new.peers);
+        }
         self.context.presence = new.presence;
         self.context.device_rights = new.rights;
         Ok(lines)

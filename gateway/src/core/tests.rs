@@ -80,7 +80,7 @@ impl StateFactory for TestStateFactory {
         let area = Area::new(settings, recovered, mqe_now, batch)?;
         let target = TargetSettings { name: "hq".to_owned(), messages_max: 100, bytes_max: 1 << 20 };
         let outbox = Outbox::new(&[target], recovered, batch)?;
-        Ok(StateMachines { queue_manager, area, outbox, identity })
+        Ok(StateMachines { queue_manager, area, outbox, identity, sharding: None })
     }
 }
 
@@ -105,6 +105,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         default_source: None,
         serving: Arc::new(AtomicBool::new(true)),
         exits: None,
+        topology: super::watch::channel(Arc::default()).0,
         state_factory: Arc::new(DEFAULT_FACTORY),
     }
 }

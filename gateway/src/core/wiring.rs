@@ -54,6 +54,8 @@ pub(crate) struct CoreContext {
     pub(crate) exits: Option<SharedChain>,
     /// The lease, if the store is mirrored.
     pub(crate) lease: Option<Arc<store::mirror::Lease>>,
+    /// Publishes the topology of a sharded gateway, which may not be durable yet.
+    pub(crate) topology: super::watch::Sender<Arc<super::sharding::Topology>>,
     /// Rebuilds the state machines after a journal failure.
     pub(crate) state_factory: Arc<dyn StateFactory>,
 }

@@ -330,7 +330,7 @@ impl<'a> Connection<'a> {
             Frame::Peer { gateway, .. } => {
                 let handshake = Box::pin(Link::accept(
                     self.server.names.gateway,
-                    &self.server.peers,
+                    self.server.peers.find(gateway),
                     gateway,
                     &frame,
                     &mut self.transport.pipe,

@@ -11,11 +11,16 @@ use mqe_tls::{Acceptor, Certificate, TlsError};
 use super::DeviceServer;
 use super::core_connection::ClientOrigin;
 use super::pending_logins::PendingLogin;
-use crate::net::{AcceptedConnection, Pipe, ProxyError};
-use crate::settings::{CertificateName, DeviceListener};
+use crate::net::{AcceptedConnection, Pipe, ProxiedClient, ProxyError};
+use crate::settings::{CertificateName, DeviceListener, is_listed};
 
-/// Replaces a proxy's address with its client's. Returns `false` if the connection must be closed.
-pub(super) async fn resolve_proxy(server: &DeviceServer, accepted: &mut AcceptedConnection) -> bool {
+/// Replaces a proxy's address with its client's, and verifies the client of one that may terminate TLS. Returns `false` if
+/// the connection must be closed.
+pub(super) async fn resolve_proxy(
+    server: &DeviceServer,
+    listener: &DeviceListener,
+    accepted: &mut AcceptedConnection,
+) -> bool {
     let conn = ConnId(server.core.connection().conn().0);
     let mut pending_login =
         server.traffic.pending_logins.register(conn, accepted.over_limit.take().is_some());
@@ -26,13 +31,30 @@ pub(super) async fn resolve_proxy(server: &DeviceServer, accepted: &mut Accepted
         () = pending_login.evicted() => return false,
         client = header => client.unwrap_or(Err(ProxyError::TimedOut)),
     };
-    match &client {
-        Ok(client) => accepted.peer = client.unwrap_or(accepted.peer),
-        // A proxy's health checks end with a reset.
-        Err(ProxyError::Socket(error)) => tracing::debug!(peer = %accepted.peer, %error, "connection closed"),
-        Err(error) => tracing::warn!(peer = %accepted.peer, "refused: {error}"),
-    }
-    client.is_ok()
+    let ProxiedClient { address, chain } = match client {
+        Ok(client) => client,
+        Err(error) => {
+            match error {
+                // A proxy's health checks end with a reset.
+                ProxyError::Socket(error) => {
+                    tracing::debug!(peer = %accepted.peer, %error, "connection closed")
+                }
+                error => tracing::warn!(peer = %accepted.peer, "refused: {error}"),
+            }
+            return false;
+        }
+    };
+    let may_terminate = is_listed(&server.sharding_proxies, accepted.peer);
+    accepted.peer = address.unwrap_or(accepted.peer);
+    let Some((chain, acceptor)) =
+        chain.filter(|_| may_terminate).zip(server.certificates.for_devices(listener))
+    else {
+        return true;
+    };
+    let verified = accepted.pipe.accept_proxied_tls(acceptor, &chain);
+    verified
+        .inspect_err(|error| tracing::info!(peer = %accepted.peer, why = %error, "refused a proxy's client"))
+        .is_ok()
 }
 
 /// Registers a new socket as a pending login, and runs the TLS handshake if the listener has an acceptor. A
@@ -47,7 +69,7 @@ pub(super) async fn accept<'a>(
     tracing::debug!("connected");
     pipe.tolerate_slow_link();
     let mut pending_login = server.traffic.pending_logins.register(conn, over_limit.is_some());
-    if let Some(acceptor) = server.certificates.for_devices(&listener) {
+    if let Some(acceptor) = server.certificates.for_devices(&listener).filter(|_| !pipe.is_secured()) {
         // Boxed to keep the task small.
         let handshake = Box::pin(handshake(pipe, acceptor, server.handshake_timeout, needs_tls));
         pipe = tokio::select! {
@@ -57,7 +79,7 @@ pub(super) async fn accept<'a>(
             secured = handshake => secured?,
         };
     }
-    let certificate = pipe.tls().and_then(mqe_tls::Stream::peer).map(Arc::new);
+    let certificate = pipe.client_certificate().map(Arc::new);
     Some((pipe, ClientOrigin { listener, address: peer, certificate }, pending_login))
 }
 

@@ -2,19 +2,22 @@
 //! link that serves them. The only rule of device moves that they enforce is that nothing is sent before it
 //! is durable.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
+use mq_wire::QMgrName;
 use mqe::ConnId;
-use mqe::peer::{self, Request, Response};
-use store::BodyRef;
+use mqe::peer::{self, MovedRecords, Request, Response};
 
 use super::DeviceServer;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
-use crate::core::{self, Command, CoreHandle, Lane, PeerCommand, Stopped};
+use crate::core::{self, Command, CoreHandle, Lane, MovingMessage, PeerCommand, Stopped};
 use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::schema::human;
+use crate::supervisor::Supervisor;
 use crate::{clock, system};
 
 /// The bounds of the backoff between attempts to connect to a peer. They are short, because a device that is
@@ -22,16 +25,37 @@ use crate::{clock, system};
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Connects to the peer whenever there are requests for it, until the service stops.
-pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
-    let work = async {
-        // Reconnect to the core after each journal recovery.
-        while let Ok(core) = server.core.live_connection().await {
-            let Err(Stopped) = maintain_link(&server, &core, &mut peer).await;
-            clock::sleep_until(Some(clock::instant() + RETRY_FIRST)).await;
+/// Starts a task for each peer, including those that are added later.
+pub(super) async fn run(server: Arc<DeviceServer>, tasks: Supervisor) {
+    let mut started = BTreeSet::new();
+    loop {
+        let name = server
+            .peers
+            .wait(|peers| peers.iter().map(|peer| peer.name).find(|name| !started.contains(name)))
+            .await;
+        started.insert(name);
+        tasks.spawn_cancellable(format!("link to peer {name}"), run_peer(Arc::clone(&server), name));
+    }
+}
+
+/// Connects to a peer whenever there are requests for it, with its current settings.
+async fn run_peer(server: Arc<DeviceServer>, name: QMgrName) {
+    // Reconnect to the core after each journal recovery.
+    while let Ok(core) = server.core.live_connection().await {
+        let settings = server.peers.wait(|peers| peers.iter().find(|peer| peer.name == name).cloned()).await;
+        let mut peer = settings.clone();
+        let has_changed =
+            |peers: &Vec<Peer>| (!peers.iter().any(|peer| peer.is_same_link(&settings))).then_some(());
+        tokio::select! {
+            biased;
+            () = server.peers.wait(has_changed) => {
+                _ = core.send(Lane::Completion, Command::Peer(PeerCommand::Closed { peer: name, error: None })).await;
+            }
+            Err(Stopped) = maintain_link(&server, &core, &mut peer) => {}
         }
-    };
-    server.quiesce.run_until_cancelled(work).await;
+        clock::sleep_until(Some(clock::instant() + RETRY_FIRST)).await;
+    }
+    std::future::pending().await
 }
 
 /// Serves the batches of requests on an incoming link.
@@ -41,38 +65,44 @@ pub(super) async fn serve(
     link: &mut Link,
     pipe: &mut Pipe,
 ) -> anyhow::Result<()> {
-    let (peer, conn) = (link.peer, ConnId(core.conn().0));
     // Confirm the lease, because some responses need no write, and a replaced node would serve them from
     // stale state.
     core.confirm_lease().await?;
     let mut upload = budget.upload(SenderKind::Server);
     while let Some(bytes) = link.receive_with_budget(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(bytes.len());
-        let mut requests = peer::decode_requests(&bytes)?;
-        for (device, request) in &mut requests {
-            match request {
-                Request::Batch(_, messages) => {
-                    for (_, message) in messages {
-                        message.file = core::write_body_file(core, &message.payload).await?;
-                    }
-                }
-                Request::End(..) => {
-                    tracing::info!(%device, %peer, "the other gateway is transferring the device");
-                }
-                _ => {}
-            }
-        }
-        let command =
-            |responder| Command::Peer(PeerCommand::Requests { peer, link: conn, requests, responder });
-        let (results, after_durable) = core
-            .call(Lane::Request, command)
-            .await
-            .ok()
-            .context("replaced by a newer link, or the core has stopped")?;
-        core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
-        link.send(pipe, &peer::encode_responses(&results)).await?;
+        link.send(pipe, &respond(core, link.peer, &bytes).await?).await?;
     }
     Ok(())
+}
+
+/// Applies a batch of requests, and returns the responses once they are durable. `core` must be the link's own handle.
+pub(crate) async fn respond(core: &CoreHandle, peer: QMgrName, batch: &Bytes) -> anyhow::Result<Vec<u8>> {
+    let mut records = MovedRecords::new();
+    let mut requests = peer::decode_requests_with_records(batch, &mut records)?;
+    for (device, request) in &mut requests {
+        match request {
+            Request::Batch(_, messages) => {
+                for (_, message) in messages {
+                    message.file = core::write_body_file(core, &message.payload).await?;
+                }
+            }
+            Request::End(..) => {
+                tracing::debug!(%device, %peer, "the other gateway is transferring the device")
+            }
+            _ => {}
+        }
+    }
+    let link = ConnId(core.conn().0);
+    let command =
+        |responder| Command::Peer(PeerCommand::Requests { peer, link, requests, records, responder });
+    let (results, after_durable) = core
+        .call(Lane::Request, command)
+        .await
+        .ok()
+        .context("replaced by a newer link, no longer a peer, or the core has stopped")?;
+    core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
+    Ok(peer::encode_responses(&results))
 }
 
 async fn maintain_link(
@@ -112,8 +142,7 @@ async fn run_link(
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
-    let (link, pipe) =
-        Link::connect(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+    let (link, pipe) = Link::connect(peer, tls.as_ref(), server.handshake_timeout).await?;
     // The peer uses only the newest link, so a replaced node must not send on one.
     core.confirm_lease().await?;
     let outcome = send_request_batches(core, peer, link, pipe, retry).await;
@@ -144,7 +173,11 @@ async fn send_request_batches(
         core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
         let (requests, mut results) = system::blocking(move || {
             let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
-            let read = |body: BodyRef| body.read().map(|record| (record.envelope, record.body));
+            let read = |(body, moved): MovingMessage| {
+                body.read().map(|record| {
+                    (moved.into_iter().fold(record.envelope, |it, moved| moved.add_to(it)), record.body)
+                })
+            };
             for (device, request) in round {
                 match request.try_map(read) {
                     Ok(request) => requests.push((device, request)),

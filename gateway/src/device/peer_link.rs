@@ -7,6 +7,9 @@
 //! Each side's first such frame is empty, and the initiator sends first, so an unauthenticated client gets no
 //! tag to test guessed secrets against. The link is encrypted only if TLS is configured.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -18,6 +21,7 @@ use mqe::frame::{Decoded, ErrorCode, Frame, HELLO_BYTES_MAX, LENGTH_BYTES, Split
 use mqe_tls::Connector;
 use sha2::Sha256;
 
+use crate::core::watch;
 use crate::net::{self, PartialMessage, Pipe, Upload};
 use crate::settings::{Config, SecretFile};
 use crate::system;
@@ -28,25 +32,85 @@ const TAG_BYTES: usize = 32;
 /// the rest is for tombstones.
 const BATCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The time without progress after which a link is considered broken.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A configured peer gateway.
+/// Another gateway or member, and how to reach it.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
-    pub(super) name: QMgrName,
+    pub(crate) own_name: QMgrName,
+    pub(crate) name: QMgrName,
     /// The peer's addresses, in the order in which they are tried.
-    pub(super) addresses: Vec<String>,
-    pub(super) uses_tls: bool,
-    parse_secret: SecretFile,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) uses_tls: bool,
+    secret: SecretFile,
+}
+
+/// The current peers, which a reload or a new topology replaces.
+#[derive(Debug)]
+pub(crate) struct Peers(watch::Sender<Vec<Peer>>);
+
+impl Peer {
+    /// Reads the secret. `addresses` are separated by commas.
+    pub(crate) fn new(
+        [own_name, name]: [QMgrName; 2],
+        addresses: &str,
+        uses_tls: bool,
+        secret_file: &Path,
+    ) -> anyhow::Result<Self> {
+        let secret = SecretFile::open(secret_file, parse_secret)?;
+        Ok(Self { own_name, name, addresses: Vec::new(), uses_tls, secret }.for_gateway(name, addresses))
+    }
+
+    /// Returns another peer with the same secret.
+    pub(crate) fn for_gateway(&self, name: QMgrName, addresses: &str) -> Self {
+        Self {
+            name,
+            addresses: addresses.split(',').map(|address| address.trim().to_owned()).collect(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether a link to `other` can stay open for this peer.
+    pub(crate) fn is_same_link(&self, other: &Self) -> bool {
+        let settings = |peer: &Self| {
+            (
+                peer.name,
+                peer.uses_tls,
+                peer.secret.path().to_owned(),
+                BTreeSet::from_iter(peer.addresses.clone()),
+            )
+        };
+        settings(self) == settings(other)
+    }
+}
+
+impl Peers {
+    pub(crate) fn new(peers: Vec<Peer>) -> Self {
+        Self(watch::channel(peers).0)
+    }
+
+    pub(crate) fn set(&self, peers: Vec<Peer>) {
+        self.0.update(|current| *current = peers);
+    }
+
+    pub(super) fn find(&self, name: QMgrName) -> Option<Peer> {
+        self.0.get().iter().find(|peer| peer.name == name).cloned()
+    }
+
+    /// Waits until `check` returns something for the peers.
+    pub(super) async fn wait<T>(&self, check: impl Fn(&Vec<Peer>) -> Option<T>) -> T {
+        match self.0.receiver().wait(check).await {
+            Ok(found) => found,
+            Err(_) => std::future::pending().await,
+        }
+    }
 }
 
 /// Returns the configured peers, and reads their secrets.
 pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     let peers = config.peers.iter().map(|peer| {
-        let secret = SecretFile::open(&peer.secret_file, parse_secret)
-            .with_context(|| format!("[[peer]] {}", peer.name))?;
-        let addresses = peer.addresses().map(str::to_owned).collect();
-        Ok(Peer { name: peer.name, addresses, uses_tls: peer.tls, parse_secret: secret })
+        Peer::new([config.gateway.name, peer.name], &peer.address, peer.tls, &peer.secret_file)
+            .with_context(|| format!("[[peer]] {}", peer.name))
     });
     peers.collect()
 }
@@ -63,8 +127,10 @@ fn parse_secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
 
 /// One end of an authenticated link.
 #[derive(Debug)]
-pub(super) struct Link {
-    pub(super) peer: QMgrName,
+pub(crate) struct Link {
+    pub(crate) peer: QMgrName,
+    /// The address to which this end has connected.
+    pub(crate) address: Option<SocketAddr>,
     /// The keyed HMAC state, already updated with both PEER frames.
     mac: Hmac<Sha256>,
     is_initiator: bool,
@@ -76,15 +142,14 @@ pub(super) struct Link {
 impl Link {
     /// Tries the peer's addresses in order, each for at most `timeout`, until one completes the handshake.
     /// That address is then first in the list.
-    pub(super) async fn connect(
-        own_name: QMgrName,
+    pub(crate) async fn connect(
         peer: &mut Peer,
         tls: Option<&Connector>,
         timeout: Duration,
     ) -> anyhow::Result<(Self, Pipe)> {
         let mut failures = Vec::new();
         for _ in 0..peer.addresses.len() {
-            match Self::connect_to_host(own_name, peer, tls, timeout).await {
+            match Self::connect_to_host(peer, tls, timeout).await {
                 Ok(linked) => return Ok(linked),
                 Err(error) => failures.push(format!("cannot connect to {}: {error:#}", peer.addresses[0])),
             }
@@ -97,7 +162,6 @@ impl Link {
 
     /// Tries each IP address of the first host in the list.
     async fn connect_to_host(
-        own_name: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
         timeout: Duration,
@@ -108,8 +172,7 @@ impl Link {
             // The caller names the host as configured.
             let resolved =
                 if address.to_string() == peer.addresses[0] { String::new() } else { format!("{address}: ") };
-            match tokio::time::timeout(timeout, Self::connect_to_address(own_name, peer, tls, address)).await
-            {
+            match tokio::time::timeout(timeout, Self::connect_to_address(peer, tls, address)).await {
                 Ok(Ok(linked)) => return Ok(linked),
                 Ok(Err(error)) => failures.push(format!("{resolved}{error:#}")),
                 Err(_) => failures.push(format!("{resolved}no response")),
@@ -119,12 +182,12 @@ impl Link {
     }
 
     async fn connect_to_address(
-        own_name: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
-        address: std::net::SocketAddr,
+        address: SocketAddr,
     ) -> anyhow::Result<(Self, Pipe)> {
-        let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own_name)?);
+        let mut pipe = net::dial(address, &[]).await?;
+        let greeting = greeting(peer.own_name)?;
         if let Some(tls) = tls {
             let host = peer.addresses[0].rsplit_once(':').map_or("", |(host, _)| host);
             pipe = pipe.start_tls(|socket| tls.connect(socket, host, IDLE_TIMEOUT)).await?;
@@ -141,7 +204,7 @@ impl Link {
         };
         let mut link = Self::new(
             peer.name,
-            &peer.parse_secret.current(),
+            &peer.secret.current(),
             [&greeting, &response.to_bytes(RequestId(0))],
             true,
         )?;
@@ -149,18 +212,18 @@ impl Link {
         link.receive(&mut pipe)
             .await?
             .context("the peer closed the connection; check that both gateways use the same secret")?;
-        Ok((link, pipe))
+        Ok((Self { address: Some(address), ..link }, pipe))
     }
 
     /// Completes the handshake with a client whose PEER frame claims to be from the gateway `caller`.
     pub(super) async fn accept(
         own_name: QMgrName,
-        peers: &[Peer],
+        peer: Option<Peer>,
         caller: QMgrName,
         peer_frame: &Frame,
         pipe: &mut Pipe,
     ) -> anyhow::Result<Self> {
-        let Some(peer) = peers.iter().find(|peer| peer.name == caller) else {
+        let Some(peer) = peer else {
             let text = format!("the configuration of {own_name} has no [[peer]] {caller}");
             pipe.write(
                 Frame::error(ErrorCode::NOT_AUTHENTICATED, 0, &text).to_bytes(RequestId(0)),
@@ -172,7 +235,7 @@ impl Link {
         let greeting = greeting(own_name)?;
         let mut link = Self::new(
             peer.name,
-            &peer.parse_secret.current(),
+            &peer.secret.current(),
             [&peer_frame.to_bytes(RequestId(0)), &greeting],
             false,
         )?;
@@ -182,17 +245,30 @@ impl Link {
         Ok(link)
     }
 
-    pub(super) async fn send(&mut self, pipe: &mut Pipe, body: &[u8]) -> anyhow::Result<()> {
+    /// Runs the handshake with any caller that has the secret of `template`. Returns `None` if the caller sends nothing.
+    pub(crate) async fn accept_any(template: &Peer, pipe: &mut Pipe) -> anyhow::Result<Option<Self>> {
+        let Some(first) = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), pipe, None).await? else {
+            return Ok(None);
+        };
+        let Decoded::Frame(frame @ Frame::Peer { gateway, .. }) = Frame::decode(&first)?.1 else {
+            anyhow::bail!("the caller is not a member");
+        };
+        Self::accept(template.own_name, Some(template.for_gateway(gateway, "")), gateway, &frame, pipe)
+            .await
+            .map(Some)
+    }
+
+    pub(crate) async fn send(&mut self, pipe: &mut Pipe, body: &[u8]) -> anyhow::Result<()> {
         Ok(pipe.write(self.seal(body), IDLE_TIMEOUT).await?)
     }
 
     /// Returns the next frame's body, or `None` if the peer has closed the link.
-    pub(super) async fn receive(&mut self, pipe: &mut Pipe) -> anyhow::Result<Option<Bytes>> {
+    pub(crate) async fn receive(&mut self, pipe: &mut Pipe) -> anyhow::Result<Option<Bytes>> {
         self.receive_with_budget(pipe, None).await
     }
 
     /// Like [`Link::receive`], counting the body against the memory budget.
-    pub(super) async fn receive_with_budget(
+    pub(crate) async fn receive_with_budget(
         &mut self,
         pipe: &mut Pipe,
         upload: Option<&mut Upload>,
@@ -208,7 +284,15 @@ impl Link {
     ) -> anyhow::Result<Self> {
         let key = Hmac::<Sha256>::new_from_slice(secret).ok().context("the secret is not a valid key")?;
         let mac = key.chain_update(request).chain_update(response);
-        Ok(Self { peer, mac, is_initiator, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) })
+        Ok(Self {
+            peer,
+            address: None,
+            mac,
+            is_initiator,
+            sent: 0,
+            received: 0,
+            splitter: Splitter::new(TAG_BYTES),
+        })
     }
 
     fn seal(&mut self, body: &[u8]) -> Bytes {
@@ -223,7 +307,7 @@ impl Link {
     fn open(&mut self, mut frame: Bytes) -> anyhow::Result<Bytes> {
         let tag = frame.split_off(frame.len().saturating_sub(TAG_BYTES));
         let is_valid = self.tag(!self.is_initiator, self.received + 1, &frame).verify_slice(&tag).is_ok();
-        anyhow::ensure!(is_valid, "a frame failed authentication with the secret of [[peer]] {}", self.peer);
+        anyhow::ensure!(is_valid, "a frame failed authentication with the secret for {}", self.peer);
         self.received += 1;
         self.splitter.set_frame_bytes_max(BATCH_BYTES_MAX);
         Ok(frame)

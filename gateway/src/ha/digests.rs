@@ -22,14 +22,17 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
         config.classes.iter().map(section_values).collect(),
         config.peers.iter().map(section_values).collect(),
         config.listeners.iter().map(section_values).collect(),
+        config.sharding.is_on().then(|| section_values(&config.sharding)).into_iter().collect(),
     ];
-    let is_shared = |key: &str| !key.ends_with("_file") && !["listen", "mqsc"].contains(&key);
     let shared = sections.into_iter().flatten().flatten().filter(|(key, _)| is_shared(key));
     let settings =
         shared.map(|(_, value)| value).chain([format!("{:?} {}", config.exits, config.ha.lease_ms)]);
     let classes = config.classes.iter().filter_map(|class| class.devices.enrolment_key_file.as_ref());
     let keys = config.peers.iter().map(|peer| &peer.secret_file).chain(classes);
-    let keys = keys.chain(&config.devices.enrolment_key_file).chain(&config.tls.client_ca_file);
+    let keys = keys
+        .chain(&config.devices.enrolment_key_file)
+        .chain(&config.tls.client_ca_file)
+        .chain(&config.sharding.secret_file);
     let parts = [
         ("configuration", digest(settings)),
         ("admin token", digest([admin_token])),
@@ -37,6 +40,29 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
         ("keys and CAs", digest_files(keys)),
     ];
     parts.into_iter().map(|(name, digest)| (name.to_owned(), digest)).collect()
+}
+
+/// Returns a short digest of each part of the configuration that the hub and its members must share.
+pub(crate) fn member_digests(config: &Config) -> BTreeMap<String, String> {
+    let of_sections = |sections: Vec<Vec<(&str, String)>>| {
+        digest(sections.into_iter().flatten().filter(|(key, _)| is_shared(key)).map(|(_, value)| value))
+    };
+    let classes = config.classes.iter().filter_map(|class| class.devices.enrolment_key_file.as_ref());
+    let names = config.gateway_names();
+    let parts = [
+        ("[gateway] name or aliases", digest(names.iter().map(ToString::to_string))),
+        ("[queue_manager] name", digest([config.queue_manager.name.to_string()])),
+        ("[devices]", of_sections(vec![section_values(&config.devices)])),
+        ("[[class]]", of_sections(config.classes.iter().map(section_values).collect())),
+        ("[[group]]", of_sections(config.groups.iter().map(section_values).collect())),
+        ("[[exit]]", digest([format!("{:?}", config.exits)])),
+        ("the enrolment keys", digest_files(classes.chain(&config.devices.enrolment_key_file))),
+    ];
+    parts.into_iter().map(|(name, digest)| (name.to_owned(), digest)).collect()
+}
+
+fn is_shared(key: &str) -> bool {
+    !key.ends_with("_file") && !["listen", "mqsc"].contains(&key)
 }
 
 fn digest_files<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> String {

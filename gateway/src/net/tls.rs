@@ -132,7 +132,7 @@ impl Certificates {
             devices.insert(listener.title(), acceptor);
         }
         let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some(), TLS_RECORD_BYTES_MAX)?;
-        if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
+        if config.tls.ca_file.is_some() || config.sharding.tls || config.peers.iter().any(|peer| peer.tls) {
             loaded.outbound().context("[tls]")?;
         } else if config.tls.outgoing_cert_file.is_some()
             // Missing system CAs are not an error here, because each source may have its own.

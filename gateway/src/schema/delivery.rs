@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::pattern;
 
+/// The maximum number of addresses that a report names.
+const ADDRESSES_MAX: usize = 10;
+
 /// The progress of a message.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct DeliveryReport {
@@ -100,7 +103,36 @@ impl DeliveryReport {
     }
 
     pub(crate) fn from_counts(counts: CopyCounts) -> Self {
-        let all = CopyState::ALL.map(|(state, _)| counts[state]);
+        Self::default().with_counts(CopyState::ALL.map(|(state, _)| counts[state]))
+    }
+
+    /// Adds another member's copies of the same message.
+    pub(crate) fn add(&mut self, other: Self) {
+        let progress =
+            |state: &str| ["copying", "cancelling", "pending"].iter().position(|known| *known == state);
+        if progress(&other.state).is_some_and(|theirs| progress(&self.state).is_none_or(|ours| theirs < ours))
+        {
+            self.state = other.state;
+        }
+        let mut addresses = Vec::from_iter(self.address.split(", "));
+        addresses
+            .extend(Vec::from_iter(other.address.split(", ").filter(|address| !addresses.contains(address))));
+        self.address = addresses[..addresses.len().min(ADDRESSES_MAX)].join(", ");
+        self.is_cancelled |= other.is_cancelled;
+        self.from_history |= other.from_history;
+        self.arrived_ms = self.arrived_ms.min(other.arrived_ms);
+        self.finished_ms = self.finished_ms.zip(other.finished_ms).map(|(ours, theirs)| ours.max(theirs));
+        let [ours, theirs] = [self.counts, other.counts].map(DeliveryCounts::to_array);
+        *self = std::mem::take(self).with_counts(std::array::from_fn(|at| ours[at] + theirs[at]));
+    }
+
+    /// Leaves out the copies that have moved between members, because their new members count them.
+    pub(crate) fn without_moved(self) -> Self {
+        let counts = DeliveryCounts { moved: 0, ..self.counts };
+        self.with_counts(counts.to_array())
+    }
+
+    fn with_counts(self, all: [u64; CopyState::ALL.len()]) -> Self {
         let [waiting, in_doubt, delivered, expired, replaced, cancelled, dead_lettered, moved, discarded] =
             all;
         let counts = DeliveryCounts {
@@ -114,7 +146,7 @@ impl DeliveryReport {
             moved,
             discarded,
         };
-        Self { copies: all.iter().sum(), counts, ..Self::default() }
+        Self { copies: all.iter().sum(), counts, ..self }
     }
 }
 

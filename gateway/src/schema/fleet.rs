@@ -51,7 +51,7 @@ impl DeviceState {
 }
 
 /// One page of a device list.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "DeviceReportPage")]
 pub(crate) struct DevicePage {
     /// The devices on this page.

@@ -13,6 +13,7 @@ pub(crate) enum ProblemKind {
     DeadLetters,
     Delivery,
     Exit,
+    Member,
     Move,
     Parked,
     Queue,

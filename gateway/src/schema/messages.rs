@@ -66,6 +66,27 @@ pub enum DeviceOrder {
     LastSeen,
 }
 
+impl DeviceOrder {
+    /// Returns the position of a device with these figures. Its name breaks a tie.
+    pub(crate) fn rank(
+        self,
+        messages: u64,
+        bytes: u64,
+        oldest_ms: Option<u64>,
+        (is_connected, last_seen_ms): (bool, Option<u64>),
+    ) -> u64 {
+        match self {
+            Self::Name => 0,
+            Self::Waiting => u64::MAX - messages,
+            Self::Bytes => u64::MAX - bytes,
+            Self::Oldest => oldest_ms.unwrap_or(u64::MAX),
+            // Use a fixed rank for connected devices, whose last-seen time changes between pages.
+            Self::LastSeen if is_connected => u64::MAX,
+            Self::LastSeen => last_seen_ms.unwrap_or(0),
+        }
+    }
+}
+
 /// One page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}Page")]

@@ -207,6 +207,43 @@ impl Operation {
         if is_member { Self::AddToGroup { group, devices } } else { Self::RemoveFromGroup { group, devices } }
     }
 
+    /// Returns the devices that the operation names.
+    pub(crate) fn devices(&self) -> Vec<&str> {
+        match (self, self.replay()) {
+            (_, ReplayAction::Devices(devices, _)) => devices,
+            (
+                Self::PurgeDevice { device }
+                | Self::RemoveMessage { device, .. }
+                | Self::ResetDevice { device },
+                _,
+            )
+            | (Self::Park { device: Some(device), .. }, _) => vec![device],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the operation for only some of [`Self::devices`].
+    pub(crate) fn with_devices(&self, indexes: &[usize]) -> Self {
+        fn select<T: Clone>(all: &[T], indexes: &[usize]) -> Vec<T> {
+            indexes.iter().filter_map(|index| all.get(*index).cloned()).collect()
+        }
+        match self {
+            Self::EnrolDevices { devices } => Self::EnrolDevices { devices: select(devices, indexes) },
+            Self::RotateTokens { devices, at_once } => {
+                Self::RotateTokens { devices: select(devices, indexes), at_once: *at_once }
+            }
+            Self::ImportPasswords { devices } => Self::ImportPasswords { devices: select(devices, indexes) },
+            Self::AddToGroup { group, devices } | Self::RemoveFromGroup { group, devices } => {
+                Self::change_members(
+                    group.clone(),
+                    select(devices, indexes),
+                    matches!(self, Self::AddToGroup { .. }),
+                )
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// Returns how `store replay` treats this operation when it finds it in the audit trail.
     pub(crate) fn replay(&self) -> ReplayAction<'_> {
         fn replay_for_devices<'a>(devices: &'a [DeviceToken], change: DeviceChange<'a>) -> ReplayAction<'a> {

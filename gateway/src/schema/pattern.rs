@@ -15,6 +15,6 @@ pub(crate) const JMS_MSG_ID: &str = "^(ID:)?[0-9A-Fa-f]{48}$";
 pub(crate) const TRACE_KEY: &str = "^[A-Za-z0-9._%:-]{1,64}$";
 
 pub(crate) const DEVICE_CURSOR: &str = "^[0-9]+:[A-Za-z0-9._%]{1,48}$";
-pub(crate) const COPY_CURSOR: &str = r"^([0-9]+-[0-9]+\.)?[0-9]+$";
+pub(crate) const COPY_CURSOR: &str = r"^([0-9]+:)?(([0-9]+-[0-9]+\.)?[0-9]+)?$";
 /// A member's name, or the id of a delivery.
 pub(crate) const PAGE_CURSOR: &str = "^([A-Za-z0-9._%/]{1,48}|[0-9]+-[0-9]+)$";

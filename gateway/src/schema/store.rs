@@ -104,6 +104,28 @@ pub struct HistogramReport {
     pub buckets: Vec<u64>,
 }
 
+impl HistogramReport {
+    /// Adds the values of another histogram.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.count += other.count;
+        self.sum += other.sum;
+        self.max = self.max.max(other.max);
+        self.buckets.resize(self.buckets.len().max(other.buckets.len()), 0);
+        self.buckets.iter_mut().zip(&other.buckets).for_each(|(sum, count)| *sum += count);
+        let bound = |percent: u64| {
+            let mut seen = 0;
+            let bucket = self.buckets.iter().position(|count| {
+                seen += count;
+                seen * 100 >= self.count * percent
+            });
+            bucket
+                .and_then(|bucket| 1u64.checked_shl(bucket as u32))
+                .map_or(self.max, |bound| self.max.min(bound - 1))
+        };
+        [self.p50, self.p99] = [50, 99].map(bound);
+    }
+}
+
 /// The request body of `POST /store/backup`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

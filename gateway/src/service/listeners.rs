@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use super::api::backend::Backend;
 use super::api::routes;
 use super::{Service, Sockets};
-use crate::admin::{self, AccessConfig, AdminBounds, AdminSocket};
+use crate::admin::{self, AccessConfig, AdminBounds, AdminSocket, LocalApi};
 use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};
 use crate::schema::{ListenerReport, ListenerTls};
@@ -49,17 +49,28 @@ impl OpenListeners {
 }
 
 impl Service {
-    pub(super) fn register_listeners(&self, sockets: &Sockets) -> anyhow::Result<()> {
+    pub(super) fn register_listeners(&self, config: &Config, sockets: &Sockets) -> anyhow::Result<()> {
         let listening = &self.backend.open_listeners;
         listening.add("mq", sockets.mq.local_addr()?, mq_tls(&self.mq));
         let mut devices = Vec::new();
         for (settings, socket) in &sockets.devices {
             let tls = listener_tls(settings.tls, settings.needs_certificate());
             listening.add(&settings.name, socket.local_addr()?, tls);
-            devices.push((DeviceListener::clone(settings), socket.local_addr()?));
+            if !config.is_sharding_listener(settings) {
+                devices.push((DeviceListener::clone(settings), socket.local_addr()?));
+            }
         }
         listening.devices.get_or_init(|| devices);
         Ok(())
+    }
+
+    /// Starts the tasks of a hub or member, and takes their listener from `sockets`.
+    pub(super) fn start_sharding(&self, config: &Config, sockets: &mut Sockets) {
+        let listener = sockets.devices.pop_if(|(settings, _)| config.is_sharding_listener(settings));
+        let Some((shard, listener)) = self.backend.shard.as_ref().zip(listener) else { return };
+        let devices = self.backend.open_listeners.devices.get().map_or(&[][..], Vec::as_slice);
+        let api = LocalApi::new(Arc::clone(&self.backend), routes::routes, admin_bounds(config));
+        shard.start(listener, devices, (api, Arc::clone(&self.devices.peers)), &self.tasks);
     }
 
     pub(super) fn start_admin(

@@ -38,6 +38,8 @@ pub(super) struct Reloader {
     pub(super) core: CoreHandle,
     pub(super) chain: Arc<Chain>,
     pub(super) certificates: Arc<Certificates>,
+    pub(super) peers: Arc<device::Peers>,
+    pub(super) shard: Option<Arc<crate::sharding::Shard>>,
     /// The configuration in effect. It is locked for the duration of a reload.
     pub(super) current: Mutex<ConfigStateFactory>,
     /// Wakes the device retirement task when the configuration has changed.
@@ -91,6 +93,7 @@ impl Reloader {
         }
         let new = ConfigStateFactory { config: Arc::new(config), ..current.clone() };
         let chain = start_chain(&new, &self.invocation.registry, &self.core, Some(&self.chain)).await?;
+        self.shard.iter().for_each(|shard| shard.on_reload(&new.config));
         *current = new;
         let summary = self.switch_chain(chain).await;
         tracing::info!("{summary}");
@@ -117,7 +120,8 @@ impl Reloader {
         }
         // Secret files are read for each connection. Check them and the certificates now, so that an error
         // does not first appear at the next connection.
-        device::peers(&from_file)?;
+        let peers = device::peers(&from_file)?;
+        crate::sharding::hub_as_peer(&from_file)?;
         Certificates::load(&from_file)?;
         for source in &from_file.sources {
             RemoteSettings::from_config(&from_file, source)
@@ -152,6 +156,10 @@ impl Reloader {
         let restart_notes: Vec<_> =
             config.changes(&from_file).iter().map(|line| format!("needs a restart: {line}")).collect();
         if !dry_run {
+            match &self.shard {
+                Some(shard) => shard.on_reload(&config),
+                None => self.peers.set(peers),
+            }
             *current = new;
             self.changed.notify_one();
             self.node.iter().for_each(|node| node.clear_config_problem());
@@ -211,6 +219,7 @@ impl Reloader {
             tracking: new.config.tracking_rules(),
             presence: PresenceSettings::from_config(&new.config),
             rights: DeviceRights::from_config(&new.config),
+            peers: new.config.peer_redirects(),
             state_factory: Arc::new(new.clone()),
             configured_devices: listed(&new.config),
             previous_devices: listed(old),

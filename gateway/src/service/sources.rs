@@ -3,16 +3,19 @@
 
 use std::sync::Arc;
 
+use mq_wire::{Chars, QName};
 use mqe::DeviceName;
 use mqe_exits::{Chain, Rule};
 use qmgr::LockOwner;
 
 use super::CoreParts;
+use crate::core::sharding::Queue;
 use crate::core::{BatchLimits, redrive_queue};
 use crate::net::Certificates;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
-use crate::settings::{Config, LOCAL_SOURCE};
+use crate::settings::{Config, HUB_SOURCE, LOCAL_SOURCE};
+use crate::sharding::{HubQueue, Shard};
 use crate::source::{
     DesiredState, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
     Sources, UndeliveredHandler, Waiting,
@@ -28,6 +31,7 @@ const REDRIVE_LOCK_OWNER: LockOwner = LockOwner(4);
 pub(super) struct SourceTasks {
     local_listeners: Vec<Listener<LocalQueue>>,
     remote_listeners: Vec<Listener<RemoteQueue>>,
+    hub_listener: Option<Listener<HubQueue>>,
     outboxes: Vec<(String, OutboxTask)>,
     settings: Vec<Arc<RemoteSettings>>,
 }
@@ -37,6 +41,7 @@ impl SourceTasks {
     pub(super) fn new(
         config: &Config,
         parts: &CoreParts,
+        shard: Option<&Arc<Shard>>,
         chain: &Arc<Chain>,
         rule: &Arc<Rule>,
     ) -> anyhow::Result<(Self, Sources)> {
@@ -111,6 +116,25 @@ impl SourceTasks {
                 stop: stop.clone(),
             });
         }
+        if let Some(shard) = shard {
+            let queue = QName(Chars::truncated(&Queue::To(shard.name).name()));
+            let control = SourceControl::new(HUB_SOURCE, &queue, SourceKind::Local, DesiredState::Run);
+            [&control]
+                .into_iter()
+                .chain(&shard.upstream)
+                .for_each(|control| sources.add(Arc::clone(control)));
+            tasks.hub_listener = Some(Listener {
+                core: core.connection(),
+                queue: HubQueue::new(shard, config.queue_manager.name, Arc::clone(&control)),
+                control,
+                exits: exits(false),
+                waiting: Waiting::default(),
+                undelivered: UndeliveredHandler::new(Arc::clone(rule), gateway),
+                // The hub limits a batch.
+                limits: limits(u32::MAX, u64::MAX),
+                stop: stop.clone(),
+            });
+        }
         let redrive = local(
             REDRIVE_SOURCE,
             (redrive_queue(), Arc::default()),
@@ -137,6 +161,9 @@ impl SourceTasks {
         }
         for remote in self.remote_listeners {
             tasks.spawn(format!("source {}", remote.control.name()), remote.run());
+        }
+        if let Some(listener) = self.hub_listener {
+            tasks.spawn(format!("source {HUB_SOURCE}"), listener.run());
         }
         for (name, outbox) in self.outboxes {
             tasks.spawn(format!("outbox {name}"), outbox.run());

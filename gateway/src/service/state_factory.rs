@@ -10,6 +10,7 @@ use store::{Batch, Recovered};
 
 use super::Identity;
 use crate::clock::ClockReading;
+use crate::core::sharding::Sharding;
 use crate::core::{StateFactory, StateMachines};
 use crate::device;
 use crate::settings::{Config, SourceSection};
@@ -54,15 +55,19 @@ impl StateFactory for ConfigStateFactory {
         let mut seed = [0; 8];
         crate::system::random(&mut seed)?;
         queue_manager.seed_ids(u64::from_be_bytes(seed));
-        let area = device::build_device_store(config, self.rules.clone(), &identity, recovered, now, batch)?;
+        let mut area =
+            device::build_device_store(config, self.rules.clone(), &identity, recovered, now, batch)?;
         let target = |source: &SourceSection| TargetSettings {
             name: config.source_name(source),
             messages_max: source.outbox_messages_max,
             bytes_max: source.outbox_bytes_max,
         };
         let targets: Vec<TargetSettings> = config.sources.iter().map(target).collect();
-        let outbox = Outbox::new(&targets, recovered, batch)?;
-        Ok(StateMachines { queue_manager, area, outbox, identity })
+        let mut outbox = Outbox::new(&targets, recovered, batch)?;
+        let now = mqe::Now { wall_ms: now.wall_ms, instant: now.instant };
+        let sharding = Sharding::recover(config, recovered, (&mut area, &mut outbox), now, batch)?;
+        device::add_listed_devices(config, &mut area, batch);
+        Ok(StateMachines { queue_manager, area, outbox, identity, sharding })
     }
 
     fn lists(&self, device: &DeviceName) -> bool {

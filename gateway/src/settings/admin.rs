@@ -23,7 +23,7 @@ section! {
         console: bool = true;
         /// Whether destructive bulk commands need `--yes` or an answer on the terminal, even in a script.
         require_confirmation: bool = false;
-        /// Address of a second listener that serves only health checks and metrics. If empty, there is none.
+        /// Address of a second listener that serves only health checks, metrics and a hub's slots. If empty, there is none.
         monitoring_listen: Option<SocketAddr> = None;
         /// Maximum number of concurrent connections; further connections wait.
         connections_max: u32 = 32, in 1..=10_000;

@@ -24,7 +24,7 @@ impl Config {
     pub(crate) fn with_reloadable_settings(&self, requested: &Self) -> Self {
         // Keep the listener settings, and the limits that WELCOME has already announced to connected devices.
         let fixed = self.devices.clone();
-        let Self { devices, classes, groups, park, exits, .. } = requested.clone();
+        let Self { devices, classes, groups, park, exits, peers, .. } = requested.clone();
         let devices = Devices {
             listen: fixed.listen,
             tls: fixed.tls,
@@ -40,7 +40,9 @@ impl Config {
             long_poll_seconds_max: fixed.long_poll_seconds_max,
             ..devices
         };
-        Self { devices, classes, groups, park, exits, ..self.clone() }
+        // A sharded gateway has no peers, and the file may have dropped `[sharding]` for the next start.
+        let peers = if self.sharding.is_on() { Vec::new() } else { peers };
+        Self { devices, classes, groups, park, exits, peers, ..self.clone() }
     }
 
     /// Returns a line describing each setting that differs in `new`.
@@ -62,6 +64,7 @@ impl Config {
             tls,
             store,
             ha,
+            sharding,
             admin,
             log,
             limits,
@@ -82,6 +85,7 @@ impl Config {
             diff_section(tls, &new.tls),
             diff_section(store, &new.store),
             diff_section(ha, &new.ha),
+            diff_section(sharding, &new.sharding),
             diff_section(admin, &new.admin),
             diff_section(log, &new.log),
             diff_section(limits, &new.limits),

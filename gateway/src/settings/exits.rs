@@ -46,7 +46,9 @@ impl Config {
             for (kind, selected, known) in
                 [("source", &selector.sources, &sources), ("class", &selector.classes, &classes)]
             {
-                for unknown in selected.iter().filter(|selected| !known.contains(selected)) {
+                // A member has the hub's exits, but not its sources.
+                let is_checked = kind == "class" || !self.is_member();
+                for unknown in selected.iter().filter(|selected| is_checked && !known.contains(selected)) {
                     let hint = suggestion(unknown, known.iter().map(String::as_str));
                     add(format!("[[exit]] {name}: there is no {kind} {unknown:?}{hint}"));
                 }

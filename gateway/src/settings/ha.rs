@@ -80,7 +80,8 @@ impl Config {
         if !self.ha.schema.is_empty() {
             return self.ha.schema.clone();
         }
-        let name = self.gateway.name.to_string().to_ascii_lowercase();
+        let member = self.sharding.member.map(|member| format!("_{member}")).unwrap_or_default();
+        let name = format!("{}{member}", self.gateway.name).to_ascii_lowercase();
         format!("mqe_{}", name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"))
     }
 

@@ -65,8 +65,13 @@ impl DeviceListener {
     }
 
     pub(crate) fn is_proxy(&self, peer: SocketAddr) -> bool {
-        self.proxies.iter().any(|network| network.contains(&peer.ip().to_canonical()))
+        is_listed(&self.proxies, peer)
     }
+}
+
+/// Returns whether a peer is in one of these networks.
+pub(crate) fn is_listed(networks: &[IpNet], peer: SocketAddr) -> bool {
+    networks.iter().any(|network| network.contains(&peer.ip().to_canonical()))
 }
 
 impl Setting for IpNet {
@@ -112,7 +117,10 @@ impl Config {
             listener_of!(mqtt, Mqtt, identity, proxies),
             listener_of!(http, Http, identity, proxies),
         ];
-        own.into_iter().chain(self.listeners.clone())
+        let shared = self.sharding.proxies.clone();
+        let with_proxies =
+            move |it: DeviceListener| DeviceListener { proxies: [&it.proxies[..], &shared].concat(), ..it };
+        own.into_iter().chain(self.listeners.clone()).map(with_proxies).chain(self.sharding.listener())
     }
 
     /// Reads the `[[listener]]` tables. `[devices]` must already have been read.

@@ -1,5 +1,6 @@
 //! The `[[peer]]` tables, which list the gateways that devices can be moved to and from.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mq_wire::QMgrName;
@@ -40,6 +41,11 @@ impl PeerSection {
 }
 
 impl Config {
+    /// Returns the address to which the devices of each peer are redirected.
+    pub(crate) fn peer_redirects(&self) -> BTreeMap<QMgrName, String> {
+        self.peers.iter().map(|peer| (peer.name, peer.redirect().to_owned())).collect()
+    }
+
     pub(super) fn read_peers(&mut self, value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) {
         const FORM: &str = "`peer` must be an array of tables; start each peer with [[peer]]";
         let DeValue::Array(tables) = value.get_ref() else { return source.problem(value.span(), FORM) };
@@ -84,7 +90,7 @@ impl Config {
     }
 }
 
-fn is_address(text: &str) -> bool {
+pub(super) fn is_address(text: &str) -> bool {
     let has_port =
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     has_port && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')

@@ -28,6 +28,10 @@ impl SecretFile {
         Self::open(path, first_line)
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Rereads the file and returns the secret. If the file is missing or invalid, such as while it is being
     /// replaced, returns the last valid secret.
     pub(crate) fn current(&self) -> Vec<u8> {

@@ -81,7 +81,7 @@ impl Config {
         Some(files)
     }
 
-    pub(super) fn has_client_ca(&self, section: &str) -> bool {
+    pub(crate) fn has_client_ca(&self, section: &str) -> bool {
         self.listener_files(section).is_some_and(|files| files.ca.is_some())
     }
 

@@ -59,41 +59,35 @@ impl Exits {
         &self,
         core: &CoreHandle,
         q_mgr: QMgrName,
-        fetched: Vec<SourceMessage>,
+        mut fetched: Vec<SourceMessage>,
     ) -> ResolvedChunk {
         let addressing = self.addressing(q_mgr);
         let mut resolved = ResolvedChunk::default();
-        let mut outboxes = Vec::new();
-        for fetched in fetched.iter().filter(|_| self.redrives) {
-            let (_, q_mgr) = address::original_destination(&fetched.message);
-            let command =
-                |responder| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, responder } };
+        for fetched in fetched.iter_mut().filter(|_| self.redrives) {
+            let (_, to) = address::original_destination(&fetched.message);
+            let command = |responder| Command::Outbox {
+                command: OutboxCommand::RedriveSource { q_mgr: to, responder },
+            };
             match core.call(Lane::Control, command).await {
-                Ok(source) => outboxes.push(source),
+                // A dead letter for an outbox bypasses the exits, because a device's put has already run through them.
+                Ok(Some(source)) => {
+                    let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
+                    message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
+                    fetched.routed = Some(Delivery::Outbox { source, message });
+                }
+                Ok(None) => {}
                 Err(stopped) => return ResolvedChunk { interruption: Some(stopped.into()), ..resolved },
             }
         }
-        outboxes.resize(fetched.len(), None);
-        // Dead letters bound for an outbox bypass the exits, because a device's put has already run through
-        // them.
-        let inbound = fetched.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
-        let mut outcomes = self
-            .chain
-            .process(inbound.map(|(fetched, _)| fetched.message.clone()).collect())
-            .await
-            .into_iter();
+        let inbound = fetched.iter().filter(|fetched| fetched.routed.is_none());
+        let mut outcomes =
+            self.chain.process(inbound.map(|fetched| fetched.message.clone()).collect()).await.into_iter();
         let mut limits = None;
-        for (fetched, outbox) in fetched.into_iter().zip(outboxes) {
+        for mut fetched in fetched {
             let transfers = &mut resolved.deliveries;
             let first = transfers.len();
-            let mut outcome = match outbox {
-                Some(source) => {
-                    let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
-                    message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
-                    to_transfer(core, &fetched, Delivery::Outbox { source, message })
-                        .await
-                        .map(|it| transfers.push(it))
-                }
+            let mut outcome = match fetched.routed.take() {
+                Some(delivery) => to_transfer(core, &fetched, delivery).await.map(|it| transfers.push(it)),
                 None => self.add_transfers(core, &fetched, outcomes.next(), &addressing, transfers).await,
             };
             if outcome.is_ok() && transfers.len() > first + 1 {

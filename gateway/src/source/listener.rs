@@ -30,8 +30,8 @@ use super::undelivered::UndeliveredHandler;
 use super::waiting::{BrowseStep, Waiting};
 use crate::clock;
 use crate::core::{
-    BatchLimits, CoreHandle, MessageKey, RefusalSource, RefusedMessage, Stopped, Transfer, TransferResult,
-    needed_capacity,
+    BatchLimits, CoreHandle, Delivery, MessageKey, RefusalSource, RefusedMessage, Stopped, Transfer,
+    TransferResult, needed_capacity,
 };
 
 impl BatchLimits {
@@ -83,6 +83,8 @@ pub(crate) struct SourceMessage {
     pub(crate) shared_body: Option<SharedBody>,
     /// The expiry time in wall-clock milliseconds, or 0 for none.
     pub(crate) expiry_ms: u64,
+    /// The destination, if the hub has run the exits.
+    pub(crate) routed: Option<Delivery>,
 }
 
 /// Selects which chunk of a batch to fetch.

@@ -196,7 +196,7 @@ impl RemoteQueue {
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));
         let message = headers::from_queue(self.origin.clone(), got.md, got.data);
-        SourceMessage { key, message, file: None, shared_body: None, expiry_ms }
+        SourceMessage { key, message, file: None, shared_body: None, expiry_ms, routed: None }
     }
 }
 

@@ -168,6 +168,7 @@ impl UndeliveredHandler {
                         Ok(Delivery::Park {
                             device,
                             message,
+                            reason,
                             detail: format!("{queue} at {q_mgr}: {detail}"),
                         })
                     }
@@ -205,7 +206,7 @@ impl UndeliveredHandler {
                 let (queue, q_mgr) = address::original_destination(&transfer.original);
                 let detail =
                     format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
-                Ok(Delivery::Park { device, message, detail })
+                Ok(Delivery::Park { device, message, reason: *reason, detail })
             }
             TriedFallbacks { .. } => {
                 let (attempt, _) = self.record_attempt(transfer);

@@ -29,9 +29,9 @@ const REFUSED_MAX: usize = 10_000;
 /// The result of one step of browsing a transmission queue.
 pub(crate) struct BrowseStep<B> {
     /// The messages of up to [`CANCELLATION_BYTES_MAX`], each with the means to fetch it.
-    pub(super) messages: Vec<(B, ExitMessage)>,
+    pub(crate) messages: Vec<(B, ExitMessage)>,
     /// Whether the next step starts at the front again.
-    pub(super) is_last: bool,
+    pub(crate) is_last: bool,
 }
 
 /// The state of a source's wait.

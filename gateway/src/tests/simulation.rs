@@ -7,6 +7,8 @@
 //!                           [east] ──┴── site2: SHOP2, DEV5
 //! ```
 //!
+//! A sharded run has `member1` and `member2` instead of `east`, and the devices follow their slots.
+//!
 //! A seed chooses the configuration (`scenario`), the messages (`workload`) and the faults (`world`), and
 //! determines every byte of the run. `resources` checks the totals and the disk space while it runs, and the
 //! `model` then checks its `history`.
@@ -96,7 +98,7 @@ fn explain(run: &Run, violation: &Violation) -> String {
     for (index, device) in scenario.devices.iter().enumerate() {
         writeln!(text, "{}: {device:?}", scenario::device_name(index)).unwrap();
     }
-    writeln!(text, "\n{}", scenario.gateway_config(Path::new("data"), Some(0))).unwrap();
+    writeln!(text, "\n{}", scenario.gateway_config(false, Path::new("data"), Some(0))).unwrap();
     for number in &violation.messages {
         writeln!(text, "{:?}", scenario.messages[*number]).unwrap();
     }
@@ -130,6 +132,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::StoppedByExit
         | Event::Recounted
         | Event::MoveRequested
+        | Event::SlotsMoved
         | Event::RetriedByExit
         | Event::ParkedReleased) => Some(format!("{event:?}")),
         _ => None,

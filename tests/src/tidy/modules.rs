@@ -31,7 +31,7 @@ const AREA: &[&[&str]] = &[
 const GATEWAY: &[&[&str]] = &[
     &["cli", "config", "testing"],
     &["service"],
-    &["outbox", "standby"],
+    &["outbox", "sharding", "standby"],
     &["mq", "source", "dead_letters"],
     &["device", "channels", "remote"],
     &["core", "admin", "ha"],

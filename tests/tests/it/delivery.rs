@@ -28,7 +28,7 @@ const SUMMARY: &str = "--property mqe_summary=true --reply-to DEV.QUEUE.1";
 const CANCEL: &str = "SYSTEM.MQE.CANCEL";
 
 /// Puts a message, and returns its MsgId.
-fn put(queue_manager: &Service, address: &str, text: &str, options: &str) -> String {
+pub(crate) fn put(queue_manager: &Service, address: &str, text: &str, options: &str) -> String {
     let line = format!("echo {text} | gw amqsput --json --persistent {options} {address} GATE1");
     let put: Value = serde_json::from_str(&assert_shell(queue_manager, &line, true, "")).unwrap();
     put["message_id"].as_str().unwrap().to_owned()

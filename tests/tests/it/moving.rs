@@ -209,12 +209,11 @@ fn devices_are_freed_after_losing_new_gateway() {
     new.kill();
     put(&old, "waiting");
     crate::mqtt::send(&old, "DEV2", &["returned"]);
-    old.wait_until_problem("remove its [[peer]] section, restart, and run `devices move DEV1 --adopt`");
+    old.wait_until_problem("remove its [[peer]] section, reload, and run `devices move DEV1 --adopt`");
 
     let config = std::fs::read_to_string(old.config_file()).unwrap();
     std::fs::write(old.config_file(), config.split("[[peer]]").next().unwrap()).unwrap();
-    old.kill();
-    old.restart();
+    run_tool(&old, &["reload"]);
     old.wait_until_problem("run `devices move DEV2 --adopt` or `devices remove DEV2 --mode return`");
     for command in ["devices move DEV1 --adopt", "devices remove DEV2 --mode return"] {
         for option in [" --dry-run", ""] {
@@ -244,4 +243,40 @@ fn message_above_a_byte_limit_of_the_new_gateway_moves_too() {
     old.wait_until_transferred();
     assert!(peers.move_device(0, "DEV1 --to GATE2").assert_success().stdout.contains("was moved"));
     assert_eq!(peers.gateways[1].device("DEV1").unwrap()["waiting"], 1);
+}
+
+#[test]
+fn reload_adds_a_peer() {
+    let [mut one, mut two, _] = prepare_three_gateways("");
+    let configs = [&mut one, &mut two].map(|gateway| {
+        let config = std::fs::read_to_string(gateway.config_file()).unwrap();
+        std::fs::write(gateway.config_file(), config.split("[[peer]]").next().unwrap()).unwrap();
+        gateway.restart();
+        config
+    });
+    put(&one, "before");
+    crate::groups::fails(&one, "devices move DEV1 --to GATE2", "GATE2");
+    for (gateway, config) in [&one, &two].into_iter().zip(configs) {
+        std::fs::write(gateway.config_file(), config).unwrap();
+        run_tool(gateway, &["reload"]);
+    }
+    run_tool(&one, &["devices", "move", "DEV1", "--to", "GATE2"]);
+    put(&one, "after");
+    assert_pulls(&Device::new(DEVICE_SIM, one.devices(), "DEV1", one.folder()), &["before", "after"]);
+}
+
+#[test]
+fn moved_copy_can_be_cancelled_at_its_new_gateway() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    run_tool(old, &["devices", "add", "DEV1", "DEV2"]);
+    let id = crate::delivery::put(old, "PRICES%/all", "sale", "");
+    crate::groups::wait_for_copies(old, 2);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    crate::groups::succeeds(new, "deliveries list", "/all");
+    let cancel =
+        format!("echo {id} | gw amqsput --persistent --reply-to DEV.QUEUE.1 SYSTEM.MQE.CANCEL GATE2");
+    crate::inputs::assert_shell(new, &cancel, true, "");
+    assert_eq!(crate::delivery::replies(new, 1)[0]["counts"]["cancelled"], 1);
+    assert_eq!(new.device("DEV1").unwrap()["waiting"], 0);
 }

@@ -71,6 +71,15 @@ impl Acceptor {
         self.current.verify_and_register(&stream, &loaded)?;
         Ok(stream)
     }
+
+    /// Accepts a connection whose handshake a proxy has run. `chain` has the client's certificates in DER, if it sent any.
+    #[doc(hidden)]
+    pub fn accept_proxied(&self, socket: &TcpStream, chain: &[u8]) -> Result<crate::ProxiedPeer, TlsError> {
+        if chain.is_empty() && self.client_auth == ClientAuth::Required {
+            return Err(TlsError::from_rustls(rustls::Error::NoCertificatesPresented));
+        }
+        self.current.verify_proxied(socket, chain)
+    }
 }
 
 impl Reload for Acceptor {

@@ -36,6 +36,7 @@ pub mod issue;
 mod name;
 mod parsed;
 mod pem;
+mod proxied;
 mod rejection;
 mod released;
 mod reloading;
@@ -56,6 +57,8 @@ pub use files::Files;
 pub use finding::{Finding, Severity};
 #[doc(hidden)]
 pub use inspection::EXPIRY_WARNING_DAYS;
+#[doc(hidden)]
+pub use proxied::ProxiedPeer;
 pub use reloading::{Expiry, Reload};
 #[doc(hidden)]
 pub use served::ServedCertificate;

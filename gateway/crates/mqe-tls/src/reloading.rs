@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
+use tokio::net::TcpStream;
 
 use crate::authorities::Authorities;
 use crate::certificate::Certificate;
@@ -15,9 +16,10 @@ use crate::files::{Files, RawFiles, TlsMaterial};
 use crate::finding::Finding;
 use crate::inspection::FileInspector;
 use crate::parsed::ParsedCert;
+use crate::proxied::{self, ProxiedPeer};
 use crate::rejection::{CertDefect, Rejection, Role};
 use crate::revocation::Crls;
-use crate::stream::{Socket, Stream};
+use crate::stream::Stream;
 
 /// A certificate in use and its source file, for reporting expiry dates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +51,11 @@ pub trait Reload: fmt::Debug + Send + Sync {
     fn check_reload(&self) -> Result<(), FileError> {
         Ok(())
     }
+}
+
+/// A socket that another task can close, when its peer's certificate is revoked.
+pub(crate) trait Revocable: fmt::Debug + Send + Sync {
+    fn revoke(&self);
 }
 
 pub(crate) struct Reloader<C> {
@@ -84,7 +91,7 @@ pub(crate) struct LoadedConfig<C> {
 
 /// An established connection, with the data needed to verify it again against new revocation lists.
 struct VerifiedConnection {
-    socket: Weak<Socket>,
+    socket: Weak<dyn Revocable>,
     chain: Box<[CertificateDer<'static>]>,
     authorities: Arc<Authorities>,
     time: UnixTime,
@@ -187,12 +194,54 @@ impl<C> Reloader<C> {
         if self.files.crl.is_none() {
             return Ok(());
         }
-        let connection = Arc::new(VerifiedConnection {
-            socket: stream.weak_socket(),
-            chain: chain.into(),
-            authorities: Arc::clone(authorities),
-            time: inspection.now,
-        });
+        let authorities = Arc::clone(authorities);
+        let socket = stream.weak_socket();
+        self.register(
+            VerifiedConnection { socket, chain: chain.into(), authorities, time: inspection.now },
+            loaded,
+        )
+    }
+
+    /// Verifies the certificates that a proxy has passed on, and registers the connection for later revocations. Without
+    /// CAs they are ignored, as they would not have been requested.
+    pub(crate) fn verify_proxied(&self, socket: &TcpStream, chain: &[u8]) -> Result<ProxiedPeer, TlsError> {
+        let loaded = self.loaded();
+        let chain = proxied::split_chain(chain).ok_or(Rejection::from(CertDefect::Malformed))?;
+        let (Some(authorities), [certificate, intermediates @ ..]) =
+            (&loaded.material.authorities, &chain[..])
+        else {
+            return Ok(ProxiedPeer { certificate: None, socket: None });
+        };
+        let inspection = self.inspection();
+        authorities.verify(
+            certificate,
+            intermediates,
+            inspection.peer_verify_params(&loaded.material.crls),
+        )?;
+        let certificate = Certificate::parse(certificate);
+        let socket = self
+            .files
+            .crl
+            .as_ref()
+            .map(|_| proxied::duplicate(socket))
+            .transpose()
+            .map_err(|error| TlsError::from_io(&error))?;
+        if let Some(socket) = socket.as_ref().map(Arc::downgrade) {
+            let authorities = Arc::clone(authorities);
+            self.register(
+                VerifiedConnection { socket, chain: chain.into(), authorities, time: inspection.now },
+                &loaded,
+            )?;
+        }
+        Ok(ProxiedPeer { certificate, socket })
+    }
+
+    fn register(
+        &self,
+        connection: VerifiedConnection,
+        loaded: &Arc<LoadedConfig<C>>,
+    ) -> Result<(), TlsError> {
+        let connection = Arc::new(connection);
         let current = lock(&self.state).register(Arc::clone(&connection));
         // The revocation lists may have changed during the handshake.
         if !Arc::ptr_eq(&current, loaded) && self.is_revoked(&connection, &current.material.crls) {

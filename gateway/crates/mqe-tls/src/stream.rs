@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use crate::certificate::Certificate;
 use crate::error::TlsError;
+use crate::reloading::Revocable;
 
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// The maximum plaintext in a TLS record.
@@ -47,14 +48,16 @@ pub(crate) struct Socket {
     is_revoked: AtomicBool,
 }
 
-impl Socket {
+impl Revocable for Socket {
     /// Fails all further reads and writes, and wakes the stream's task.
-    pub(crate) fn revoke(&self) {
+    fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Release);
         // An error means that the connection is already closed.
         let _ = SockRef::from(&self.tcp).shutdown(Shutdown::Both);
     }
+}
 
+impl Socket {
     fn check(&self) -> io::Result<()> {
         if self.is_revoked.load(Ordering::Acquire) { Err(TlsError::revoked().into()) } else { Ok(()) }
     }

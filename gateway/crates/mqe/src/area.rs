@@ -59,7 +59,7 @@ pub use operations::{Admission, Intake};
 pub use operations::{DeviceView, EnqueueOutcome, MessageState, MessageView, RemovalMode, unsettled_owners};
 pub use registry::{Access, AccessState, Credential, LoginClientInfo, Role};
 #[doc(hidden)]
-pub use registry::{DevicePresence, DisconnectReason};
+pub use registry::{DevicePresence, DisconnectReason, SlotRules};
 pub use sessions::{
     CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol, PutCheck, PutConflict, SessionAction,
     SessionParams, SessionSnapshot, WillId,
@@ -73,7 +73,7 @@ use common::Notices;
 use groups::Groups;
 use messages::Messages;
 use moves::Moves;
-use operations::RemovalCheck;
+use operations::{RemovalCheck, SlotSweep};
 use registry::Registry;
 use sessions::{Exchange, Sessions};
 
@@ -88,6 +88,7 @@ pub struct Area {
     sessions: Sessions,
     notices: Notices,
     removals: RemovalCheck,
+    slot_sweep: SlotSweep,
 }
 
 impl Area {

@@ -38,6 +38,8 @@ pub mod outbox;
 pub mod parts;
 pub mod peer;
 mod released;
+#[doc(hidden)]
+pub mod slots;
 mod wire;
 
 use std::time::Instant;

@@ -15,6 +15,7 @@
 //! The owner id of an outbox record has its two top bits set. The lower bits are the target's number.
 
 mod entry;
+mod pull;
 
 #[cfg(test)]
 mod tests;
@@ -83,6 +84,19 @@ pub enum OutboxError {
         /// The target's name.
         target: String,
     },
+}
+
+/// The free capacity that an outbox must have for an entry.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Capacity {
+    /// The entry must fit.
+    Whole,
+    /// The outbox must not be full.
+    Some,
+    /// The limits do not apply.
+    None,
 }
 
 /// A target's stored state cannot be decoded.
@@ -178,28 +192,43 @@ impl Outbox {
             outbox.insert(number, settings, state);
         }
         for settings in targets {
-            if let Some(target) = outbox.targets.get_mut(&settings.name) {
-                target.settings = settings.clone();
-                continue;
-            }
-            let number = outbox.by_number.last_key_value().map_or(1, |(number, _)| number + 1);
-            outbox.insert(number, settings.clone(), TargetState::default());
-            let mut commit = Commit::default();
-            outbox.write_state(&settings.name, &mut commit);
-            batch.commit(commit);
+            outbox.set_target(settings.clone(), batch);
         }
-        for message in recovered.messages.iter().filter(|message| is_outbox(message.owner)) {
+        let prepared = recovered.prepared.iter();
+        let prepared = prepared
+            .flat_map(|prepared| prepared.messages.iter().map(|message| (message, Some(prepared.unit))));
+        let messages = recovered.messages.iter().map(|message| (message, None)).chain(prepared);
+        for (message, unit) in messages.filter(|(message, _)| is_outbox(message.owner)) {
             let number = (message.owner.0 & !OUTBOX_BITS) as u32;
             let bytes = message.envelope_length.saturating_add(message.body_length);
             let entry = Entry { location: message.place, bytes, ordering_key: message.tags[0] };
-            if let Some(target) = outbox.target_by_number(number) {
+            let Some(target) = outbox.target_by_number(number) else { continue };
+            target.add_to_lane(&entry);
+            if let Some(unit) = unit {
+                target.add_uncommitted(&entry);
+                outbox.units.entry(unit).or_default().push((number, message.id, entry));
+            } else {
                 target.bytes += u64::from(bytes);
                 target.entries.insert(message.id, entry);
-                target.add_to_lane(&entry);
             }
         }
         outbox.recover_restored(recovered, batch)?;
         Ok(outbox)
+    }
+
+    /// Adds a target, or changes its capacity.
+    #[doc(hidden)]
+    pub fn set_target(&mut self, settings: TargetSettings, batch: &mut Batch) {
+        if let Some(target) = self.targets.get_mut(&settings.name) {
+            target.settings = settings;
+            return;
+        }
+        let number = self.by_number.last_key_value().map_or(1, |(number, _)| number + 1);
+        let name = settings.name.clone();
+        self.insert(number, settings, TargetState::default());
+        let mut commit = Commit::default();
+        self.write_state(&name, &mut commit);
+        batch.commit(commit);
     }
 
     /// Puts the entries of a newly restored store on hold, or reloads the hold that an earlier start
@@ -266,30 +295,46 @@ impl Outbox {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<Id, OutboxError> {
+        let lane = match (device, entry.kind) {
+            (Some(device), _) => device_lane(device),
+            // A full reply-to queue must not hold back the summaries of other applications.
+            (None, EntryKind::Report) => {
+                digest(&[entry.message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0))
+            }
+            (None, _) => 0,
+        };
+        // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
+        // messages that caused them. A message that the gateway puts again was accepted earlier.
+        let needs = match (entry.kind, device) {
+            (EntryKind::Put, Some(_)) => Capacity::Whole,
+            (EntryKind::Put, None) => Capacity::Some,
+            _ => Capacity::None,
+        };
+        self.add(target, (lane, needs), (entry, &[]), unit, batch)
+    }
+
+    /// Like [`Self::put`], in a lane that the caller chooses, and with a note for the entry's receiver.
+    #[doc(hidden)]
+    pub fn add(
+        &mut self,
+        target: &str,
+        (ordering_key, needs): (u64, Capacity),
+        (entry, note): (&OutboxEntry, &[u8]),
+        unit: UnitId,
+        batch: &mut Batch,
+    ) -> Result<Id, OutboxError> {
         let found = self.targets.get_mut(target).filter(|target| target.settings.messages_max > 0);
         let found = found.ok_or_else(|| OutboxError::NoTarget { target: target.to_owned() })?;
-        let envelope = entry.envelope();
+        let envelope = entry.envelope(note);
         let message: &DeviceMessage = &entry.message;
         let bytes = envelope.len() + message.payload.len();
         let messages = found.entries.len() + found.uncommitted.0;
         let held = found.bytes + found.uncommitted.1;
-        // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
-        // messages that caused them.
-        let bounded = matches!(entry.kind, EntryKind::Put);
-        // A message that the gateway puts again was accepted earlier, so it needs only some room.
-        let needed = if device.is_some() { bytes as u64 } else { 1 };
-        let full =
-            messages >= found.settings.messages_max as usize || held + needed > found.settings.bytes_max;
-        let ordering_key = match (device, entry.kind) {
-            (Some(device), _) => device_ordering_key(device),
-            // A full reply-to queue must not hold back the summaries of other applications.
-            (None, EntryKind::Report) => digest(&[message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0)),
-            (None, _) => 0,
-        };
+        let needed = if needs == Capacity::Whole { bytes as u64 } else { 1 };
         let may_overflow = found.may_overflow(ordering_key)
             && needed <= found.settings.bytes_max
             && (held + needed).saturating_sub(found.settings.bytes_max) <= OVERFLOW_TOTAL_BYTES_MAX;
-        if bounded && full && !may_overflow {
+        if needs != Capacity::None && !found.has_room(needed) && !may_overflow {
             return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
         }
         let stored = batch.message(NewMessage {
@@ -307,7 +352,7 @@ impl Outbox {
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
         let queued = Entry { location: stored.place, bytes: bytes as u32, ordering_key };
-        found.uncommitted = (found.uncommitted.0 + 1, found.uncommitted.1 + bytes as u64);
+        found.add_uncommitted(&queued);
         found.add_to_lane(&queued);
         self.units.entry(unit).or_default().push((found.number, stored.id, queued));
         Ok(stored.id)
@@ -319,7 +364,7 @@ impl Outbox {
     pub fn can_never_hold(&self, target: &str, entry: &OutboxEntry, unit: Option<UnitId>) -> bool {
         let Some(found) = self.targets.get(target) else { return false };
         let mut messages = 1;
-        let mut bytes = (entry.envelope().len() + entry.message.payload.len()) as u64;
+        let mut bytes = (entry.envelope(&[]).len() + entry.message.payload.len()) as u64;
         let earlier = unit.and_then(|unit| self.units.get(&unit)).into_iter().flatten();
         for (.., earlier) in earlier.filter(|(number, ..)| *number == found.number) {
             messages += 1;
@@ -382,18 +427,8 @@ impl Outbox {
         commit: &mut Commit,
     ) -> (u64, Vec<(Id, Location)>) {
         let is_held = self.restored(target).next().is_some();
+        let entries = self.first_entries(now, target, (messages_max, bytes_max), |_| true);
         let Some(found) = self.targets.get_mut(target).filter(|_| !is_held) else { return (0, Vec::new()) };
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        for (id, entry) in &found.entries {
-            if found.backoffs.get(&entry.ordering_key).is_some_and(|backoff| backoff.until > now.instant) {
-                continue;
-            }
-            bytes += u64::from(entry.bytes);
-            if entries.len() >= messages_max || (!entries.is_empty() && bytes > bytes_max) {
-                break;
-            }
-            entries.push((*id, entry.location));
-        }
         let number = found.state.committed + 1;
         if !entries.is_empty() {
             found.state.in_flight = entries.iter().map(|(id, _)| *id).collect();
@@ -434,11 +469,8 @@ impl Outbox {
 
     /// Returns whether any entry of the device is still waiting to be put.
     pub fn has_entries_for(&self, device: &DeviceName) -> bool {
-        let lane = device_ordering_key(device);
-        self.targets
-            .values()
-            .flat_map(|target| target.entries.values())
-            .any(|entry| entry.ordering_key == lane)
+        let lane = device_lane(device);
+        self.targets.values().any(|target| target.lanes.contains_key(&lane))
     }
 
     /// Returns an entry's ordering key. Entries with the same key are put in order.
@@ -532,6 +564,11 @@ impl Outbox {
 }
 
 impl Target {
+    fn has_room(&self, bytes: u64) -> bool {
+        self.entries.len() + self.uncommitted.0 < self.settings.messages_max as usize
+            && self.bytes + self.uncommitted.1 + bytes <= self.settings.bytes_max
+    }
+
     /// Deletes a committed entry. Returns `false` if there is no such entry.
     fn delete(&mut self, id: Id, commit: &mut Commit) -> bool {
         let Some(entry) = self.entries.remove(&id) else { return false };
@@ -566,6 +603,10 @@ impl Target {
         }
     }
 
+    fn add_uncommitted(&mut self, entry: &Entry) {
+        self.uncommitted = (self.uncommitted.0 + 1, self.uncommitted.1 + u64::from(entry.bytes));
+    }
+
     /// Removes an entry from the uncommitted totals, because its unit has committed or was dropped.
     fn remove_uncommitted(&mut self, entry: &Entry) {
         self.uncommitted =
@@ -588,6 +629,7 @@ fn read_state(mut value: &[u8]) -> Option<(u32, TargetState)> {
 }
 
 /// Returns the ordering key for a device's entries. Key 0 is reserved for puts without a device.
-fn device_ordering_key(device: &DeviceName) -> u64 {
+#[doc(hidden)]
+pub fn device_lane(device: &DeviceName) -> u64 {
     digest(device.trimmed()).max(1)
 }

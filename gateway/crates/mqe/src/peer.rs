@@ -4,8 +4,11 @@
 //! The gateway that the device is leaving sends a list of requests, at most one per device, and receives a
 //! list of responses.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes};
 
+use crate::fields::{Fields, Value, ValueRef};
 use crate::frame::FRAME_BYTES_MAX;
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::wire::Cursor;
@@ -18,6 +21,7 @@ pub use crate::released::peer::*;
 
 /// The format version, which is the first byte of each request or response list.
 const VERSION: u8 = 1;
+const RECORD_FIELD: &str = "record";
 const CONTEXT: &str = "frame between gateways";
 /// The maximum size of a refusal reason, an encoded put history or an encoded access state.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
@@ -63,6 +67,22 @@ pub struct DeliveryState {
     /// became in doubt.
     pub doubt: Option<(Uid, u64)>,
 }
+
+/// The part of a message's delivery record that moves with it. It is a field of the envelope, which older gateways ignore.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MovedRecord {
+    /// The device or group to which the message was sent.
+    pub(crate) address: DeviceName,
+    pub(crate) is_cancelled: bool,
+    /// Whether the hub waits for this copy's outcome.
+    pub(crate) awaits_summary: bool,
+}
+
+/// The records in a list of requests, by the uid of their message.
+#[doc(hidden)]
+pub type MovedRecords = BTreeMap<Uid, MovedRecord>;
 
 /// The state of a device that a move transfers, apart from its messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,9 +178,19 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
 
 /// Decodes requests without copying their payloads.
 pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, DecodeError> {
-    let message = |cursor: &mut Cursor<'_>| {
-        let (state, envelope) =
-            (DeliveryState::read(cursor)?, cursor.length_prefixed(CONTEXT, ENVELOPE_BYTES_MAX)?);
+    decode_requests_with_records(bytes, &mut MovedRecords::new())
+}
+
+/// Like [`decode_requests`], and adds the records of the messages to `records`.
+#[doc(hidden)]
+pub fn decode_requests_with_records(
+    bytes: &Bytes,
+    records: &mut MovedRecords,
+) -> Result<Vec<(DeviceName, Request)>, DecodeError> {
+    let mut message = |cursor: &mut Cursor<'_>| {
+        let state = DeliveryState::read(cursor)?;
+        let envelope = cursor.length_prefixed(CONTEXT, ENVELOPE_BYTES_MAX)?;
+        records.extend(MovedRecord::from_envelope(envelope).map(|record| (state.uid, record)));
         let payload = bytes.slice_ref(cursor.length_prefixed(CONTEXT, FRAME_BYTES_MAX)?);
         Ok((state, DeviceMessage::from_envelope(envelope, payload)?))
     };
@@ -170,7 +200,7 @@ pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, Deco
         let request = match cursor.u8(CONTEXT)? {
             1 => Request::Ask,
             2 => Request::Begin(MoveId::read(cursor)?),
-            3 => Request::Batch(cursor.u64(CONTEXT)?, read_list(cursor, message)?),
+            3 => Request::Batch(cursor.u64(CONTEXT)?, read_list(cursor, &mut message)?),
             code @ (4 | 6) => {
                 let (id, mut handover) = (MoveId::read(cursor)?, read_list(cursor, Handover::read)?.pop());
                 if let Some(handover) = handover.as_mut().filter(|_| code == 6) {
@@ -221,6 +251,32 @@ pub fn decode_responses(bytes: &[u8]) -> Result<Vec<Response>, DecodeError> {
             found => return Err(cursor.error(CONTEXT, DecodeErrorKind::Code { found })),
         })
     })
+}
+
+impl MovedRecord {
+    /// Returns an envelope with the record added, unless that would be too long.
+    pub fn add_to(self, envelope: Bytes) -> Bytes {
+        let flags = u8::from(self.is_cancelled) | u8::from(self.awaits_summary) << 1;
+        let value = Value::Bytes([&[flags], self.address.trimmed()].concat().into());
+        let Ok(mut fields) = Fields::from_bytes(&envelope) else { return envelope };
+        let extended = fields.set(RECORD_FIELD, value).map(|()| fields.to_bytes());
+        extended.ok().filter(|extended| extended.len() <= ENVELOPE_BYTES_MAX).unwrap_or(envelope)
+    }
+
+    fn from_envelope(envelope: &[u8]) -> Option<Self> {
+        let mut found = None;
+        let visit = Fields::visit(envelope, |name, value| {
+            if let (RECORD_FIELD, ValueRef::Bytes([flags, address @ ..])) = (name, value) {
+                found = DeviceName::from_stored(address).map(|address| Self {
+                    address,
+                    is_cancelled: flags & 1 != 0,
+                    awaits_summary: flags & 2 != 0,
+                });
+            }
+            Ok(())
+        });
+        visit.ok().and(found)
+    }
 }
 
 impl MoveId {
@@ -316,7 +372,7 @@ pub(crate) fn put_list<T>(
 /// fails at the end of the input.
 pub(crate) fn read_list<'a, T>(
     cursor: &mut Cursor<'a>,
-    read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,
+    mut read: impl FnMut(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     (0..cursor.u32(CONTEXT)?).map(|_| read(cursor)).collect()
 }
@@ -332,7 +388,7 @@ pub(crate) fn put_length_prefixed(bytes: &[u8], out: &mut Vec<u8>) {
 
 fn decode_versioned_list<'a, T>(
     bytes: &'a [u8],
-    read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,
+    read: impl FnMut(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let mut cursor = Cursor::new(bytes);
     let found = cursor.u8(CONTEXT)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 
+use super::members;
 use crate::cli::http::{AccessDenied, ServiceArgs};
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_from_items};
@@ -20,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --wait 10 --json\n\n\
-    Exit status: 0 if the service responds, even with problems, and 1 if it does not.")]
+    Exit status: 0 if the service responds, even with problems, and 1 if it or one of its members does not.")]
 pub(in crate::cli) struct StatusArgs {
     /// Wait for the service to start, for at most this long [default without a value: 30]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "30", value_parser = parse_wait)]
@@ -36,7 +37,8 @@ pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
     if let Some(limit) = args.wait {
         wait_for_start(&args.output.service, limit)?;
     }
-    args.output.print("/status", |report| format_status(&report, args.verbose))
+    let report = args.output.print_and_return("/status", |report| format_status(report, args.verbose))?;
+    members::ensure_complete(&report.missing_members)
 }
 
 fn parse_wait(text: &str) -> anyhow::Result<Duration> {
@@ -247,7 +249,7 @@ fn store_lines(s: &StoreReport) -> Lines {
 /// Returns the tables that have rows.
 fn tables(r: &StatusReport, is_verbose: bool) -> Vec<String> {
     let numbers = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>();
-    let mut tables = Vec::new();
+    let mut tables = Vec::from_iter(r.members.iter().map(members::format_members));
     let queues = Vec::from_iter(
         r.queues.iter().filter(|queue| is_verbose || queue.depth > 0 && !queue.name.starts_with("SYSTEM.")),
     );

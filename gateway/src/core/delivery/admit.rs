@@ -15,6 +15,7 @@ use super::reports::{reporter, to_mq_even_if_expired};
 use super::transfer::{Disposition, Refusal, gateway_put_identity};
 use crate::core::command::{Delivery, RefusalSource, Transfer};
 use crate::core::event_loop::{Core, Turn};
+use crate::core::sharding::Sender;
 
 /// Where a unit's puts to MQ go.
 pub(in crate::core) enum Puts<'a> {
@@ -90,8 +91,13 @@ impl Core {
         turn: &Turn,
     ) -> Result<(), Refusal> {
         if let Some(Offer { device, message, intake }) = self.offer_in(delivery, Intake::Retry) {
-            let planned = self.area.plan(turn.mqe_now(), device, &message, intake, None);
-            return planned.map(drop).map_err(|error| self.refusal_by_store(&error, device, intake));
+            let planned = match &self.sharding {
+                Some(sharding) => {
+                    self.check_route(sharding, (device, &message), Sender::DeadLetterQueue).map(drop)
+                }
+                None => self.area.plan(turn.mqe_now(), device, &message, intake, None).map(drop),
+            };
+            return planned.map_err(|error| self.refusal_by_store(&error, device, intake));
         }
         match delivery {
             Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
@@ -113,14 +119,33 @@ impl Core {
         intake: Intake,
         turn: &Turn,
     ) -> Result<bool, EnqueueError> {
-        let Some(Offer { device, message, intake }) = self.offer_in(delivery, intake) else {
+        // Only the member that gets a routed message can tell.
+        let offer = self.offer_in(delivery, intake).filter(|_| self.sharding.is_none());
+        let Some(Offer { device, message, intake }) = offer else {
             return Ok(false);
         };
         Ok(self.area.plan(turn.mqe_now(), device, &message, intake, None)?.is_withdrawn())
     }
 
-    /// Stores a message for a device or group. Returns the report that it requests on its arrival, or on expiring before that.
+    /// Stores a message for a device or group, or routes it to its members. Returns the report that it requests on its
+    /// arrival, or on expiring before that.
     pub(in crate::core) fn store_for_device(
+        &mut self,
+        device: DeviceName,
+        message: &DeviceMessage,
+        intake: Intake,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> Result<Option<RequestedReport>, EnqueueError> {
+        if self.sharding.is_none() || intake == Intake::Park {
+            return self.store_here(device, message, intake, unit, turn);
+        }
+        let sender = if intake == Intake::Retry { Sender::DeadLetterQueue } else { Sender::Application };
+        self.route((device, message), sender, unit, turn)
+    }
+
+    /// Like [`Self::store_for_device`], in this process's device store.
+    pub(in crate::core) fn store_here(
         &mut self,
         device: DeviceName,
         message: &DeviceMessage,
@@ -159,7 +184,12 @@ impl Core {
         }
     }
 
-    fn refusal_by_store(&self, error: &EnqueueError, device: DeviceName, intake: Intake) -> Refusal {
+    pub(in crate::core) fn refusal_by_store(
+        &self,
+        error: &EnqueueError,
+        device: DeviceName,
+        intake: Intake,
+    ) -> Refusal {
         let source = if intake == Intake::Park { RefusalSource::Park } else { RefusalSource::Destination };
         let mut refusal = Refusal::from_undelivered(error, source);
         // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
@@ -279,7 +309,7 @@ impl Core {
 /// The kind of a report, with the descriptor and data of its message. The descriptor has the remaining expiry.
 pub(in crate::core) type RequestedReport = (ReportKind, Mqmd, Bytes);
 
-pub(super) fn requested_report(
+pub(in crate::core) fn requested_report(
     kind: ReportKind,
     message: &DeviceMessage,
     turn: &Turn,

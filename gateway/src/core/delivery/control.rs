@@ -6,7 +6,7 @@ use mq_wire::{
     Ccsid, DataDescription, Encoding, Feedback, FormatName, Mqmd, MsgId, QName, Reason, ReportOptions,
 };
 use mqe::DeviceMessage;
-use mqe::area::{CopyCounts, CopyRef, CopyState, DueSummary, TrackingError};
+use mqe::area::{CopyCounts, CopyRef, CopyState, DeliveryView, DueSummary, TrackingError};
 use qmgr::ReportKind;
 use serde_json::json;
 use store::{Commit, DiskSpace, UnitId};
@@ -14,11 +14,11 @@ use store::{Commit, DiskSpace, UnitId};
 use super::admit::{RequestedReport, requested_report};
 use super::transfer::Refusal;
 use crate::audit::{Actor, Entry};
-use crate::core::CopyScan;
 use crate::core::event_loop::{Core, Turn};
+use crate::core::{CopyScan, RefusalSource};
 use crate::message_dump::as_text;
 use crate::refusal::RefusedBy;
-use crate::schema::{CopyFilter, DeliveryReport, parse_msg_id};
+use crate::schema::{CopyFilter, CopyReport, DeliveryCounts, DeliveryReport, parse_msg_id};
 
 /// The queue at the gateway to which applications put cancellations. Devices cannot use SYSTEM queues.
 const CANCEL_QUEUE: &str = "SYSTEM.MQE.CANCEL";
@@ -28,7 +28,7 @@ const CANCEL_BYTES_MAX: usize = 256;
 const FINISHED: Feedback = Feedback(70_001);
 const CANCELLED: Feedback = Feedback(70_002);
 /// The maximum number of devices that a summary names.
-const LISTED_MAX: usize = 2_000;
+pub(in crate::core) const LISTED_MAX: usize = 2_000;
 /// The maximum number of requests that one step checks.
 const STEP_MAX: usize = 16;
 
@@ -37,6 +37,14 @@ const STEP_MAX: usize = 16;
 pub(in crate::core) struct SummaryScan {
     summary: DueSummary,
     scan: CopyScan,
+}
+
+/// The content of a summary, or of the answer to a cancellation.
+#[derive(Debug)]
+pub(in crate::core) struct Summary {
+    pub(in crate::core) is_cancellation: bool,
+    pub(in crate::core) report: DeliveryReport,
+    pub(in crate::core) listed: Vec<CopyReport>,
 }
 
 pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
@@ -50,6 +58,15 @@ fn cancellation_text(request: &DeviceMessage) -> String {
     as_text(&request.payload[..request.payload.len().min(CANCEL_BYTES_MAX)], description).unwrap_or_default()
 }
 
+fn cancelled_msg_id(request: &DeviceMessage) -> Result<MsgId, Refusal> {
+    parse_msg_id(&cancellation_text(request)).map_err(|error| {
+        Refusal::undeliverable(
+            Reason::MSG_ID_ERROR,
+            &format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}"),
+        )
+    })
+}
+
 fn tracking_refusal(error: TrackingError) -> Refusal {
     Refusal::undeliverable(error.reason(), &error.to_string())
 }
@@ -57,7 +74,8 @@ fn tracking_refusal(error: TrackingError) -> Refusal {
 impl Core {
     /// Returns whether a message to the cancel queue would be accepted now.
     pub(crate) fn would_cancel(&self, request: &DeviceMessage) -> bool {
-        self.check_cancellation(request, None).is_ok()
+        cancelled_msg_id(request)
+            .is_ok_and(|msg_id| self.area.check_cancellation(msg_id, request, None).is_ok())
     }
 
     /// Checks a message to the cancel queue as the next one of `unit`, and returns the MsgId that it cancels.
@@ -66,12 +84,10 @@ impl Core {
         request: &DeviceMessage,
         unit: Option<UnitId>,
     ) -> Result<MsgId, Refusal> {
-        let msg_id = parse_msg_id(&cancellation_text(request)).map_err(|error| {
-            Refusal::undeliverable(
-                Reason::MSG_ID_ERROR,
-                &format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}"),
-            )
-        })?;
+        let msg_id = cancelled_msg_id(request)?;
+        if self.sharding.is_some() {
+            return Ok(msg_id);
+        }
         self.area.check_cancellation(msg_id, request, unit).map(|()| msg_id).map_err(tracking_refusal)
     }
 
@@ -80,12 +96,15 @@ impl Core {
         &mut self,
         request: &DeviceMessage,
         unit: UnitId,
-        turn: &Turn,
+        turn: &mut Turn,
     ) -> Result<Vec<RequestedReport>, Refusal> {
         let message_id = parse_msg_id(&cancellation_text(request)).ok().map(|id| id.to_string());
         let checked = self.check_cancellation(request, Some(unit));
-        let accepted = checked.and_then(|msg_id| {
-            self.area.accept_cancellation(msg_id, request, unit).map_err(tracking_refusal)
+        let accepted = checked.and_then(|msg_id| match self.sharding {
+            Some(_) => self
+                .route_cancellation(msg_id, request, unit, turn)
+                .map_err(|error| Refusal::from_undelivered(&error, RefusalSource::Destination)),
+            None => self.area.accept_cancellation(msg_id, request, unit).map_err(tracking_refusal),
         });
         let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
         let details = json!({ "message_id": message_id, "queue_manager": request.origin_qmgr.to_string() });
@@ -112,7 +131,7 @@ impl Core {
             if !self.has_summary_work() {
                 return;
             }
-            let next = self.summary_scan.take().or_else(|| self.area.next_summary().map(SummaryScan::new));
+            let next = self.summary_scan.take().or_else(|| self.next_summary_scan());
             let Some(SummaryScan { summary, mut scan }) = next else { continue };
             scan.count_beyond_list();
             let scan = self.scan_copies(scan);
@@ -126,45 +145,110 @@ impl Core {
             }
             let unit = turn.batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            if let Err(reason) = self.put_summary(&summary, &scan, &mut commit, turn) {
-                self.back_out_unit(unit, turn);
-                self.area.summary_failed(&summary);
-                self.last_summary_refusal = Some((summary.msg_id, reason));
-            } else {
-                self.area.summary_sent(&summary, &mut commit);
-                self.commit_unit(commit, turn);
-                self.last_summary_refusal.take_if(|(refused, _)| *refused == summary.msg_id);
+            let outcome = self.send_summary(&summary, scan, &mut commit, turn);
+            match outcome {
+                Ok(()) => self.area.summary_sent(&summary, &mut commit),
+                Err(_) => self.area.summary_failed(&summary),
             }
+            self.end_summary(summary.msg_id, outcome, commit, turn);
         }
     }
 
     /// Returns whether the message has changed during a scan with these counts, so that its summary must wait.
     fn is_outdated(&self, summary: &DueSummary, counts: CopyCounts) -> bool {
-        let Ok(now) = self.area.delivery(summary.msg_id) else { return false };
+        let Some(now) = self.summarized(summary) else { return false };
         if summary.is_cancellation {
             now.is_copying
                 || now.is_cancelling
-                || count_copies(now.counts, CopyFilter::All) != count_copies(counts, CopyFilter::All)
+                || DeliveryReport::from_counts(now.counts).copies
+                    != DeliveryReport::from_counts(counts).copies
         } else {
             now.is_copying || now.counts != counts || counts[CopyState::Waiting] > 0
         }
     }
 
-    fn put_summary(
+    /// Returns the records that a summary covers. Those of a member's earlier parts are left out.
+    fn summarized(&self, summary: &DueSummary) -> Option<DeliveryView> {
+        if self.sharding.is_some() {
+            self.area.summarized(summary)
+        } else {
+            self.area.delivery(summary.msg_id)
+        }
+        .ok()
+    }
+
+    fn next_summary_scan(&mut self) -> Option<SummaryScan> {
+        let summary = self.area.next_summary()?;
+        let first = if self.sharding.is_some() { summary.first } else { CopyRef::MIN };
+        let (_, filter) = listed_copies(summary.is_cancellation);
+        Some(SummaryScan { scan: CopyScan::new(summary.msg_id, first, Some((filter, LISTED_MAX))), summary })
+    }
+
+    /// Puts a summary, or sends this member's part of it to the hub.
+    fn send_summary(
         &mut self,
-        summary: &DueSummary,
-        scan: &CopyScan,
+        due: &DueSummary,
+        scan: CopyScan,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        let DueSummary { msg_id, is_cancellation, ref envelope, .. } = *due;
+        let report = self.summarized(due).map(|view| DeliveryReport::new(&view, scan.counts));
+        if let Some(unit) = commit.unit.filter(|_| self.sharding.is_some()) {
+            let request =
+                DeviceMessage::from_envelope(envelope, Bytes::new()).map_err(|_| Reason::UNEXPECTED_ERROR)?;
+            self.send_part(
+                (msg_id, is_cancellation),
+                (report, scan.imported, scan.listed),
+                &request,
+                unit,
+                turn,
+            );
+            return Ok(());
+        }
+        let Some(report) = report else {
+            tracing::warn!(message = %msg_id, "dropping a summary whose record is lost");
+            return Ok(());
+        };
+        self.put_summary(Summary { is_cancellation, report, listed: scan.listed }, envelope, commit, turn)
+    }
+
+    /// Commits the unit of a summary, or backs it out if the summary was refused.
+    pub(in crate::core) fn end_summary(
+        &mut self,
+        msg_id: MsgId,
+        outcome: Result<(), Reason>,
+        commit: Commit,
+        turn: &mut Turn,
+    ) {
+        if let (Err(reason), Some(unit)) = (outcome, commit.unit) {
+            self.back_out_unit(unit, turn);
+            self.last_summary_refusal = Some((msg_id, reason));
+        } else {
+            self.commit_unit(commit, turn);
+            self.last_summary_refusal.take_if(|(refused, _)| *refused == msg_id);
+        }
+    }
+
+    /// Puts a summary as a reply to the message with this envelope.
+    pub(in crate::core) fn put_summary(
+        &mut self,
+        summary: Summary,
+        envelope: &[u8],
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         if self.store.room() == DiskSpace::Short {
             return Err(Reason::STORAGE_MEDIUM_FULL);
         }
-        let request = DeviceMessage::from_envelope(&summary.envelope, Bytes::new());
-        let (Ok(request), Some(body)) = (request, self.summary_body(summary, scan)) else {
-            tracing::warn!(message = %summary.msg_id, "dropping a summary whose record is lost");
+        let Ok(request) = DeviceMessage::from_envelope(envelope, Bytes::new()) else {
+            tracing::warn!(
+                message = summary.report.message_id,
+                "dropping a summary whose request is unreadable"
+            );
             return Ok(());
         };
+        let body = self.summary_body(&summary);
         // An exception report with full data carries any feedback and body, and is routed like the other reports.
         let asked = request.descriptor;
         let md = Mqmd {
@@ -185,29 +269,23 @@ impl Core {
     }
 
     /// Builds the JSON of a summary.
-    fn summary_body(&self, summary: &DueSummary, scan: &CopyScan) -> Option<Bytes> {
-        let (key, filter) = listed_copies(summary);
-        let mut body = json!(DeliveryReport::new(&self.area.delivery(summary.msg_id).ok()?, scan.counts));
+    fn summary_body(&self, Summary { is_cancellation, report, listed }: &Summary) -> Bytes {
+        let (key, filter) = listed_copies(*is_cancellation);
+        let mut body = json!(report);
         body["gateway"] = self.context.primary_name().to_string().into();
-        body[key] = json!(scan.listed);
-        body["devices_omitted"] = (count_copies(scan.counts, filter) - scan.listed.len() as u64).into();
-        Some(body.to_string().into())
-    }
-}
-
-impl SummaryScan {
-    fn new(summary: DueSummary) -> Self {
-        let (_, filter) = listed_copies(&summary);
-        Self { scan: CopyScan::new(summary.msg_id, CopyRef::MIN, Some((filter, LISTED_MAX))), summary }
+        body[key] = json!(listed);
+        body["devices_omitted"] =
+            count_copies(report.counts, filter).saturating_sub(listed.len() as u64).into();
+        body.to_string().into()
     }
 }
 
 /// Returns the JSON key of a summary's list, and the copies that belong in it.
-fn listed_copies(summary: &DueSummary) -> (&'static str, CopyFilter) {
-    if summary.is_cancellation { ("too_late", CopyFilter::TooLate) } else { ("missing", CopyFilter::Missing) }
+fn listed_copies(is_cancellation: bool) -> (&'static str, CopyFilter) {
+    if is_cancellation { ("too_late", CopyFilter::TooLate) } else { ("missing", CopyFilter::Missing) }
 }
 
-fn count_copies(counts: CopyCounts, filter: CopyFilter) -> u64 {
-    let states = CopyState::ALL.into_iter().map(|(state, _)| state);
-    states.filter(|state| filter.matches(*state)).map(|state| counts[state]).sum()
+fn count_copies(counts: DeliveryCounts, filter: CopyFilter) -> u64 {
+    let by_state = CopyState::ALL.into_iter().zip(counts.to_array());
+    by_state.filter(|((state, _), _)| filter.matches(*state)).map(|(_, count)| count).sum()
 }

@@ -186,7 +186,7 @@ impl Core {
         members: Vec<DeviceName>,
         original: store::ShareableRecord,
     ) {
-        let source = self.source_for(&message.origin_qmgr);
+        let source = self.source_name_for(&message.origin_qmgr);
         let origin = Origin::new(source.as_deref().unwrap_or(LOCAL_SOURCE), Direction::FromMq);
         let message = message.clone();
         let sender = self.sender();

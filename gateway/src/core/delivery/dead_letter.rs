@@ -5,10 +5,11 @@ use mq_wire::{
     Chars, Coding, DataDescription, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, PropertyHeaders, QMgrName, QName,
     Reader, Reason,
 };
+use mqe::DeviceMessage;
 use mqe_exits::ExitMessage;
 use store::{Batch, BodyFile};
 
-use crate::core::DeadLetter;
+use crate::core::{DeadLetter, to_mq_even_if_expired};
 
 /// The longest headers that stay in the journal when the data after them is in a file.
 const INLINE_HEADER_BYTES_MAX: usize = 64 << 10;
@@ -98,4 +99,17 @@ pub(crate) fn split_xqh(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
         ..md.clone()
     };
     Some((xqh, payload))
+}
+
+impl DeadLetter {
+    /// Returns the dead letter for a message in a device's form, even if it has expired.
+    pub(in crate::core) fn of_message(
+        message: &DeviceMessage,
+        (queue, q_mgr): (QName, QMgrName),
+        reason: Reason,
+        wall_ms: u64,
+    ) -> Self {
+        let (md, body) = to_mq_even_if_expired(message, wall_ms);
+        Self { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation: None }
+    }
 }

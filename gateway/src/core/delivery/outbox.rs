@@ -18,6 +18,7 @@ use store::{BodyRef, Commit, Id, Position, Recovered, UnitId};
 use tokio::sync::{Notify, oneshot};
 
 use crate::core::event_loop::{Core, Turn, reply};
+use crate::core::sharding::Queue;
 use crate::schema::human;
 
 pub(crate) use undelivered::LocalOutcome;
@@ -63,6 +64,11 @@ impl OutboxTargets {
         self.0.retain(|source, _| configured.contains_key(source));
         self.0.extend(configured.iter().filter_map(|(source, shared)| Some((source.clone(), shared.q_mgr?))));
         self
+    }
+
+    /// Returns the name of each queue manager, with its source.
+    pub(in crate::core) fn sources(&self) -> impl Iterator<Item = (String, String)> {
+        self.0.iter().rev().map(|(source, q_mgr)| (q_mgr.to_string(), source.clone()))
     }
 
     /// Returns the source that connects to a queue manager. If there are several, the choice is stable, so
@@ -242,7 +248,7 @@ impl Core {
     /// Returns a notice for the operator if this outbox holds entries from a backup.
     pub(in crate::core) fn restored_outbox_notice(&self, source: &str) -> Option<String> {
         let count = self.outbox.restored(source).count();
-        (count > 0).then(|| {
+        (count > 0 && !Queue::is_name(source)).then(|| {
             format!(
                 "the outbox for {source} was restored with {} that may have been put since, and waits for \
                  your decision: `mqe-gateway sources start {source} --outbox drained` discards them, `--outbox again` \
@@ -280,7 +286,10 @@ impl Core {
     }
 
     /// Wakes the outbox task of each source in `targets`.
-    pub(in crate::core) fn wake_outboxes(&self, targets: BTreeSet<String>) {
+    pub(in crate::core) fn wake_outboxes(&mut self, targets: BTreeSet<String>) {
+        if let Some(sharding) = &mut self.sharding {
+            targets.iter().for_each(|target| sharding.wake_pull(target));
+        }
         for shared in targets.iter().filter_map(|target| self.context.outboxes.get(target)) {
             shared.wakeup.notify_one();
         }
@@ -338,10 +347,13 @@ impl Core {
             return Err(Reason::Q_MGR_QUIESCING);
         }
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
+        let is_hubs_unit = self.sharding.is_some() && !Queue::is_name(source);
         match self.add_outbox_entry(source, Some(device), &entry, unit, turn) {
             Ok(id) => Ok(put_wait.then_some(id)),
-            // The unit has only this put, and the messages that exits emitted for it.
-            Err(Reason::Q_FULL) if self.outbox.can_never_hold(source, &entry, Some(unit)) => {
+            // The unit has only this put, and the messages that exits emitted for it. A hub's has a member's whole batch.
+            Err(Reason::Q_FULL)
+                if !is_hubs_unit && self.outbox.can_never_hold(source, &entry, Some(unit)) =>
+            {
                 Err(Reason::MSG_TOO_BIG_FOR_Q)
             }
             Err(reason) => Err(reason),

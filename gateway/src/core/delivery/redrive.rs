@@ -90,7 +90,7 @@ impl Core {
 
     fn is_device(&self, q_mgr: QMgrName) -> bool {
         DeviceName::try_from(q_mgr)
-            .is_ok_and(|name| self.area.device(&name).is_some() || self.area.may_enrol(&name))
+            .is_ok_and(|name| self.area.device(&name).is_some() || self.may_enrol_anywhere(&name))
     }
 
     /// Returns the source whose outbox takes a retried dead letter for this queue manager, or `None` if it is

@@ -252,7 +252,7 @@ impl Core {
             self.commit_unit(commit, turn);
             refusals.into_values().for_each(|refused| self.area.count_refusals(refused, &mut turn.batch));
         } else {
-            let written = self.area.on_rollback(unit);
+            let written = self.forget_unit(unit);
             turn.batch.back_out(unit, written);
             let mut commit = Commit::default();
             // Store the number, so that it is not reused after a restart.

@@ -170,10 +170,18 @@ impl Core {
                 let (queue, q_mgr) = message.address(device);
                 let DeviceMessage { file, origin_qmgr, .. } = message;
                 let letter = DeadLetter { reason, queue, q_mgr, md, body: data, file, explanation: None };
-                return self.dead_letter_to_origin(device, origin_qmgr, letter, commit, turn);
+                return self.dead_letter_to_origin(Some(device), origin_qmgr, letter, commit, turn);
             }
             PendingReport::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
             PendingReport::Copies => return Ok(()),
+            // The message was parked, and its device's slot has moved.
+            PendingReport::Again
+                if let Some(unit) =
+                    commit.unit.filter(|_| self.sharding.is_some() && !self.is_gateway_name(device)) =>
+            {
+                self.send_reroute((*device, &message), true, unit, turn);
+                return Ok(());
+            }
             PendingReport::Again => return self.retry_put(device, message, md, data, commit, turn),
         };
         match self.put_report(Some(device), message.origin_qmgr, kind, (&md, &data), commit, turn)? {
@@ -198,6 +206,10 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Option<Reason>, Reason> {
+        if let Some(unit) = commit.unit.filter(|_| self.is_remote_member()) {
+            self.send_report(device.copied(), origin, (kind, md.clone(), data.clone()), unit, turn);
+            return Ok(None);
+        }
         let now = turn.qmgr_now();
         let reporter = device.and_then(reporter);
         let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
@@ -258,14 +270,18 @@ impl Core {
     /// Puts a dead letter for an already stored message to the queue manager that the message came from.
     pub(in crate::core) fn dead_letter_to_origin(
         &mut self,
-        device: &DeviceName,
+        device: Option<&DeviceName>,
         origin: QMgrName,
         letter: DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
+        if let Some(unit) = commit.unit.filter(|_| self.is_remote_member()) {
+            self.send_letter(device.copied(), origin, letter, unit, turn);
+            return Ok(());
+        }
         let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
-            return self.put_dead_letter(letter, reporter(device), commit, turn);
+            return self.put_dead_letter(letter, device.and_then(reporter), commit, turn);
         };
         let DeadLetter { reason, queue, q_mgr, md, body, file, .. } = letter;
         keep_shared(&md, &body, &mut turn.batch);
@@ -273,10 +289,10 @@ impl Core {
         let message = message.with_via(queue, q_mgr).with_file(file);
         let entry = OutboxEntry {
             kind: EntryKind::DeadLetter(reason),
-            device: Some(*device),
+            device: device.copied(),
             q_mgr: QMgrName::BLANK,
             message,
         };
-        self.add_outbox_entry(&source, Some(device), &entry, unit, turn).map(drop)
+        self.add_outbox_entry(&source, device, &entry, unit, turn).map(drop)
     }
 }

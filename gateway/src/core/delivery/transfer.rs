@@ -183,7 +183,7 @@ impl Core {
     }
 
     /// Records a dead-lettered or discarded message in the message history.
-    pub(super) fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
+    pub(in crate::core) fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
         let reason = match transfer.delivery {
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => reason,
             Delivery::DiscardedByExit => Reason::NONE,
@@ -222,6 +222,7 @@ impl Core {
         turn.batch.commit(commit);
         self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq_effects);
         self.area.on_commit(turn.mqe_now(), unit, &mut turn.batch, &mut turn.area_effects);
+        self.sharding.iter_mut().for_each(|sharding| sharding.on_unit_ended(unit, true));
         let touched = self.outbox.on_commit(unit);
         self.wake_outboxes(touched);
     }
@@ -235,6 +236,11 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
+        if let Some(unit) = commit.unit.filter(|_| self.is_remote_member()) {
+            let device = reporter.and_then(|device| DeviceName::try_from(device).ok());
+            self.send_letter(device, QMgrName::BLANK, letter, unit, turn);
+            return Ok(());
+        }
         if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
             return self.report_before_discard(&letter, reporter, commit, turn);
         }

@@ -7,12 +7,14 @@ use std::time::Instant;
 
 use mq_wire::QMgrName;
 use mqe::area::{AdoptError, Role};
-use mqe::peer::{Request, Response};
+use mqe::outbox::device_lane;
+use mqe::peer::{MovedRecord, MovedRecords, Request, Response};
 use mqe::{ConnId, DeviceName};
 use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
 
 use crate::core::event_loop::{Core, Turn, reply};
+use crate::core::sharding::HUB_QUEUE;
 use crate::core::{OperationError, OperationResult};
 
 /// The maximum number of stalled moves that `status` lists.
@@ -20,6 +22,8 @@ const PROBLEMS_MAX: usize = 10;
 
 /// One batch of requests to or from a peer gateway.
 type RequestBatch<B> = Vec<(DeviceName, Request<B>)>;
+/// A stored message, and its delivery record.
+pub(crate) type MovingMessage = (BodyRef, Option<MovedRecord>);
 /// A reply channel for a value that may be sent once the accompanying position is durable.
 type DurableReply<T> = oneshot::Sender<(T, Position)>;
 
@@ -29,7 +33,7 @@ pub(crate) enum PeerCommand {
     /// Responds when there are requests to send to the peer.
     Wait { peer: QMgrName, responder: oneshot::Sender<()> },
     /// Fetches the next batch of requests to send to the peer.
-    Next { peer: QMgrName, responder: DurableReply<RequestBatch<BodyRef>> },
+    Next { peer: QMgrName, responder: DurableReply<RequestBatch<MovingMessage>> },
     /// The peer's responses to a batch of requests.
     Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)> },
     /// The link to the peer has closed.
@@ -39,6 +43,7 @@ pub(crate) enum PeerCommand {
         peer: QMgrName,
         link: ConnId,
         requests: Vec<(DeviceName, Request)>,
+        records: MovedRecords,
         responder: DurableReply<Vec<Response>>,
     },
 }
@@ -52,7 +57,7 @@ pub(in crate::core) struct PeerLinks {
 
 #[derive(Debug)]
 enum PendingReply {
-    RequestBatch(DurableReply<RequestBatch<BodyRef>>, RequestBatch<(Id, Location)>),
+    RequestBatch(DurableReply<RequestBatch<MovingMessage>>, RequestBatch<(Id, Location)>),
     Responses(DurableReply<Vec<Response>>, Vec<Response>),
 }
 
@@ -65,7 +70,11 @@ impl Core {
                 let round = self.area.next_requests(
                     now,
                     peer,
-                    |device| self.outbox.has_entries_for(device),
+                    |device| match self.sharding {
+                        // The device's later puts reach the hub's outboxes behind these.
+                        Some(_) => self.outbox.has_lane(HUB_QUEUE, device_lane(device)),
+                        None => self.outbox.has_entries_for(device),
+                    },
                     batch,
                     out,
                 );
@@ -73,7 +82,7 @@ impl Core {
             }
             PeerCommand::Responses { peer, responses } => {
                 for (device, answer) in responses {
-                    if answer == Response::Ended {
+                    if answer == Response::Ended && self.sharding.is_none() {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
                     }
                     self.area.peer_answered(now, peer, &device, answer, batch);
@@ -82,9 +91,10 @@ impl Core {
             PeerCommand::Closed { peer, error } => {
                 self.area.on_peer_disconnected(now, peer, error.as_deref());
             }
-            PeerCommand::Requests { peer, link, requests, responder: answer } => {
+            PeerCommand::Requests { peer, link, requests, records, responder: answer } => {
                 self.area.refuse_group_imports(!self.is_store_upgraded());
-                let responses = self.area.peer_requests(now, (peer, link), requests, batch, out);
+                let responses =
+                    self.area.peer_requests_with_records(now, (peer, link), (requests, &records), batch, out);
                 // The messages were counted in full, but may share their bodies.
                 self.space.needs_measuring = true;
                 self.links
@@ -104,8 +114,9 @@ impl Core {
                 PendingReply::Responses(answer, responses) => reply(answer, (responses, position)),
                 PendingReply::RequestBatch(answer, round) => {
                     let round = round.into_iter().map(|(device, request)| {
-                        let Ok(request) = request
-                            .try_map(|(id, location)| Ok::<_, Infallible>(self.store.body(id, location)));
+                        let Ok(request) = request.try_map(|(id, location)| {
+                            Ok::<_, Infallible>((self.store.body(id, location), self.area.moved_record(id)))
+                        });
                         (device, request)
                     });
                     reply(answer, (round.collect(), position));
@@ -115,13 +126,14 @@ impl Core {
     }
 
     pub(crate) fn move_device(&mut self, device: &str, to: &str, turn: &mut Turn) -> OperationResult {
-        let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
+        let device = self.resolve_movable(device)?;
+        let to = parse_peer(to)?;
         self.area.move_device(turn.mqe_now(), &device, to, &mut turn.batch)?;
         Ok(vec![format!("device {device} is being moved to gateway {to}")])
     }
 
     pub(crate) fn adopt_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
-        let device = self.resolve_device(device)?;
+        let device = self.resolve_movable(device)?;
         let warning = self.lost_gateway_warning(&device);
         let is_known = self.area.adopt(turn.mqe_now(), &device, &mut turn.batch)?;
         let mut lines = vec![format!("device {device} was adopted with the messages that are here")];
@@ -136,9 +148,14 @@ impl Core {
     }
 
     pub(crate) fn abandon_move(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
-        let device = self.resolve_device(device)?;
+        let device = self.resolve_movable(device)?;
         self.area.abandon_move(turn.mqe_now(), &device, &mut turn.batch)?;
         Ok(vec![format!("the move of device {device} is being abandoned")])
+    }
+
+    /// Resolves a device whose moves an operator may direct.
+    pub(in crate::core) fn resolve_movable(&self, device: &str) -> Result<DeviceName, OperationError> {
+        if self.sharding.is_some() { Err(OperationError::Sharded) } else { self.resolve_device(device) }
     }
 
     /// Returns the stalled moves as problems for `status`.
@@ -154,10 +171,11 @@ impl Core {
     pub(in crate::core) fn lost_gateway_remedy(&self, device: &DeviceName, role: Role) -> String {
         let adopt = format!("run `devices move {device} --adopt`");
         let steps = match (role, self.area.may_adopt(device)) {
+            _ if self.sharding.is_some() => "replace it and run `members accept`".to_owned(),
             (Role::Leaving, _) => format!("run `devices move {device} --abandon`"),
             (Role::Away, Ok(_)) => format!("{adopt} or `devices remove {device} --mode return`"),
             (_, Err(AdoptError::StillAPeer { .. })) => {
-                format!("remove its [[peer]] section, restart, and {adopt}")
+                format!("remove its [[peer]] section, reload, and {adopt}")
             }
             (_, Ok(_)) => adopt,
             (_, Err(_)) => return String::new(),

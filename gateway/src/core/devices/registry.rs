@@ -52,7 +52,7 @@ impl Core {
         self.area.accepts_credentials(hello, caller)
     }
 
-    pub(super) fn rules(&self, device: &DeviceName) -> &ClassRights {
+    pub(in crate::core) fn rules(&self, device: &DeviceName) -> &ClassRights {
         self.context.device_rights.for_class(self.area.classes().index_of(device))
     }
 
@@ -222,6 +222,9 @@ impl Core {
     pub(in crate::core) fn check_device_name(&self, device: &DeviceName) -> Result<(), OperationError> {
         if self.is_gateway_name(device) {
             return Err(OperationError::GatewayName(*device));
+        }
+        if !self.area.owns(device) && self.area.device(device).is_none() {
+            return Err(OperationError::OtherMember(*device));
         }
         Ok(())
     }
@@ -422,7 +425,9 @@ impl Core {
     fn classify_queue_manager(&self, q_mgr: QMgrName) -> QueueLocation {
         if self.context.names.contains(&q_mgr) {
             QueueLocation::Gateway(q_mgr)
-        } else if q_mgr.is_blank() || q_mgr == self.queue_manager.name() || self.source_for(&q_mgr).is_some()
+        } else if q_mgr.is_blank()
+            || q_mgr == self.queue_manager.name()
+            || self.source_name_for(&q_mgr).is_some()
         {
             QueueLocation::Direct(q_mgr)
         } else {

@@ -71,6 +71,9 @@ impl Core {
             Owner::Outbox(source) => {
                 let mut entry = OutboxEntry::from_record(&envelope, body)?;
                 entry.message.file = file;
+                if let Some(is_added) = self.merge_queued_entry(&source, &envelope, &entry, unit, turn)? {
+                    return Ok(if is_added { Outcome::Outbox } else { Outcome::Removed });
+                }
                 let Err(reason) = self.add_outbox_entry(&source, entry.device.as_ref(), &entry, unit, turn)
                 else {
                     return Ok(Outcome::Outbox);

@@ -19,6 +19,8 @@ pub(crate) struct CopyScan {
     pub(crate) next: Option<CopyRef>,
     /// The copies that were examined, by state.
     pub(crate) counts: CopyCounts,
+    /// The number of them that came with their devices from another gateway or member.
+    pub(crate) imported: u64,
     pub(crate) listed: Vec<CopyReport>,
     /// The copies to list, and the number at which the scan stops.
     selection: Option<(CopyFilter, usize)>,
@@ -26,7 +28,14 @@ pub(crate) struct CopyScan {
 
 impl CopyScan {
     pub(crate) fn new(msg_id: MsgId, from: CopyRef, selection: Option<(CopyFilter, usize)>) -> Self {
-        Self { msg_id, next: Some(from), counts: CopyCounts::default(), listed: Vec::new(), selection }
+        Self {
+            msg_id,
+            next: Some(from),
+            counts: CopyCounts::default(),
+            imported: 0,
+            listed: Vec::new(),
+            selection,
+        }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -63,7 +72,10 @@ impl Core {
                 break;
             }
             scan.counts[copy.state] += 1;
-            if scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state)) {
+            scan.imported += u64::from(copy.is_imported);
+            // The member that has the copy now lists it.
+            let is_elsewhere = copy.state == CopyState::Moved && self.sharding.is_some();
+            if !is_elsewhere && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state)) {
                 scan.listed.push(self.copy_report(copy));
             }
         }

@@ -198,15 +198,8 @@ impl DeviceListBuilder {
 }
 
 pub(super) fn sort_key(view: &DeviceView, order: DeviceOrder) -> Key {
-    let rank = match order {
-        DeviceOrder::Name => 0,
-        DeviceOrder::Waiting => u64::MAX - (view.waiting + view.in_doubt) as u64,
-        DeviceOrder::Bytes => u64::MAX - view.bytes,
-        DeviceOrder::Oldest => view.oldest_ms.unwrap_or(u64::MAX),
-        // Use a fixed rank for connected devices, whose last-seen time changes between pages.
-        DeviceOrder::LastSeen if view.session.is_some() => u64::MAX,
-        DeviceOrder::LastSeen => view.last_seen_ms.unwrap_or(0),
-    };
+    let seen = (view.session.is_some(), view.last_seen_ms);
+    let rank = order.rank((view.waiting + view.in_doubt) as u64, view.bytes, view.oldest_ms, seen);
     (rank, view.name)
 }
 

@@ -35,6 +35,10 @@ pub(crate) enum OperationError {
     NameTaken { id: DeviceId, owner: Box<DeviceId> },
     #[error("{0} is a name of the gateway and cannot be used for a device")]
     GatewayName(DeviceName),
+    #[error("device {0} belongs to another member, or its slot is moving; run the command at the hub")]
+    OtherMember(DeviceName),
+    #[error("a sharded gateway places its devices by their names; use `members add` and `members drain`")]
+    Sharded,
     #[error("device {0} already has a token or password; use `devices rotate` to replace it")]
     HasToken(DeviceName),
     #[error("device {0} is revoked; use `devices rotate` to issue a new token")]

@@ -3,6 +3,7 @@
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
 use mqe::area::{DeviceView, MoveView, Role};
+use mqe::slots::Slot;
 use qmgr::RouteOutcome;
 
 use crate::core::delivery::control::is_cancel_queue;
@@ -22,6 +23,13 @@ impl Core {
             ),
             Some(view) => {
                 format!("device {device} is known and has {} waiting", human::count(view.waiting, "message"))
+            }
+            None if let Some(owner) =
+                self.topology().owner(Slot::of(device)).filter(|_| !self.area.owns(device)) =>
+            {
+                format!(
+                    "the message goes to member {owner}; `devices show {device}` tells whether it has the device"
+                )
             }
             None if self.area.may_enrol(device) => {
                 format!("device {device} is unknown and will be created by its first message")

@@ -107,7 +107,7 @@ impl Core {
     pub(crate) fn recipient(&self, id: &str) -> Result<DeviceName, Problem> {
         let device = self.resolve_device(id)?;
         if self.area.device(&device).is_some()
-            || self.area.may_enrol(&device) && !self.is_gateway_name(&device)
+            || self.may_enrol_anywhere(&device) && !self.is_gateway_name(&device)
         {
             return Ok(device);
         }
@@ -189,6 +189,7 @@ impl Core {
     fn is_forwarded(&self, submission: &Submission) -> bool {
         match submission {
             Submission::Transfers(transfers) => transfers.iter().any(|transfer| match &transfer.delivery {
+                Delivery::Device { .. } if self.sharding.is_some() => true,
                 Delivery::Device { device, .. } => self
                     .area
                     .device(device)

@@ -5,7 +5,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `gP` number | the stream (`u32`), 1 if the last event said connected or else 0, and the device's id |
+//! | `gP` number | the stream (`u32`), the state, and the device's id. The state is 1 if the last event said connected, 2 if the device has left for another member before its first event, or else 0 |
 //! | `gQ` | the last sequence number (`u64`), the stream (`u32`), and the stream's name |
 //!
 //! A stream is the events of one store to one queue. A new stream announces every device again.
@@ -19,6 +19,8 @@ use store::Commit;
 
 const DEVICE_KEY: &[u8] = b"gP";
 const STREAM_KEY: &[u8] = b"gQ";
+/// The states, by their stored values.
+const STORED_STATES: [State; 3] = [State::Offline, State::Online, State::Absent];
 /// The number of a device's waiting events above which two that cancel each other are dropped.
 const DEVICE_EVENTS_MAX: usize = 4;
 /// The number of waiting devices above which one that is removed before its first event gets no events. The backlog
@@ -40,12 +42,21 @@ pub(super) struct Observation {
     pub(super) at_ms: u64,
     pub(super) protocol: Option<&'static str>,
     pub(super) reason: Option<DisconnectReason>,
+    /// Whether the device has come from another member, or has left for one.
+    pub(super) is_move: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Event {
     pub(super) from: State,
     pub(super) to: Observation,
+}
+
+impl Event {
+    /// Returns whether applications are not told, because the device remains in the sharded gateway.
+    pub(super) fn is_silent(self) -> bool {
+        self.to.is_move && [self.from, self.to.state].contains(&State::Absent)
+    }
 }
 
 #[derive(Debug)]
@@ -86,8 +97,8 @@ impl Backlog {
             return Some(());
         }
         let number = u32::from_be_bytes(key.strip_prefix(DEVICE_KEY)?.try_into().ok()?);
-        let (stream, is_online) = (value.try_get_u32().ok()?, value.try_get_u8().ok()? == 1);
-        let state = if is_online { State::Online } else { State::Offline };
+        let stream = value.try_get_u32().ok()?;
+        let state = *STORED_STATES.get(usize::from(value.try_get_u8().ok()?))?;
         self.announced
             .insert(number, Announced { id: str::from_utf8(value).ok()?.parse().ok()?, stream, state });
         Some(())
@@ -112,12 +123,54 @@ impl Backlog {
         self.order.len()
     }
 
+    pub(super) fn has_stream(&self, stream_name: &[u8]) -> bool {
+        self.stream_name == stream_name
+    }
+
+    pub(super) fn announced_id(&self, number: u32) -> Option<DeviceId> {
+        self.announced.get(&number).map(|announced| announced.id)
+    }
+
+    pub(super) fn waiting_ids(&self) -> impl Iterator<Item = DeviceId> {
+        self.waiting.values().map(|waiting| waiting.id)
+    }
+
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.last_sequence
+    }
+
+    /// Makes the next sequence numbers greater than this one.
+    pub(super) fn raise_sequence(&mut self, sequence: u64) {
+        self.last_sequence = self.last_sequence.max(sequence);
+    }
+
+    /// Makes the waiting arrivals from other members count as enrolments.
+    pub(super) fn announce_arrivals(&mut self) {
+        let events = self.waiting.values_mut().flat_map(|waiting| &mut waiting.events);
+        events.filter(|event| event.from == State::Absent).for_each(|event| event.to.is_move = false);
+    }
+
+    /// Stores that a device which has left for another member is yet to be announced, because that member does not announce it.
+    pub(super) fn keep_enrolment(&mut self, number: u32, commit: &mut Commit) {
+        let is_owed =
+            |waiting: &&Waiting| waiting.events[0].from == State::Absent && !waiting.events[0].is_silent();
+        if let Some(Waiting { id, .. }) = self.waiting.get(&number).filter(is_owed) {
+            self.announced.insert(number, Announced { id: *id, stream: self.stream, state: State::Absent });
+            self.save(&[number], commit);
+        }
+    }
+
     /// Adds the events that lead to an observed state. An absent device has no `id`.
     pub(super) fn observe(&mut self, number: u32, id: Option<DeviceId>, observed: Observation) {
         let waiting = self.waiting.get(&number).and_then(|old| Some((old.id, old.events.last()?.to.state)));
         let announced = self.announced.get(&number).filter(|old| old.stream == self.stream || id.is_none());
         let known = waiting.or(announced.map(|old| (old.id, old.state)));
         let Some((old_id, mut from)) = known.or(id.map(|id| (id, State::Absent))) else { return };
+        if waiting.is_none() && id.is_none() && from == State::Absent {
+            let to = Observation { state: State::Offline, is_move: false, ..observed };
+            self.push(number, old_id, Event { from, to });
+            from = State::Offline;
+        }
         while from != observed.state {
             let state = if from == State::Offline { observed.state } else { State::Offline };
             self.push(number, id.unwrap_or(old_id), Event { from, to: Observation { state, ..observed } });
@@ -187,17 +240,20 @@ impl Backlog {
         for number in numbers {
             let key = [DEVICE_KEY, &number.to_be_bytes()].concat();
             if let Some(Announced { id, state, .. }) = self.announced.get(number) {
-                commit.set(
-                    key,
-                    [stream, &[u8::from(*state == State::Online)], id.as_str().as_bytes()].concat(),
-                );
+                let state = STORED_STATES.iter().position(|stored| stored == state).unwrap_or_default() as u8;
+                commit.set(key, [stream, &[state], id.as_str().as_bytes()].concat());
             } else {
                 commit.remove(key);
             }
         }
         if !numbers.is_empty() {
-            commit.set(STREAM_KEY, [&self.last_sequence.to_be_bytes(), stream, &self.stream_name].concat());
+            self.save_stream(commit);
         }
+    }
+
+    pub(super) fn save_stream(&self, commit: &mut Commit) {
+        let stream = &self.stream.to_be_bytes()[..];
+        commit.set(STREAM_KEY, [&self.last_sequence.to_be_bytes(), stream, &self.stream_name].concat());
     }
 }
 
@@ -212,7 +268,11 @@ mod tests {
 
     fn observe(backlog: &mut Backlog, number: usize, state: State) {
         let id = (state != State::Absent).then(|| number.to_string().parse().unwrap());
-        backlog.observe(number as u32, id, Observation { state, at_ms: 0, protocol: None, reason: None });
+        backlog.observe(
+            number as u32,
+            id,
+            Observation { state, at_ms: 0, protocol: None, reason: None, is_move: false },
+        );
     }
 
     #[test]
@@ -227,6 +287,28 @@ mod tests {
         }
         assert_eq!((backlog.device_count(), backlog.merged), (UNMERGED_DEVICES_MAX + 1, 10));
         assert!(backlog.waiting.contains_key(&(announced as u32)), "an announced device gets its last event");
+    }
+
+    #[test]
+    fn enrolment_of_a_moved_device_survives_a_crash() {
+        let mut backlog = Backlog::default();
+        let mut commit = Commit::default();
+        observe(&mut backlog, 7, State::Offline);
+        backlog.keep_enrolment(7, &mut commit);
+
+        let mut backlog = Backlog::default();
+        for change in commit.changes {
+            backlog.recover(&change.key, &change.value.unwrap()).unwrap();
+        }
+        let left =
+            Observation { state: State::Absent, at_ms: 0, protocol: None, reason: None, is_move: true };
+        backlog.observe(7, None, left);
+        let mut events = Vec::new();
+        let put = |_, event: Event, _, _: &mut Commit| {
+            Ok::<(), ()>(events.push((event.to.state, event.is_silent())))
+        };
+        backlog.publish(9, 0, &mut Commit::default(), put).unwrap();
+        assert_eq!(events, [(State::Offline, false), (State::Absent, true)]);
     }
 
     proptest! {

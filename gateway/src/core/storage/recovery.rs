@@ -37,6 +37,7 @@ use crate::core::handle::Generation;
 use crate::core::operator::incidents::Incidents;
 use crate::core::operator::kept::KeptChanges;
 use crate::core::presence::Presence;
+use crate::core::sharding::Sharding;
 use crate::core::watch;
 use crate::core::wiring::CoreContext;
 use crate::system;
@@ -69,6 +70,7 @@ pub(crate) struct StateMachines {
     pub(crate) area: Area,
     pub(crate) outbox: Outbox,
     pub(crate) identity: Identity,
+    pub(crate) sharding: Option<Sharding>,
 }
 
 /// A store and the state rebuilt from it. Nothing may be served before `first_position` is durable

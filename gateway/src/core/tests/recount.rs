@@ -50,7 +50,10 @@ impl Core {
         let mut recount = Recount { limited_bytes: self.area.total_usage().bytes, ..Recount::default() };
         recount.differences.extend(self.area.recount().err().map(|error| error.to_string()));
         let mut counted = Totals::default();
-        for record in disk.messages.iter().chain(disk.prepared.iter().flat_map(|unit| &unit.messages)) {
+        // The depth of an outbox leaves out its uncommitted entries.
+        let prepared =
+            disk.prepared.iter().flat_map(|unit| &unit.messages).filter(|record| !is_outbox(record.owner));
+        for record in disk.messages.iter().chain(prepared) {
             let bytes = u64::from(record.envelope_length + record.body_length);
             if is_outbox(record.owner) {
                 recount.records += 1;

@@ -82,7 +82,13 @@ async fn check_headers(State(sessions): State<Arc<Sessions>>, request: Request, 
         tracing::info!(?origin, "refused: the origin is not in [http] origins");
         return Problem::new(StatusCode::FORBIDDEN, "the origin is not in [http] origins").into_response();
     }
-    ([(header::CACHE_CONTROL, "no-store")], next.run(request).await).into_response()
+    let response = next.run(request).await;
+    // The proxy chooses a member only for a new connection.
+    let may_be_misdirected =
+        [StatusCode::SERVICE_UNAVAILABLE, StatusCode::MISDIRECTED_REQUEST].contains(&response.status());
+    let close = (may_be_misdirected && !sessions.server.sharding_proxies.is_empty())
+        .then_some([(header::CONNECTION, "close")]);
+    ([(header::CACHE_CONTROL, "no-store")], close, response).into_response()
 }
 
 /// Returns whether a request is for MQTT over WebSocket. Libraries and brokers differ in their default paths.

@@ -14,8 +14,8 @@ use tokio::sync::Mutex;
 use super::dry_run::RouteContext;
 use super::health::HealthMonitor;
 use super::messages;
-use super::{backup_target, blocking};
-use crate::admin::{AdminService, BackupError, Operators, last_backup};
+use super::{backup_target, blocking, gather, members};
+use crate::admin::{AdminService, BackupError, Operators, RelayedRequest, last_backup};
 use crate::audit::{Actor, Audit};
 use crate::clock;
 use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
@@ -30,6 +30,7 @@ use crate::service::node::NodeState;
 use crate::service::objects::execute;
 use crate::service::reload::Reloader;
 use crate::service::startup;
+use crate::sharding::Shard;
 use crate::source::Sources;
 use crate::supervisor::Supervisor;
 
@@ -40,6 +41,8 @@ pub(crate) struct Backend {
     pub(in crate::service) serving: Arc<AtomicBool>,
     /// Set if the store is mirrored.
     pub(in crate::service) node: Option<Arc<NodeState>>,
+    /// Set if the gateway is sharded.
+    pub(in crate::service) shard: Option<Arc<Shard>>,
     pub(in crate::service) listeners: Listeners,
     pub(in crate::service) open_listeners: Arc<OpenListeners>,
     pub(in crate::service) device_connections: Arc<ConnectionCount>,
@@ -122,6 +125,7 @@ impl AdminService for Backend {
         }));
         report.add_problems(ProblemKind::Source, blocked_sources);
         blocking::add_to_status(self, &mut report);
+        members::add_to_status(self, &mut report).await?;
         let core = self.core.query(Core::health).await?;
         let incoming = self.mq_server.incoming.report();
         let listening = self.open_listeners.report();
@@ -141,6 +145,22 @@ impl AdminService for Backend {
 
     async fn groups(&self) -> Result<Vec<GroupReport>, Problem> {
         super::groups::reports(&self.core).await
+    }
+
+    fn gathers(&self, target: &str, is_post: bool) -> bool {
+        self.hub().is_ok() && gather::concerns_members(target, is_post)
+    }
+
+    async fn gather(
+        self: Arc<Self>,
+        request: RelayedRequest,
+        body: bytes::Bytes,
+    ) -> Result<Option<serde_json::Value>, Problem> {
+        gather::answer(self, request, body).await
+    }
+
+    fn slot_table(&self) -> Option<String> {
+        self.hub().ok().map(|hub| members::slot_table(&hub.topology()))
     }
 
     fn serve_mq(&self, stream: Stream, peer: SocketAddr) {

@@ -74,7 +74,7 @@ pub(super) async fn predict_cancel(core: &CoreHandle, message_id: &str) -> Resul
     Ok(describe_cancellation(&report, true))
 }
 
-fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<String> {
+pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<String> {
     let DeliveryReport { message_id, copies, state, .. } = report;
     let DeliveryCounts { waiting, in_doubt, delivered, cancelled, dead_lettered, moved, .. } = report.counts;
     let is_running = ["copying", "cancelling"].contains(&&**state);

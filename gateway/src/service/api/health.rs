@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use mqsc::{Name, Pattern};
 
+use crate::core::sharding::Queue;
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, Certificates, DESCRIPTORS};
 use crate::schema::{
@@ -199,7 +200,8 @@ impl HealthMonitor {
                 ));
             }
         }
-        for (name, waiting) in outboxes.iter().filter(|(_, waiting)| *waiting > 0) {
+        for (name, waiting) in outboxes.iter().filter(|(name, waiting)| *waiting > 0 && !Queue::is_name(name))
+        {
             if !self.sources.find_by_name(Some(name)).any(|control| control.kind() == SourceKind::Outbox) {
                 report.undrained_messages += waiting;
                 status.problems.push(format!(

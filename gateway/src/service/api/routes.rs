@@ -63,6 +63,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
         test_route,
     );
     groups::routes(api);
+    super::members::routes(api);
     deliveries::routes(api);
 
     api.get("/park", "park", "List parked messages by device", parked);

@@ -84,7 +84,7 @@ pub(crate) async fn submit(
 
 async fn to_put(backend: &Backend, request: SendRequest) -> Result<TransactionalPut, Problem> {
     let SendRequest { to, queue, data_base64, properties, priority, expiry_s, .. } = request;
-    let recipient = parse_recipient(&backend.core, "to", &to).await?;
+    let recipient = parse_recipient(backend, "to", &to).await?;
     let queue = parse_queue("queue", &queue)?;
     let message = test_message(&RouteRequest { data_base64, properties, ..RouteRequest::default() }, queue)?;
     if message.payload.len() > SEND_DATA_MIB_MAX << 20 {

@@ -8,8 +8,11 @@ use mqe_exits::{ExitMessage, ExitResponse, Origin, Tap};
 use qmgr::TransactionalPut;
 use store::{BodyFile, SharedBody};
 
+use super::backend::Backend;
 use super::exit_calls::{Detail, describe_call};
+use super::gather;
 use crate::clock;
+use crate::core::sharding::ShardingError;
 use crate::core::{
     CoreHandle, Delivery, MessageKey, QueueEntry, Stopped, Submission, SubmitError, Submitted, Transfer,
 };
@@ -50,8 +53,14 @@ impl Submitter {
         let msg_id = put.md.msg_id;
         let is_this_message =
             move |message: &ExitMessage| message.xqh().is_ok_and(|xqh| xqh.msg_desc.msg_id == msg_id);
-        let message =
-            SourceMessage { key: MessageKey::new(0), message: self.wrap(put), file, shared_body, expiry_ms };
+        let message = SourceMessage {
+            key: MessageKey::new(0),
+            message: self.wrap(put),
+            file,
+            shared_body,
+            expiry_ms,
+            routed: None,
+        };
         let deadline = clock::instant() + RETRY_TIME_MAX;
         loop {
             // The chain's outcome does not say which exit discarded a message.
@@ -117,20 +126,25 @@ fn describe_discard(tap: &mut Tap) -> String {
 
 /// Parses the device id or group address in a field of a request.
 pub(super) async fn parse_recipient(
-    core: &CoreHandle,
+    backend: &Backend,
     field: &'static str,
     text: &str,
 ) -> Result<DeviceName, Problem> {
     let invalid = move |detail: String| Problem::invalid(field, detail);
-    if text.starts_with('/') {
+    let (name, found) = if text.starts_with('/') {
         let address = group_or_class_address(text)
             .map_err(|error| invalid(format!("invalid group {text:?}: {error}")))?;
-        let found = core.query(move |core| core.find_group(&address).map(|group| group.address)).await?;
-        return found.map_err(|problem| invalid(problem.detail));
+        (address, backend.core.query(move |core| core.find_group(&address).map(|group| group.address)).await?)
+    } else {
+        let id =
+            DeviceId::new(text).map_err(|error| invalid(format!("invalid device name {text:?}: {error}")))?;
+        (id.name(), backend.core.query(move |core| core.recipient(id.as_str())).await?)
+    };
+    match (found, backend.hub()) {
+        (Err(problem), Ok(hub)) if problem.status == 404 && gather::may_exist(hub, name).await => Ok(name),
+        (_, Err(error @ ShardingError::NotTheHub)) => Err(error.into()),
+        (found, _) => found.map_err(|problem| invalid(problem.detail)),
     }
-    let id =
-        DeviceId::new(text).map_err(|error| invalid(format!("invalid device name {text:?}: {error}")))?;
-    core.query(move |core| core.recipient(id.as_str())).await?.map_err(|problem| invalid(problem.detail))
 }
 
 pub(super) fn parse_queue(field: &str, text: &str) -> Result<QName, Problem> {

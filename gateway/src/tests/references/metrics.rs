@@ -22,6 +22,7 @@ const SECTIONS: &[[&str; 3]] = &[
         "class group deliver copies",
         "A copy is one member's share of a group message.",
     ],
+    ["Sharding", "member", "Only a hub has these."],
     ["Sources", "source undrained", "`kind` is `local`, `remote` or `outbox`."],
     [
         "Queues and channels",

@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use mq_wire::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::context::{chance, random_duration};
+use super::context::{chance, pick, random_duration};
 use super::feature::Feature;
 use super::history::Event;
 use super::net::Stream;
@@ -187,7 +187,13 @@ impl Link {
         // The roaming device tries both gateways until one admits it.
         let may_have_moved =
             device.run.scenario.has(Feature::Moves) && device.index == scenario::ROAMING_DEVICE;
-        let host = if may_have_moved && chance(50) { "east" } else { "gateway" };
+        let host = match device.run.scenario.has(Feature::Sharding) {
+            // The proxy may be out of date.
+            true if !device.run.faults_have_stopped() && chance(15) => pick(&scenario::SHARDS).0,
+            true => device.run.owner_of(device.index),
+            false if may_have_moved && chance(50) => "east",
+            false => "gateway",
+        };
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, Stream::connect(host, port)).await??;
         Ok(Self {
             stream,

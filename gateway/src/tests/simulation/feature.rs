@@ -24,7 +24,7 @@ features! {
         Priorities Expiry Reports Properties Groups LargeMessages ClassMessages GroupMessages DeviceLimit GatewayLimit
         BlockedReplyQueue BlockedDeadLetterQueue ByteRate SlowLink Native Mqtt Http TwoProtocols PoisonMessages
         ExitRetries ExitSplits ExitPerCopy Reloads Presence Replacements Cancellations OperatorActions Crashes BrokenLinks
-        Templates OperatorSends LetterRetries Backlog InvalidMessages Moves Blockers SetAside;
+        Templates OperatorSends LetterRetries Backlog InvalidMessages Moves Blockers SetAside Sharding Resizing;
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo FirmwareClass
         NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases
@@ -66,6 +66,9 @@ impl Coverage {
             // A slow device could not fetch the backlog's large messages within a run.
             &[Backlog, ByteRate],
             &[Backlog, SlowLink],
+            // A sharded gateway has no peers.
+            &[Moves, Sharding],
+            &[Moves, Resizing],
         ];
         let pairs = Feature::MAIN.iter().flat_map(|a| Feature::MAIN.iter().map(move |b| (*a, *b)));
         pairs

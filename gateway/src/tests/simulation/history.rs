@@ -102,6 +102,8 @@ pub(super) enum Event {
     Remedy(String),
     /// The operator asked to move the roaming device to the other gateway.
     MoveRequested,
+    /// The hub assigned some slots to another member.
+    SlotsMoved,
     /// The totals of a service matched a recount of its disk.
     Recounted,
     /// The gateway acknowledged the addition of the members to the group.

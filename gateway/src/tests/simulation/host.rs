@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use super::disk::Disk;
 use super::exits;
+use super::feature::Feature;
 use super::net::Listener;
 use super::operator::Operator;
 use super::run::Run;
-use super::scenario::service_config;
+use super::scenario::{SHARDS, service_config};
 use crate::core::DurabilityNotifier;
 use crate::net;
 use crate::service::{Invocation, Service, Sockets, start_core_with_store, undelivered_rule};
@@ -22,7 +23,9 @@ pub(super) const MQ_PORT: u16 = 1414;
 pub(super) const NATIVE_PORT: u16 = 7414;
 pub(super) const MQTT_PORT: u16 = 1883;
 pub(super) const HTTP_PORT: u16 = 8080;
+pub(super) const SHARDING_PORT: u16 = 7415;
 
+const CONFIG_FILE: &str = "service.toml";
 const QUEUES: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\nDEFINE QLOCAL(EVENTS)\n\
     DEFINE QLOCAL(REPORTS)\nDEFINE QLOCAL(SALES)\nDEFINE QLOCAL(SENDER.UNITS)\nDEFINE QLOCAL(READER.UNITS)\n\
     DEFINE QLOCAL(GATE2) USAGE(XMITQ)\nDEFINE QLOCAL(CLOSED) PUT(DISABLED)\n";
@@ -33,7 +36,7 @@ pub(super) struct Host {
     pub(super) run: Arc<Run>,
     pub(super) disk: Arc<Disk>,
     folder: PathBuf,
-    /// The address of the other gateway, if there is one.
+    /// The address of the other gateway or of the hub, if there is one.
     peer: Option<IpAddr>,
 }
 
@@ -48,7 +51,7 @@ impl Host {
         std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).unwrap();
         run.history().watch(name, Arc::clone(&disk));
         let host = Self { name, run: Arc::clone(run), disk, folder, peer };
-        host.write_config(Some(0));
+        host.write_config_of(name, Some(0));
         host
     }
 
@@ -59,22 +62,46 @@ impl Host {
 
     /// Returns the name of the gateway to which this one can move a device.
     pub(super) fn peer_name(&self) -> Option<&'static str> {
-        self.peer.map(|_| if self.is_gateway() { "GATE2" } else { "GATE1" })
+        self.peer
+            .filter(|_| self.run.scenario.has(Feature::Moves))
+            .map(|_| if self.is_gateway() { "GATE2" } else { "GATE1" })
     }
 
-    /// Writes the configuration file with one of the scenario's sets of limits, or with none.
+    /// Returns whether this is the hub or a member of a sharded gateway.
+    pub(super) fn is_shard(&self) -> bool {
+        self.run.scenario.has(Feature::Sharding) && self.name != "hq"
+    }
+
+    /// Writes the configuration file with one of the scenario's sets of limits, or with none. All members get the same.
     pub(super) fn write_config(&self, limits: Option<usize>) {
-        let mut text = match self.name {
-            "gateway" => self.run.scenario.gateway_config(&self.folder, limits),
-            "east" => self.run.scenario.peer_config(&self.folder),
-            _ => service_config("HQ", &self.folder) + "[gateway]\nname = 'GATEHQ'\nlocal = false\n",
+        let hosts = if self.is_shard() { self.run.scenario.gateway_hosts() } else { vec![self.name] };
+        hosts.into_iter().for_each(|host| self.write_config_of(host, limits));
+    }
+
+    fn write_config_of(&self, host: &str, limits: Option<usize>) {
+        let folder = self.folder.with_file_name(host);
+        let mut text = match host {
+            "east" => self.run.scenario.peer_config(&folder),
+            "hq" => service_config("HQ", &folder) + "[gateway]\nname = 'GATEHQ'\nlocal = false\n",
+            _ => self.run.scenario.gateway_config(host != "gateway", &folder, limits),
         };
+        if let Some(hub) = self.peer.filter(|_| self.is_shard()) {
+            let member = SHARDS[1..].iter().find(|(other, _)| *other == host).map_or("", |(_, name)| name);
+            let queue_max = if self.run.scenario.has(Feature::GatewayLimit) { 5 } else { 1_000 };
+            writeln!(
+                text,
+                "[sharding]\nlisten = '127.0.0.1:{SHARDING_PORT}'\nsecret_file = 'peer.secret'\nmember = '{member}'\n\
+                 hub = '{hub}:{SHARDING_PORT}'\nqueue_messages_max = {queue_max}\nput_wait = {}",
+                self.run.scenario.has(Feature::PutWait)
+            )
+            .unwrap();
+        }
         if let Some((name, address)) = self.peer_name().zip(self.peer) {
             let peer =
                 format!("name = '{name}'\naddress = '{address}:{NATIVE_PORT}'\nsecret_file = 'peer.secret'");
             writeln!(text, "[[peer]]\n{peer}").unwrap();
         }
-        std::fs::write(self.config_file(), text).unwrap();
+        std::fs::write(folder.join(CONFIG_FILE), text).unwrap();
     }
 
     /// Runs until the host crashes. A service may exit only if its disk fails or is full during a start.
@@ -86,7 +113,7 @@ impl Host {
     }
 
     fn config_file(&self) -> PathBuf {
-        self.folder.join("service.toml")
+        self.folder.join(CONFIG_FILE)
     }
 
     async fn run_service(&self) -> turmoil::Result {
@@ -125,6 +152,7 @@ impl Host {
             biased;
             outcome = core => Err(outcome?.err().map_or_else(|| "the core stopped".into(), Into::into)),
             failure = tasks.failure() => Err(failure.into()),
+            never = operator.follow_slots() => match never {},
             never = operator.run() => match never {},
         }
     }

@@ -2,6 +2,7 @@
 //! unblocks the queues that it blocked, and fixes the problems that `status`, `devices list` and `park list`
 //! show. Everything else must recover automatically.
 
+mod members;
 mod remedies;
 
 use std::convert::Infallible;
@@ -49,9 +50,10 @@ pub(super) struct Operator<'a> {
 impl Operator<'_> {
     pub(super) async fn run(&self) -> Infallible {
         let run = &self.host.run;
+        self.add_first_members().await;
         while self.host.is_gateway() && run.awaits_group() {
             let devices = GROUP_MEMBERS.skip(1).map(device_name).collect();
-            match self.admin.operate(Operation::AddToGroup { group: "north".to_owned(), devices }).await {
+            match self.perform(Operation::AddToGroup { group: "north".to_owned(), devices }).await {
                 Ok(_) => run.record_global(Event::GroupFilled),
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             }
@@ -66,7 +68,10 @@ impl Operator<'_> {
                 self.set_aside_at_random().await;
             }
             if self.host.is_gateway() {
+                self.resize_at_random().await;
                 self.act_at_random().await;
+            } else if self.host.is_shard() && chance(30) {
+                self.control_sources(SourceAct::Start).await;
             }
             tokio::time::sleep(random_duration(ACTION_INTERVAL_MS_MAX)).await;
         }
@@ -220,7 +225,10 @@ impl Operator<'_> {
             operations: (0..=REMOVED_DEVICE).map(device_name).map(operation).collect(),
             dry_run: false,
         };
-        let outcome = batch::perform(&self.admin, &Actor::with_name("token", "operator"), request).await;
+        let outcome = match self.gather("/operate/batch", &request).await {
+            Some(outcome) => outcome,
+            None => batch::perform(&self.admin, &Actor::with_name("token", "operator"), request).await,
+        };
         self.host.run.record_global(Event::Note(format!("{outcome:?}")));
     }
 
@@ -332,7 +340,7 @@ impl Operator<'_> {
     /// Returns whether the operation succeeded.
     async fn operate(&self, operation: Operation) -> bool {
         self.host.run.record_global(Event::Note(format!("{}: {operation:?}", self.host.name)));
-        let outcome = self.admin.operate(operation).await;
+        let outcome = self.perform(operation).await;
         if let Err(error) = &outcome {
             self.host.run.record_global(Event::Note(format!("the operation failed: {error}")));
         }

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+
+use mqe::slots::Slot;
 
 use super::history::{Event, History};
 use super::model::Counters;
-use super::scenario::{Scenario, device_name};
+use super::scenario::{Scenario, device_name, shard_host};
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
+use crate::core::sharding::Topology;
 use crate::core::tests::recount::Recount;
 use crate::schema::{CopyReport, HealthReport, StatusReport};
 
@@ -21,6 +24,8 @@ pub(super) struct Run {
     pub(super) status: Mutex<BTreeMap<&'static str, Status>>,
     /// The services' counters when the run settled.
     pub(super) counters: Mutex<Counters>,
+    /// The topology that the hub has published last, which the devices' proxy follows.
+    pub(super) topology: Mutex<Arc<Topology>>,
     is_settled: AtomicBool,
 }
 
@@ -50,6 +55,7 @@ impl Run {
             history: Mutex::default(),
             status: Mutex::default(),
             counters: Mutex::default(),
+            topology: Mutex::default(),
             is_settled: AtomicBool::new(false),
         }
     }
@@ -60,6 +66,21 @@ impl Run {
 
     pub(super) fn now(&self) -> Duration {
         self.history().now
+    }
+
+    pub(super) fn is_member(&self, host: &str) -> bool {
+        self.topology
+            .lock()
+            .unwrap()
+            .members
+            .iter()
+            .any(|member| shard_host(&member.name.to_string()) == host)
+    }
+
+    /// Returns the host that owns a device's slot.
+    pub(super) fn owner_of(&self, device: usize) -> &'static str {
+        let owner = self.topology.lock().unwrap().owner(Slot::of(&device_name(device).parse().unwrap()));
+        owner.map_or("gateway", |owner| shard_host(&owner.to_string()))
     }
 
     pub(super) fn faults_have_stopped(&self) -> bool {

@@ -33,6 +33,14 @@ pub(super) const EXIT_TIME_LIMIT_MS: u64 = 400;
 pub(super) const OUTBOX_BYTES_MAX: usize = 16_000;
 pub(super) const AGE_SECONDS_MAX: u64 = 8;
 
+/// The host and name of the hub and of each member.
+pub(super) const SHARDS: [(&str, &str); 3] = [("gateway", "GATE1"), ("member1", "M1"), ("member2", "M2")];
+
+/// Returns the host of the hub or member with this name.
+pub(super) fn shard_host(name: &str) -> &'static str {
+    SHARDS.iter().find(|(_, other)| *other == name).unwrap().0
+}
+
 pub(super) fn device_name(device: usize) -> String {
     format!("{}{device}", if device < MEMBERS { "SHOP" } else { "DEV" })
 }
@@ -107,6 +115,8 @@ pub(super) struct Scenario {
     pub(super) segment_bytes: u64,
     /// The gateway's configuration without its limits.
     settings: String,
+    /// The section that only the hub of a sharded gateway has.
+    source_settings: String,
     /// The sections that both gateways have.
     exit_settings: String,
     /// The initial limits, and a second set. Reloads switch between the two.
@@ -129,7 +139,7 @@ impl Scenario {
         scenario.choose_features();
         scenario.choose_devices();
         scenario.segment_bytes = pick(&[64 << 10, 64 << 10, 256 << 10]);
-        scenario.settings = scenario.choose_settings();
+        scenario.choose_settings();
         let retry_limit =
             if scenario.has(RetryLimit) { format!("retries_max = {RETRIES_MAX}\n") } else { String::new() };
         scenario.exit_settings = format!(
@@ -163,8 +173,13 @@ impl Scenario {
         (messages.unwrap_or(u64::MAX), bytes.unwrap_or(u64::MAX))
     }
 
-    /// Returns the gateway's configuration with the first or second set of limits, or with none.
-    pub(super) fn gateway_config(&self, folder: &Path, limits: Option<usize>) -> String {
+    /// Returns the hosts of the gateway, which are several if it is sharded.
+    pub(super) fn gateway_hosts(&self) -> Vec<&'static str> {
+        SHARDS[..if self.has(Sharding) { SHARDS.len() } else { 1 }].iter().map(|(host, _)| *host).collect()
+    }
+
+    /// Returns the configuration of the gateway, or of one of its members, with the first or second set of limits, or with none.
+    pub(super) fn gateway_config(&self, is_member: bool, folder: &Path, limits: Option<usize>) -> String {
         let none = Limits::default();
         let limits = limits.map_or(&none, |index| &self.limits[index]);
         let Limits { class, park, .. } = limits;
@@ -175,12 +190,13 @@ impl Scenario {
         }
         let events_queue = if self.has(Presence) { "EVENTS" } else { "" };
         format!(
-            "{}{}{}{}listed = {listed:?}\nevents_queue = '{events_queue}'\nevents_http_idle_seconds = 3\n\
+            "{}{}{}{}{}listed = {listed:?}\nevents_queue = '{events_queue}'\nevents_http_idle_seconds = 3\n\
              [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
              [[class]]\nname = 'crowd'\npattern = 'CROWD*'\nmessages_max = 1000\nbytes_max = 100000000\n\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
             service_config("QM1", folder),
             self.settings,
+            if is_member { "" } else { &self.source_settings },
             self.exit_settings,
             self.devices_section(limits),
         )
@@ -278,9 +294,13 @@ impl Scenario {
         self.features.extend(rare.into_iter().filter(|_| chance(percent / 2)));
         self.features.extend([Reports, Crashes, BrokenLinks, FailingDisk].into_iter().filter(|_| chance(75)));
         self.features.extend(self.has(Templates).then_some(Properties));
+        let is_sharded =
+            !self.has(Moves) && (chance(25) || std::env::var_os("MQE_SIMULATION_SHARDED").is_some());
+        self.features.extend(is_sharded.then_some(Sharding));
+        self.features.extend((is_sharded && chance(80)).then_some(Resizing));
         let is_fast = !self.has(ByteRate) && !self.has(SlowLink);
         let dependent = [
-            (PutWait, self.has(RemoteSource)),
+            (PutWait, self.has(RemoteSource) || self.has(Sharding)),
             (Backlog, is_fast),
             (RetryLimit, self.has(ExitRetries)),
             (BodyFiles, self.has(LargeMessages) && is_fast),
@@ -335,7 +355,7 @@ impl Scenario {
         }
     }
 
-    fn choose_settings(&self) -> String {
+    fn choose_settings(&mut self) {
         let batch = pick(&[1, 3, 10, 50]);
         let rule = match () {
             () if self.has(FleetRule) => "'fleet'".to_owned(),
@@ -359,20 +379,18 @@ impl Scenario {
             text.push_str("[limits]\nincoming_bytes_max = 1048576\nupload_stall_seconds_max = 5\n");
         }
         if self.has(RemoteSource) {
-            writeln!(
-                text,
+            self.source_settings = format!(
                 "[[source]]\nname = 'hq'\nconnect = 'DEV.ADMIN.SVRCONN/TCP/hq(1414)'\nwait_seconds = 2\n\
                  batch_messages_max = {batch}\npipelined_gets = {}\nasynchronous_puts = {}\nput_wait = {}\n\
-                 outbox_messages_max = {}\noutbox_bytes_max = {}",
+                 outbox_messages_max = {}\noutbox_bytes_max = {}\n",
                 chance(50),
                 chance(50),
-                self.has(PutWait),
+                self.has(PutWait) && !self.has(Sharding),
                 pick(&[3, 1_000, 1_000]),
                 if self.has(InvalidMessages) { OUTBOX_BYTES_MAX } else { 256 << 20 },
-            )
-            .unwrap();
+            );
         }
-        text
+        self.settings = text;
     }
 
     fn choose_limits(&mut self) -> Limits {

@@ -20,6 +20,7 @@ use super::net::Kernel;
 use super::resources::{find_excess, find_remainder};
 use super::run::{Run, Status, crowd_copies};
 use super::scenario::ROAMING_DEVICE;
+use crate::schema::MembersReport;
 
 /// The start of a run, as a time since the Unix epoch.
 pub(super) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
@@ -52,7 +53,7 @@ pub(super) struct World<'a> {
     run: Arc<Run>,
     /// The kernels of all hosts: the services, the applications and the sites.
     kernels: Vec<Rc<Kernel>>,
-    /// The gateway, followed by the second gateway and the remote queue manager if the run has them.
+    /// The gateway, followed by its members, the second gateway and the remote queue manager if the run has them.
     services: Vec<Arc<Host>>,
     applications: Vec<Rc<Application>>,
     /// The outages in progress, with their end times.
@@ -71,18 +72,22 @@ impl World<'_> {
             .max_message_latency(LATENCY_MAX)
             .tcp_capacity(4096)
             .build();
-        let mut names = vec!["gateway"];
+        let mut names = run.scenario.gateway_hosts();
         names.extend(run.scenario.has(Moves).then_some("east"));
         names.extend(run.scenario.has(RemoteSource).then_some("hq"));
         let peer = |name| match name {
             "gateway" if run.scenario.has(Moves) => Some(sim.lookup("east")),
             "east" => Some(sim.lookup("gateway")),
-            _ => None,
+            _ => run.scenario.has(Sharding).then(|| sim.lookup("gateway")),
         };
         let services: Vec<_> =
             names.iter().map(|name| Arc::new(Host::new(name, run, folder, peer(name)))).collect();
         let sender = Application::new(run, run.scenario.source_host());
-        let readers: Vec<_> = names.iter().map(|name| Application::new(run, name)).collect();
+        let readers: Vec<_> = names
+            .iter()
+            .filter(|name| !name.starts_with("member"))
+            .map(|name| Application::new(run, name))
+            .collect();
         let mut world = Self {
             sim,
             run: Arc::clone(run),
@@ -245,6 +250,13 @@ impl World<'_> {
         if self.run.scenario.has(Moves) && chance(30) {
             return (1, pick(&[0, 0, applications + 1 + ROAMING_DEVICE % SITES]));
         }
+        if self.run.scenario.has(Sharding) && chance(50) {
+            let member = pick(&[1, 2]);
+            return (
+                member,
+                pick(&[0, 0, 0, 3 - member, applications + 1 + random_below(SITES as u64) as usize]),
+            );
+        }
         match random_below(6) {
             0..=1 if source != 0 => (source, 0),
             0..=2 => (source, applications),
@@ -330,7 +342,9 @@ impl World<'_> {
         let (all, now) = (self.run.status.lock().unwrap(), self.sim.elapsed());
         self.services.iter().find_map(|service| {
             let status = all.get(service.name).filter(|status| status.at + Duration::from_secs(2) >= now);
-            let backlog = status.map_or_else(|| Some("there is no status".to_owned()), backlog);
+            let is_idle_member = service.is_shard() && !self.run.is_member(service.name);
+            let backlog = status
+                .map_or_else(|| Some("there is no status".to_owned()), |it| backlog(it, is_idle_member));
             backlog.map(|backlog| format!("{}: {backlog}", service.name))
         })
     }
@@ -354,12 +368,22 @@ impl World<'_> {
     }
 }
 
-fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
+fn backlog(Status { report, health, .. }: &Status, is_idle_member: bool) -> Option<String> {
     let area = &report.area;
     let is_permanent =
         |name: &str| name.ends_with(".UNITS") || name.ends_with(".EVENT") || name == "MQE.SYNCQ";
     let queue = report.queues.iter().find(|queue| queue.depth > 0 && !is_permanent(&queue.name));
-    let source = report.sources.iter().find(|source| source.waiting > 0 || source.state != "RUNNING");
+    let mut sources = report.sources.iter().filter(|source| !(is_idle_member && source.name == "hub"));
+    let source = sources.find(|source| source.waiting > 0 || source.state != "RUNNING");
+    let is_busy = |members: &&MembersReport| {
+        let queued: u64 = members
+            .members
+            .iter()
+            .map(|it| it.queued_at_hub + it.queued_at_member + u64::from(!it.responds))
+            .sum();
+        let is_draining = members.members[1..].iter().any(|member| member.is_draining);
+        queued + members.slots_to_move + members.answers_pending > 0 || members.step.is_some() || is_draining
+    };
     match () {
         () if area.messages + area.parked + area.owed > crowd_copies(report) => Some(format!(
             "{} messages for devices, {} parked, {} pending reports",
@@ -371,6 +395,7 @@ fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
         () if area.states.get("moving").is_some_and(|count| *count > 0) => {
             Some("a device is moving".to_owned())
         }
+        () if let Some(members) = report.members.as_ref().filter(is_busy) => Some(format!("{members:?}")),
         () if health.presence.devices_waiting > 0 => Some(format!("{:?}", health.presence)),
         () => queue.map(|queue| format!("{queue:?}")).or_else(|| source.map(|source| format!("{source:?}"))),
     }

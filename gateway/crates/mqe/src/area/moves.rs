@@ -263,19 +263,37 @@ impl Moves {
         Ok(())
     }
 
-    /// Resumes the moves after a restart. Any local message may be part of a batch whose response was lost.
+    /// Resumes the moves after a restart.
     pub(crate) fn finish_recovery(&mut self, now: Now, registry: &Registry, messages: &Messages) {
         for number in Vec::from_iter(self.states.keys().copied()) {
-            let has_work = self.reschedule(now, &registry[number], messages);
-            let is_peer = self.settings.peers.contains_key(&self.states[&number].peer);
-            let state = self.state_mut(number);
-            if is_peer {
-                state.progress.has_unacked_batch = has_work;
-            } else if state.role.can_send_to_peer() {
-                // The operator has given the peer up, so nothing may wait for its response.
-                state.progress.stall_reason = Some(MoveError::UnknownPeer(state.peer).to_string());
-            }
+            self.resume(now, &registry[number], messages);
         }
+    }
+
+    /// Applies a change of the peers to the moves with those that were added or removed.
+    pub(crate) fn set_settings(
+        &mut self,
+        now: Now,
+        settings: Arc<AreaSettings>,
+        registry: &Registry,
+        messages: &Messages,
+    ) {
+        let old = std::mem::replace(&mut self.settings, settings);
+        let has_changed = |peer| old.peers.contains_key(peer) != self.settings.peers.contains_key(peer);
+        let changed = self.states.iter().filter(|(_, state)| has_changed(&state.peer));
+        for number in Vec::from_iter(changed.map(|(number, _)| *number)) {
+            self.resume(now, &registry[number], messages);
+        }
+    }
+
+    /// Returns whether a device has ever moved here or away.
+    pub(crate) fn has_history(&self, number: DeviceNumber) -> bool {
+        self.states.contains_key(&number)
+    }
+
+    /// Returns whether any device is moving or has moved away.
+    pub(crate) fn has_unfinished(&self) -> bool {
+        self.states.values().any(|state| state.role != Role::Home)
     }
 
     /// Removes the move state of a device that `commit` deletes, keeping only the ids of its completed moves.
@@ -326,6 +344,17 @@ impl Moves {
         if aliases.is_empty() {
             self.aliases.remove(&number);
         }
+    }
+
+    /// Schedules a move about whose link nothing is known. Any local message may be part of a batch whose response was lost.
+    fn resume(&mut self, now: Now, device: &Recipient, messages: &Messages) {
+        let has_work = self.reschedule(now, device, messages);
+        let is_peer = self.settings.peers.contains_key(&self.states[&device.number].peer);
+        let state = self.state_mut(device.number);
+        // If the operator has given the peer up, nothing may wait for its response.
+        state.progress.has_unacked_batch = has_work && is_peer;
+        let is_stalled = !is_peer && state.role.can_send_to_peer();
+        state.progress.stall_reason = is_stalled.then(|| MoveError::UnknownPeer(state.peer).to_string());
     }
 
     /// Returns the state of a device that is known to have one.

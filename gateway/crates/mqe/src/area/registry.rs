@@ -6,6 +6,7 @@ mod enrolment;
 mod identity;
 mod last_seen;
 mod login;
+mod ownership;
 mod passwords;
 mod presence;
 mod recipient;
@@ -28,6 +29,8 @@ use last_seen::LastSeen;
 pub(crate) use login::Authentication;
 pub use login::LoginClientInfo;
 use login::LoginPeriod;
+use ownership::Ownership;
+pub use ownership::SlotRules;
 pub(crate) use passwords::Password;
 use presence::PresenceChanges;
 pub use presence::{DevicePresence, DisconnectReason};
@@ -41,6 +44,7 @@ pub(crate) struct Registry {
     directory: Directory,
     next_number: DeviceNumber,
     census: Census,
+    ownership: Ownership,
     login_period: LoginPeriod,
     /// Previous tokens, each valid until its device first uses the new one.
     previous_tokens: BTreeMap<DeviceNumber, TokenDigest>,
@@ -114,6 +118,7 @@ impl Registry {
             directory: Directory::default(),
             next_number: DeviceNumber(1),
             census: Census::default(),
+            ownership: Ownership::default(),
             login_period: LoginPeriod::new(now),
             previous_tokens: BTreeMap::new(),
             passwords: BTreeMap::new(),

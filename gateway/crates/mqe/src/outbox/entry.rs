@@ -32,10 +32,12 @@ pub struct OutboxEntry {
 
 const CONTEXT: &str = "an entry of the outbox";
 const VERSION: u8 = 1;
+/// The first byte of an entry that has a note. The note's length and content follow, and then the entry.
+const NOTE_TAG: u8 = b'N';
 
 impl OutboxEntry {
     /// Encodes everything except the payload.
-    pub(super) fn envelope(&self) -> Bytes {
+    pub(super) fn envelope(&self, note: &[u8]) -> Bytes {
         let message = self.message.envelope();
         let (kind, reason) = match self.kind {
             EntryKind::Put => (0, 0),
@@ -45,6 +47,11 @@ impl OutboxEntry {
         let device = self.device.as_ref().map_or(&b""[..], |device| device.trimmed());
         let q_mgr = self.q_mgr.0.trimmed();
         let mut out = BytesMut::with_capacity(8 + device.len() + q_mgr.len() + message.len());
+        if !note.is_empty() {
+            out.put_u8(NOTE_TAG);
+            out.put_u32(note.len() as u32);
+            out.put_slice(note);
+        }
         out.put_u8(VERSION);
         out.put_u8(kind);
         out.put_i32(reason);
@@ -56,10 +63,21 @@ impl OutboxEntry {
         out.freeze()
     }
 
+    /// Splits the envelope of a record into the entry's note, which may be empty, and the rest.
+    #[doc(hidden)]
+    pub fn split_note(envelope: &[u8]) -> (&[u8], &[u8]) {
+        let split = || {
+            let mut rest = envelope.strip_prefix(&[NOTE_TAG])?;
+            let length = rest.try_get_u32().ok()?;
+            rest.split_at_checked(length as usize)
+        };
+        split().unwrap_or((&[], envelope))
+    }
+
     /// Decodes an entry from its store record.
     pub fn from_record(envelope: &[u8], body: Bytes) -> Result<Self, DecodeError> {
         let error = |kind| DecodeError { what: CONTEXT, offset: 0, kind };
-        let mut rest = envelope;
+        let (_, mut rest) = Self::split_note(envelope);
         let truncated = |_| error(DecodeErrorKind::Missing);
         let version = rest.try_get_u8().map_err(truncated)?;
         if version != VERSION {

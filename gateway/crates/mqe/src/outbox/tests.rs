@@ -305,7 +305,7 @@ fn entries_and_state_round_trip() {
     let mut sent = entry(1, "data");
     sent.kind = EntryKind::DeadLetter(Reason::Q_FULL);
     sent.q_mgr = QMgrName::new("OTHER").unwrap();
-    let envelope = sent.envelope();
+    let envelope = sent.envelope(&[]);
     assert_eq!(OutboxEntry::from_record(&envelope, sent.message.payload.clone()), Ok(sent));
     for length in 0..envelope.len() {
         assert!(OutboxEntry::from_record(&envelope[..length], Bytes::new()).is_err(), "{length}");

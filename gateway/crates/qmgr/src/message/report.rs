@@ -85,7 +85,15 @@ impl ReportKind {
         md.report.contains(self.options()[0]) && !(is_confirmation && is_wrapped)
     }
 
-    fn feedback(self) -> Feedback {
+    /// Returns whether the report carries any of the message's data.
+    #[doc(hidden)]
+    pub fn has_data(self, md: &Mqmd) -> bool {
+        md.report.contains(self.options()[1])
+    }
+
+    /// Returns the report's feedback code.
+    #[doc(hidden)]
+    pub fn feedback(self) -> Feedback {
         match self {
             Self::Arrival => Feedback::COA,
             Self::Delivery => Feedback::COD,

@@ -163,7 +163,7 @@ impl Core {
     }
 
     /// Parks a message under the gateway's own name, like a source's message that matches no device.
-    fn park_under_gateway_name(
+    pub(in crate::core) fn park_under_gateway_name(
         &mut self,
         message: DeviceMessage,
         detail: &str,

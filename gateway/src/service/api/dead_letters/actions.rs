@@ -118,7 +118,7 @@ impl<'a> Batch<'a> {
             through: through.map(|text| text.parse().map_err(|_| invalid("through"))).transpose()?,
             to_queue: to_queue.map(|text| parse_queue("to_queue", &text)).transpose()?,
             to_device: match to_device {
-                Some(text) => Some(parse_recipient(&backend.core, "to_device", &text).await?),
+                Some(text) => Some(parse_recipient(backend, "to_device", &text).await?),
                 None => None,
             },
         })

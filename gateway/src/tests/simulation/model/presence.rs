@@ -3,14 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::{Model, Violation};
+use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 
 impl Model<'_> {
     pub(super) fn check_presence(&mut self) {
-        let (mut last_events, mut last_sequence) = (BTreeMap::new(), 0);
+        let mut last_events = BTreeMap::new();
+        let mut last_sequences = BTreeMap::new();
         for entry in self.history {
             let Event::Presence { device, event, sequence } = &entry.event else { continue };
             let previous = last_events.insert(device, event.as_str()).unwrap_or("removed");
+            // Each member numbers its own events.
+            let stream = self.scenario.has(Feature::Sharding).then_some(device);
+            let last_sequence = last_sequences.insert(stream, *sequence).unwrap_or(0);
             let can_follow = matches!(
                 (previous, event.as_str()),
                 ("removed", "enrolled")
@@ -23,7 +28,6 @@ impl Model<'_> {
                 );
                 return self.violations.push(Violation { messages: Vec::new(), text });
             }
-            last_sequence = *sequence;
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::tests::simulation::device::destination_queue;
 use crate::tests::simulation::exits::REPAIRED_AT;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::run::{Status, crowd_copies};
-use crate::tests::simulation::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
+use crate::tests::simulation::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name, shard_host};
 use crate::tests::simulation::workload::{ExitAction, Message};
 use crate::tests::simulation::world::EPOCH;
 
@@ -71,7 +71,7 @@ impl Operator<'_> {
                 && blocking.device.is_some()
                 && !blocking.destination.starts_with("EVENTS") =>
             {
-                let letter = run.history().message_in(self.host.name, blocking.id.parse().unwrap());
+                let letter = self.message_in_outbox(blocking);
                 if let Some(number) = letter {
                     run.record(number, Event::LetterSetAside);
                 }
@@ -88,9 +88,7 @@ impl Operator<'_> {
         let run = &self.host.run;
         let is_named = |message: &&Message| match (blocking.blocks, message.sender()) {
             (Blocked::Source, _) => MsgId(id(b'M', message.number)).to_string() == blocking.id,
-            (Blocked::Outbox, Some(_)) => {
-                run.history().message_in(self.host.name, blocking.id.parse().unwrap()) == Some(message.number)
-            }
+            (Blocked::Outbox, Some(_)) => self.message_in_outbox(blocking) == Some(message.number),
             (Blocked::Device, Some(device)) => {
                 let fingerprint =
                     put_fingerprint(destination_queue(message).parse().unwrap(), &message.data());
@@ -99,6 +97,15 @@ impl Operator<'_> {
             (_, None) => false,
         };
         run.scenario.messages.iter().find(is_named).map(|message| message.number)
+    }
+
+    /// Returns the number of the message in an entry of an outbox, or of a member's queue.
+    fn message_in_outbox(&self, blocking: &BlockingMessage) -> Option<usize> {
+        let (host, id) = blocking
+            .id
+            .split_once(':')
+            .map_or((self.host.name, &*blocking.id), |(member, id)| (shard_host(member), id));
+        self.host.run.history().message_in(host, id.parse().unwrap())
     }
 
     fn record_stalls(&self, blocking: &[BlockingMessage]) {
@@ -197,7 +204,9 @@ impl Operator<'_> {
     async fn restore_devices(&self) {
         let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
         let unknown = device_name(UNKNOWN_DEVICE);
-        if self.host.is_gateway() && !devices.items.iter().any(|device| device.name == unknown) {
+        if self.host.run.owner_of(UNKNOWN_DEVICE) == self.host.name
+            && !devices.items.iter().any(|device| device.name == unknown)
+        {
             self.operate(Operation::AddDevice { device: unknown }).await;
         }
         for device in devices.items.into_iter().filter(|device| device.moving.is_none()) {

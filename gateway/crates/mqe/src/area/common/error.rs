@@ -138,6 +138,22 @@ pub enum EnqueueError {
     #[doc(hidden)]
     #[error(transparent)]
     Tracking(TrackingError),
+    /// The hub's queue for a member is full.
+    #[doc(hidden)]
+    #[error(
+        "the queue for member {0} is full ([sharding] queue_messages_max, queue_bytes_max); see `members list`"
+    )]
+    MemberQueueFull(QMgrName),
+    /// The message has reached a member of a sharded gateway, or a hub whose store has changed.
+    #[doc(hidden)]
+    #[error(
+        "only a hub routes messages, and after a restore it waits for `members accept`; see `members list`"
+    )]
+    NotRouting,
+    /// An earlier message with the same MsgId is being cancelled while slots move.
+    #[doc(hidden)]
+    #[error("the members have yet to answer a cancellation of this MsgId; see `members list`")]
+    BehindCancellation,
 }
 
 impl EnqueueError {
@@ -155,7 +171,10 @@ impl EnqueueError {
                 Reason::Q_SPACE_NOT_AVAILABLE
             }
             Self::NoRoom { .. } => Reason::STORAGE_MEDIUM_FULL,
-            Self::NotInMemory { .. } => Reason::STORAGE_NOT_AVAILABLE,
+            Self::NotInMemory { .. }
+            | Self::MemberQueueFull(_)
+            | Self::NotRouting
+            | Self::BehindCancellation => Reason::STORAGE_NOT_AVAILABLE,
             Self::TooBig { .. } | Self::NeverFits { .. } => Reason::MSG_TOO_BIG_FOR_Q,
         }
     }
@@ -163,10 +182,8 @@ impl EnqueueError {
     /// Returns whether the condition can clear without intervention. In that case the gateway pauses
     /// accepting all new messages (store.md#a-full-or-failing-disk).
     pub fn is_temporary(&self) -> bool {
-        matches!(
-            self,
-            Self::AllFull { .. } | Self::TooMany { .. } | Self::NoRoom { .. } | Self::NotInMemory { .. }
-        )
+        matches!(self, Self::AllFull { .. } | Self::TooMany { .. } | Self::NoRoom { .. })
+            || self.reason() == Reason::STORAGE_NOT_AVAILABLE
     }
 }
 
@@ -276,7 +293,7 @@ pub enum OnboardError {
     },
     /// The device's messages are being forwarded to another gateway.
     #[error(
-        "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded, or if it is lost for good, after removing its [[peer]] section and restarting"
+        "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded, or if it is lost for good, after removing its [[peer]] section and reloading"
     )]
     Forwarding {
         /// The device.
@@ -368,7 +385,7 @@ pub enum AdoptError {
     Retiring(DeviceName),
     /// The other gateway is still a peer, so both gateways could end up serving the device.
     #[error(
-        "gateway {peer} may already serve device {device}; if that gateway is lost for good, remove its [[peer]] section, restart, and try again"
+        "gateway {peer} may already serve device {device}; if that gateway is lost for good, remove its [[peer]] section, reload, and try again"
     )]
     StillAPeer {
         /// The device.

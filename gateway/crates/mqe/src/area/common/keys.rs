@@ -28,10 +28,12 @@
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
 //! | `dZ` number serial | correlation data of one of the device's requests, or a tagged entry with its Response Topic or the further subscriptions |
 //! | `dY` number session | will: a PUT frame without its length prefix, with the delay as its request id |
-//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key; the priority, while it is being copied |
+//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key; while it is being copied, the priority and any scope |
 //! | `dJ` id position | up to 16 of its copies: the first message id, then each copy's device number, length, and state with flags |
-//! | `dj` MsgId | request for a summary or, with the control message's MsgId appended, a cancellation: last record covered, envelope to reply to |
+//! | `dj` MsgId | request for a summary or, with the control message's MsgId appended, a cancellation: the first record that a summary covers or the last that a cancellation does, envelope to reply to |
 //! | `di` | records and cancellations of a prepared unit, whose commit removes the key |
+//! | `ds` | empty; present in the store of a member of a sharded gateway, so that older programs refuse it |
+//! | `dn` number | a device that has left with its slot: the time, and its name |
 //! | `dE` | accumulated counters of removed and unknown devices |
 //! | `dI` | identities of the store, each with the first start that used it |
 //! | `dN` | the next device number |
@@ -72,6 +74,8 @@ pub(crate) const WILL: &[u8] = b"dY";
 pub(crate) const DELIVERY: &[u8] = b"dJ";
 pub(crate) const REQUEST: &[u8] = b"dj";
 pub(crate) const STAGED: &[u8] = b"di";
+pub(crate) const SHARDED: &[u8] = b"ds";
+pub(crate) const FORMER_NAME: &[u8] = b"dn";
 pub(crate) const ORPHAN_COUNTERS: &[u8] = b"dE";
 pub(crate) const IDENTITIES: &[u8] = b"dI";
 pub(crate) const NEXT_NUMBER: &[u8] = b"dN";
@@ -154,6 +158,10 @@ pub(crate) fn parked(number: DeviceNumber, id: Id) -> Vec<u8> {
 
 pub(crate) fn id(number: DeviceNumber) -> Vec<u8> {
     [ID, &number.to_be_bytes()].concat()
+}
+
+pub(crate) fn former_name(number: DeviceNumber) -> Vec<u8> {
+    [FORMER_NAME, &number.to_be_bytes()].concat()
 }
 
 pub(crate) fn decode_id(value: &[u8]) -> Option<DeviceId> {

@@ -139,6 +139,7 @@ impl Groups {
                 && !self.early.is_served(original, number)
                 && let Some(member) = registry.get(number)
                 && self.owes_copy(registry, group, original, member)
+                && step.messages.tracking().is_in_scope(original, &member.name)
             {
                 let before = step.batch.bytes();
                 let served = if self.early.reserve_bytes < RESERVE_BYTES_MAX {
@@ -173,7 +174,10 @@ impl Groups {
             let member = &registry[DeviceNumber(member)];
             if self.early.forget_served(original, member.number..=member.number, step.tx) {
                 progress.copies += 1;
-            } else if member.number < progress.first_excluded && !member.is_retiring() {
+            } else if member.number < progress.first_excluded
+                && !member.is_retiring()
+                && step.messages.tracking().is_in_scope(original, &name)
+            {
                 step.serve(member, false)?;
                 progress.copies += 1;
             }
@@ -205,7 +209,9 @@ impl Groups {
                 }
                 let has_copies =
                     self.early.forget_served(original, DeviceNumber::ALL, tx) || progress.copies > 0;
-                return messages.end_copying(progress.group, original, has_copies && group_exists, tx);
+                // The hub decides whether a group is empty, and its last member here may have moved.
+                let is_done = (has_copies && group_exists) || messages.tracking().has_scope(original);
+                return messages.end_copying(progress.group, original, is_done, tx);
             }
         }
         progress.save(original, tx);

@@ -24,6 +24,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Outstanding(Vec<(u8, Id)>);
 
 impl Outstanding {
+    pub(crate) fn first(&self) -> Option<Id> {
+        self.0.first().map(|(_, id)| *id)
+    }
+
     /// Returns a group message that must reach the device before this one.
     pub(crate) fn before(&self, entry: &Entry, messages: &Messages) -> Option<Id> {
         let mut earlier =
@@ -117,6 +121,7 @@ impl Groups {
         let is_skipped = |id| {
             self.early.is_served(id, device.number)
                 || !self.keeps_order(id, messages)
+                || !messages.tracking().is_in_scope(id, &device.name)
                 || messages.obsolete_outcome(device, id).is_some()
         };
         let begun = self.copying.iter().filter(|(id, progress)| {

@@ -18,6 +18,7 @@ use crate::area::common::{DeviceNumber, EnqueueError, NonPersistent, Notices};
 use crate::area::registry::{Recipient, Registry};
 use crate::frame::HEAD_BYTES;
 use crate::message::ENVELOPE_BYTES_MAX;
+use crate::slots::SlotSet;
 use crate::{DeviceMessage, DeviceName, Now, Uid, digest};
 
 /// The size of a MESSAGE frame without its envelope and payload.
@@ -60,6 +61,12 @@ impl Plan<'_> {
     /// Makes a group's copy a dead letter, if there is a reason.
     pub(crate) fn refused_with(self, refusal: Option<Reason>) -> Self {
         Self { refusal, ..self }
+    }
+
+    /// Limits a message to a group to the members in these slots. Only its copies can then expire.
+    pub(crate) fn with_scope(mut self, scope: SlotSet) -> Self {
+        self.record.iter_mut().for_each(|record| record.set_scope(scope));
+        Self { expiry_ms: 0, ..self }
     }
 
     /// Returns whether the message is counted as accepted and expired, instead of being stored. An expired copy is stored

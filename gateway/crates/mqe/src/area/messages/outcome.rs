@@ -31,6 +31,8 @@ pub(crate) enum Outcome {
     Returned,
     /// It was parked, and is put to its destination again.
     PutAgain,
+    /// It was parked, and goes to the new owner of its slot.
+    Rerouted,
     /// The device's new gateway has it.
     Moved,
     /// It was not persistent at a restart.
@@ -52,7 +54,7 @@ impl Outcome {
             Self::Purged | Self::Replaced | Self::Cancelled => Counter::Purged,
             Self::Forced(_) => Counter::Forced,
             Self::Returned | Self::PutAgain => Counter::Returned,
-            Self::Moved => Counter::Moved,
+            Self::Moved | Self::Rerouted => Counter::Moved,
             Self::Lost => Counter::LostNonPersistent,
             Self::Copying | Self::RolledBack => return None,
         })
@@ -65,7 +67,7 @@ impl Outcome {
             Self::Expired if requests_report => Some(PendingReport::Expired),
             // The entry does not show whether the message requests an exception report.
             Self::Displaced => Some(PendingReport::Displaced),
-            Self::PutAgain => Some(PendingReport::Again),
+            Self::PutAgain | Self::Rerouted => Some(PendingReport::Again),
             Self::Copying => Some(PendingReport::Copies),
             Self::Rejected(_) => None,
             _ => self.dead_letter_reason().map(PendingReport::DeadLetter),

@@ -152,6 +152,10 @@ impl PendingReports {
         self.all.get(&id).map(|entry| entry.report)
     }
 
+    pub(crate) fn has_any(&self, report: PendingReport) -> bool {
+        self.all.values().any(|entry| entry.report == report)
+    }
+
     pub(crate) fn contains(&self, id: Id) -> bool {
         self.all.contains_key(&id)
     }

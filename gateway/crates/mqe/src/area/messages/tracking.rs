@@ -3,6 +3,7 @@
 
 mod credit;
 mod intake;
+mod moved;
 mod options;
 mod record;
 mod records;
@@ -59,6 +60,8 @@ pub(crate) struct Tracking {
     /// No new message is tracked until the rules are set.
     rules: Option<TrackingRules>,
     is_suspended: bool,
+    /// Whether this is a member of a sharded gateway, whose summaries are parts of a whole.
+    is_sharded: bool,
     records: Records,
     requests: Requests,
     retention: Retention,

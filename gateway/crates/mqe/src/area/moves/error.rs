@@ -32,6 +32,8 @@ pub(crate) enum RequestError {
     NotInProgress,
     #[error("that is its own name")]
     SameAsGatewayName,
+    #[error("the device's slot is not moving to this member")]
+    NotIncoming,
     #[error("a device of that name has connected there; remove that device, or abandon the move")]
     NameInUse,
     #[error("another move of the device is in progress there")]

@@ -31,6 +31,9 @@ pub(crate) enum Demand {
 impl Moves {
     /// Returns whether a connection is a peer's newest. It then fences the older ones.
     pub(crate) fn admits_link(&mut self, from: QMgrName, link: ConnId) -> bool {
+        if !self.settings.peers.contains_key(&from) {
+            return false;
+        }
         let newest = self.links.entry(from).or_insert(link);
         *newest = link.max(*newest);
         *newest == link
@@ -104,7 +107,16 @@ impl Moves {
     }
 
     /// Checks what can refuse a BEGIN before its device exists here.
-    pub(crate) fn check_begin(&self, now: Now, device: DeviceName, id: MoveId) -> Result<(), RequestError> {
+    pub(crate) fn check_begin(
+        &self,
+        now: Now,
+        device: DeviceName,
+        id: MoveId,
+        registry: &Registry,
+    ) -> Result<(), RequestError> {
+        if registry.slot_rules().is_some_and(|rules| !rules.incoming.covers(&device)) {
+            return Err(RequestError::NotIncoming);
+        }
         if device.queue_manager() == self.settings.gateway {
             return Err(RequestError::SameAsGatewayName);
         }

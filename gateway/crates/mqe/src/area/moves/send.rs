@@ -11,7 +11,7 @@ use super::error::FreezeError;
 use crate::area::common::DeviceNumber;
 use crate::area::groups::Groups;
 use crate::area::messages::{Mailbox, Messages};
-use crate::area::registry::{Recipient, Registry, Role};
+use crate::area::registry::{Access, Recipient, Registry, Role};
 use crate::peer::{DeliveryState, Request, Response};
 use crate::{Now, StoreIdentity, Uid};
 
@@ -100,6 +100,10 @@ impl Moves {
             (Role::Abandoning, _) => return Some(Request::Abandon(state.id)),
             (Role::Regaining, _) => return Some(Request::Abandon(state.id.previous())),
             (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(state.id)),
+            // Only copies of earlier group messages can arrive while a slot moves.
+            (Role::Frozen, Some(_)) if messages.is_sharded() => {
+                (&state.transferred, Some(Id::from_u64(u64::MAX)))
+            }
             (Role::Frozen, Some(newest)) => (&state.transferred, Some(newest)),
             (Role::Returning, Some(_)) => (&state.incoming, None),
             (Role::Away, _) if flush.is_some() => (&state.transferred, flush.map(|flush| flush.last_id)),
@@ -134,6 +138,13 @@ impl Moves {
         if entries.is_empty() {
             if flush.is_some() {
                 return Some(self.state_mut(number).progress.flush.as_mut()?.next_request());
+            }
+            if messages.is_sharded()
+                && let Some(original) = groups.outstanding(device, registry, messages).first()
+            {
+                groups.request_copy(original, number, now.instant);
+                self.schedule(number, Some(now.instant + COPY_RETRY));
+                return None;
             }
             return (state.role != Role::Away).then_some(Request::End(state.id, None));
         }
@@ -251,6 +262,7 @@ impl Moves {
         registry: &Registry,
         messages: &Messages,
     ) {
+        let is_peer = self.settings.peers.contains_key(&peer);
         let states =
             self.states.iter().filter(|(_, state)| state.peer == peer && state.role.can_send_to_peer());
         for number in Vec::from_iter(states.map(|(number, _)| *number)) {
@@ -259,7 +271,10 @@ impl Moves {
             progress.last_batch = None;
             progress.newest_id_at_begin = None;
             progress.flush.iter_mut().for_each(|flush| flush.is_sent = false);
-            progress.stall_reason = if has_work { stall_reason.map(str::to_owned) } else { None };
+            // The link to a removed peer closes after its removal has given the reason.
+            if is_peer {
+                progress.stall_reason = stall_reason.filter(|_| has_work).map(str::to_owned);
+            }
         }
     }
 
@@ -277,11 +292,13 @@ impl Moves {
 pub(crate) fn prepare_freeze(device: &Recipient, messages: &mut Messages) -> Result<(), FreezeError> {
     let number = device.number;
     let is_offloaded = messages.offloaded().contains(number);
+    // A slot cannot wait until its device connects.
+    let may_drain_elsewhere = messages.is_sharded() && device.access_state().access == Access::Draining;
     messages.pin(number, is_offloaded);
     if is_offloaded {
         messages.request_load(number);
         Err(FreezeError::Loading)
-    } else if device.is_retiring() {
+    } else if device.is_retiring() && !may_drain_elsewhere {
         Err(FreezeError::Retiring)
     } else if messages.mailbox(number).purging_count() > 0 {
         Err(FreezeError::Purging)

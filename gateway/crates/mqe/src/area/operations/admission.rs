@@ -8,6 +8,8 @@ use crate::area::Area;
 use crate::area::common::{AreaEffect, DeviceNumber, EnqueueError};
 use crate::area::messages::{Counter, Plan, Route, TotalLimits, Transaction, Usage};
 use crate::area::registry::{EnrolError, Kind, Recipient};
+use crate::peer::MovedRecord;
+use crate::slots::SlotSet;
 use crate::{DeviceMessage, DeviceName, Now, Uid};
 
 /// The result of accepting a message.
@@ -49,6 +51,10 @@ impl Admission<'_> {
     /// Returns whether the message is a dead letter that was cancelled or replaced, and will not be delivered.
     pub fn is_withdrawn(&self) -> bool {
         self.plan.is_outdated()
+    }
+
+    pub(super) fn with_scope(self, scope: SlotSet) -> Self {
+        Self { plan: self.plan.with_scope(scope), ..self }
     }
 }
 
@@ -253,6 +259,26 @@ impl Area {
         self.messages.seal(now, &self.registry, unit, &mut tx);
         self.messages.commit(tx, batch);
         self.on_commit(now, unit, batch, out);
+    }
+
+    /// Plans a message that another member has accepted, so that only the disk space can refuse it.
+    pub(super) fn plan_accepted<'a>(
+        &self,
+        now: Now,
+        (name, intake): (DeviceName, Intake),
+        message: &'a DeviceMessage,
+        route: Route,
+        record: Option<&MovedRecord>,
+    ) -> Result<Admission<'a>, EnqueueError> {
+        if self.messages.is_low_on_disk() {
+            return Err(EnqueueError::NoRoom { device: name });
+        }
+        let found = self.registry.find(&name);
+        let new = self.propose_recipient(now, name, found, intake)?;
+        let to = new.as_ref().or(found).ok_or(EnqueueError::UnknownDevice { device: name })?;
+        let mut plan = self.messages.plan_unchecked(now, (&self.registry, to), message, route);
+        self.messages.continue_record(now, &mut plan, record);
+        Ok(Admission { number: to.number, new, plan })
     }
 
     fn offer(

@@ -124,6 +124,12 @@ impl Area {
         self.messages.next_summary()
     }
 
+    /// Describes the records that a summary covers.
+    #[doc(hidden)]
+    pub fn summarized(&self, summary: &DueSummary) -> Result<DeliveryView, TrackingError> {
+        self.messages.tracking().delivery_from(summary.msg_id, summary.first)
+    }
+
     /// Completes a request in the unit that puts its summary.
     #[doc(hidden)]
     pub fn summary_sent(&mut self, summary: &DueSummary, commit: &mut Commit) {

@@ -63,23 +63,7 @@ impl Area {
             let messages = self.messages.offloaded().summary(number).messages as usize;
             return Err(OnboardError::HasMessages { device: *device, messages });
         }
-        let mut tx = Transaction::default();
-        for conn in self.sessions.remove_device(number, &mut tx) {
-            let text = format!("device {device} was removed");
-            refuse_after_durable(
-                Some(batch.position()),
-                conn,
-                RequestId(0),
-                ErrorCode::UNKNOWN_DEVICE,
-                text,
-                out,
-            );
-        }
-        self.moves.remove_device(number, device, &mut tx);
-        self.groups.remove_device(&self.registry, number, &mut tx);
-        self.messages.remove_recipient(number, &mut tx);
-        self.registry.remove(number, &mut tx);
-        self.messages.commit(tx, batch);
+        self.delete_device(number, Transaction::default(), batch, out);
         self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");
         Ok(())
     }
@@ -199,6 +183,33 @@ impl Area {
             self.messages.unpark(&recipient, &mut tx);
         }
         self.registry.create(recipient, &mut tx);
+        self.messages.commit(tx, batch);
+    }
+
+    /// Deletes a device that has no messages, together with the changes in `tx`.
+    pub(super) fn delete_device(
+        &mut self,
+        number: DeviceNumber,
+        mut tx: Transaction,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) {
+        let device = self.registry[number].name;
+        for conn in self.sessions.remove_device(number, &mut tx) {
+            let text = format!("device {device} was removed");
+            refuse_after_durable(
+                Some(batch.position()),
+                conn,
+                RequestId(0),
+                ErrorCode::UNKNOWN_DEVICE,
+                text,
+                out,
+            );
+        }
+        self.moves.remove_device(number, &device, &mut tx);
+        self.groups.remove_device(&self.registry, number, &mut tx);
+        self.messages.remove_recipient(number, &mut tx);
+        self.registry.remove(number, &mut tx);
         self.messages.commit(tx, batch);
     }
 

@@ -106,7 +106,9 @@ impl Area {
     /// Returns up to `max` members that the next steps of a message will serve, unless the group changes first.
     #[doc(hidden)]
     pub fn next_recipients(&self, id: Id, address: &DeviceName, max: usize) -> Vec<DeviceName> {
-        self.groups.next_recipients(&self.registry, id, address, max)
+        let mut names = self.groups.next_recipients(&self.registry, id, address, max);
+        names.retain(|name| self.messages.tracking().is_in_scope(id, name));
+        names
     }
 
     /// Like [`Self::fan_out`], but lets `prepare` decide about each copy and change its properties.

@@ -28,6 +28,9 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> bool {
+        if self.refuse_if_elsewhere((conn, request), hello, out) {
+            return false;
+        }
         let known = self.registry.device_number(&hello.device);
         let state = known.map(|number| self.registry.device(number).state).unwrap_or_default();
         let needs = Some(self.messages.last_change());

@@ -9,7 +9,7 @@ use crate::area::messages::{Route, Transaction};
 use crate::area::moves::{Demand, RequestError};
 use crate::area::registry::{Role, export_has_password};
 use crate::area::sessions::{ImportedSession, PutHistory};
-use crate::peer::{DeliveryState, Handover, Request, Response};
+use crate::peer::{DeliveryState, Handover, MovedRecords, Request, Response};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now};
 
 impl Area {
@@ -23,13 +23,26 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Option<Vec<Response>> {
+        self.peer_requests_with_records(now, (from, link), (requests, &MovedRecords::new()), batch, out)
+    }
+
+    /// Like [`Self::peer_requests`], with the delivery records of the messages.
+    #[doc(hidden)]
+    pub fn peer_requests_with_records(
+        &mut self,
+        now: Now,
+        (from, link): (QMgrName, ConnId),
+        (requests, records): (Vec<(DeviceName, Request)>, &MovedRecords),
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) -> Option<Vec<Response>> {
         if !self.moves.admits_link(from, link) {
             return None;
         }
         self.set_time(now);
         let gateway = self.settings.gateway;
         let answers = requests.into_iter().map(|(device, request)| {
-            let answer = self.peer_request(now, from, device, request, batch, out);
+            let answer = self.peer_request(now, from, device, (request, records), batch, out);
             answer.unwrap_or_else(|reason| Response::Refused(format!("{gateway} refuses: {reason}")))
         });
         Some(answers.collect())
@@ -40,13 +53,13 @@ impl Area {
         now: Now,
         from: QMgrName,
         device: DeviceName,
-        request: Request,
+        (request, records): (Request, &MovedRecords),
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<Response, RequestError> {
         let demand = self.moves.on_request(now, from, (device, request), &self.registry, &self.messages)?;
         if let Demand::Begin(id) = demand {
-            self.moves.check_begin(now, device, id)?;
+            self.moves.check_begin(now, device, id, &self.registry)?;
             if self.known_device(&device).is_err() {
                 self.add_device(device, batch)?;
             }
@@ -61,7 +74,7 @@ impl Area {
                 Ok(Response::Begun)
             }
             Demand::Store(batch_number, messages) => {
-                self.accept_batch(now, number?, (from, batch_number), &messages, batch, out)
+                self.accept_batch(now, number?, (from, batch_number), (&messages, records), batch, out)
             }
             Demand::End(handover) => {
                 let number = number?;
@@ -90,7 +103,7 @@ impl Area {
         now: Now,
         number: DeviceNumber,
         (from, batch_number): (QMgrName, u64),
-        received: &[(DeliveryState, DeviceMessage)],
+        (received, records): (&[(DeliveryState, DeviceMessage)], &MovedRecords),
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<Response, RequestError> {
@@ -98,7 +111,12 @@ impl Area {
         let route = self.moves.route_from(from, number);
         let name = self.registry[number].name;
         let checked = self.messages.check_message(name, first).and_then(|envelope| {
-            self.messages.plan(now, (&self.registry, &self.registry[number]), (first, envelope), route, None)
+            let to = (&self.registry, &self.registry[number]);
+            // The devices of a slot would be locked out while it waited for the limits.
+            if self.messages.is_sharded() {
+                return Ok(self.messages.plan_unchecked(now, to, first, route));
+            }
+            self.messages.plan(now, to, (first, envelope), route, None)
         });
         let checked = checked.inspect_err(|error| self.record_refusal(now, &name, error, batch));
         let mut checked = Some(checked.map_err(RequestError::Undelivered)?);
@@ -114,6 +132,7 @@ impl Area {
                 .unwrap_or_else(|| self.messages.plan_unchecked(now, (&self.registry, to), message, route));
             // Use the sender's expiry, which includes any age limit applied there.
             plan.expiry_ms = delivery.expiry_ms;
+            self.messages.continue_record(now, &mut plan, records.get(&delivery.uid));
             let entry = self.messages.admit(now, (to, plan), unit, &mut tx, batch, &mut self.notices);
             stored.extend(entry.map(|entry| (entry.id, delivery)));
         }

@@ -17,7 +17,7 @@ use crate::area::messages::{Outcome, Transaction};
 use crate::area::moves::{BatchBudget, Consequence, FreezeError, MoveView, prepare_freeze};
 use crate::area::registry::{Access, AccessState, Role};
 use crate::frame::ErrorCode;
-use crate::peer::{Handover, Request, Response};
+use crate::peer::{Handover, MovedRecord, Request, Response};
 use crate::{DeviceName, Now, SessionId, Uid};
 
 impl Area {
@@ -155,6 +155,12 @@ impl Area {
         requests
     }
 
+    /// Returns what the next gateway needs for the delivery record of a stored message, if it has one.
+    #[doc(hidden)]
+    pub fn moved_record(&self, id: Id) -> Option<MovedRecord> {
+        self.messages.tracking().moved_record(id)
+    }
+
     /// Handles a peer's response to one request of the last batch.
     pub fn peer_answered(
         &mut self,
@@ -171,7 +177,10 @@ impl Area {
             None => return,
             Some(Consequence::Continue) => {}
             Some(Consequence::Acknowledged(uids)) => self.finish_transferred(number, &uids, batch),
-            Some(Consequence::Departed) => self.complete_departure(now, number, peer, batch),
+            Some(Consequence::Departed) => {
+                self.complete_departure(now, number, peer, batch);
+                return self.forget_departed(now, number, batch);
+            }
             Some(Consequence::NewRole(role)) => {
                 self.set_role(now, number, role, Transaction::for_device(number), batch);
             }

@@ -1,11 +1,13 @@
 //! Creates the area from the store's recovered state, by passing each key to the part that owns it, and changes its settings.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mq_wire::QMgrName;
 use store::{Batch, Id, OwnerId, Recovered};
 
 use super::devices::RemovalCheck;
+use super::sharding::SlotSweep;
 use crate::area::Area;
 use crate::area::common::{AreaSettings, Classes, DeviceNumber, FleetRules, Notices, RecoverError, keys};
 use crate::area::groups::Groups;
@@ -35,6 +37,7 @@ impl Area {
             sessions: Sessions::default(),
             notices: Notices::default(),
             removals: RemovalCheck { cursor: DeviceNumber::NONE, due: now.instant },
+            slot_sweep: SlotSweep::default(),
             settings,
         };
         let area_keys = || recovered.keyed.iter().filter(|(key, _)| key.first() == Some(&keys::AREA));
@@ -72,6 +75,15 @@ impl Area {
         }
     }
 
+    /// Replaces the gateways to which devices can move, each with the address at which devices reach it.
+    #[doc(hidden)]
+    pub fn set_peers(&mut self, now: Now, peers: BTreeMap<QMgrName, String>) {
+        if peers != self.settings.peers {
+            self.settings = Arc::new(AreaSettings { peers, ..AreaSettings::clone(&self.settings) });
+            self.moves.set_settings(now, self.settings.clone(), &self.registry, &self.messages);
+        }
+    }
+
     fn recover_key(&mut self, key: &[u8], value: &[u8], now: Now) -> Result<(), RecoverError> {
         let unreadable = |error| RecoverError::Value { key: key.to_vec(), error };
         let unknown = || RecoverError::Key { key: key.to_vec() };
@@ -80,6 +92,8 @@ impl Area {
         match prefix {
             keys::DEVICE => return self.registry.recover_recipient(name()?, value).map_err(unreadable),
             keys::NEXT_NUMBER => return self.registry.recover_next_number(value).ok_or_else(unknown),
+            keys::SHARDED => return Ok(()),
+            keys::FORMER_NAME => return self.registry.recover_former(key, value).ok_or_else(unknown),
             keys::LAST_SEEN => return self.registry.last_seen.recover(key, value).ok_or_else(unknown),
             keys::GROUP_MEMBERS => return self.groups.recover(key, value).ok_or_else(unknown),
             keys::COMPLETED_MOVES => return self.moves.recover_completed(name()?, value).map_err(unreadable),

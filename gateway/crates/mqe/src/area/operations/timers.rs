@@ -30,6 +30,7 @@ impl Area {
             self.groups.next_timeout(&self.messages),
             self.moves.next_check(now),
             self.next_removal_check(),
+            self.slot_sweep.due,
         ];
         times.into_iter().flatten().min()
     }
@@ -42,6 +43,7 @@ impl Area {
         self.messages.continue_purges(&self.registry, batch);
         self.messages.continue_displacing(&self.registry, batch);
         self.continue_removals(now, batch, out);
+        self.sweep_slots(now, batch, out);
         self.messages.continue_tracking(now, &self.registry, batch);
         self.groups.advance(&self.registry, &mut self.messages, batch);
         self.messages.remove_obsolete_marks(batch);

@@ -158,9 +158,10 @@ impl Area {
         self.registry.known(name).ok().map(|device| self.view(device))
     }
 
-    /// Returns the name of the device with this number.
+    /// Returns the name of the device with this number, also if it has recently left with its slot.
     pub fn name_of(&self, number: u32) -> Option<DeviceName> {
-        self.registry.get(DeviceNumber(number)).map(|device| device.name)
+        let number = DeviceNumber(number);
+        self.registry.get(number).map(|device| device.name).or_else(|| self.registry.former_name(number))
     }
 
     /// Returns the device for which this connection holds a current session.

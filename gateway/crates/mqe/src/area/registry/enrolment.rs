@@ -23,7 +23,11 @@ pub(crate) enum EnrolError {
 impl Registry {
     /// Returns whether an unknown device with this name may enrol automatically.
     pub(crate) fn may_enrol(&self, device: &DeviceName) -> bool {
-        matches_any(&self.settings.onboarding.patterns, device) && self.has_enrolment_slot(device)
+        self.matches_onboarding(device) && self.has_enrolment_slot(device)
+    }
+
+    pub(crate) fn matches_onboarding(&self, device: &DeviceName) -> bool {
+        matches_any(&self.settings.onboarding.patterns, device)
     }
 
     /// Returns whether an unknown device with this name may enrol with a key or certificate.
@@ -37,6 +41,7 @@ impl Registry {
         self.census.auto_enrolled < self.settings.onboarding.devices_max
             && device.queue_manager() != self.settings.gateway
             && !device.is_class()
+            && self.owns(device)
     }
 
     /// Proposes a device that is allowed to enrol, unless the disk space or the rate limit prevents it for now.

@@ -27,7 +27,7 @@ const DEPARTED_SEARCH_MAX: usize = 1_000;
 pub(crate) struct NewRecord {
     pub(super) record: Record,
     /// The envelope for its summary, or nothing.
-    reply: Bytes,
+    pub(super) reply: Bytes,
     /// Whether the message is a copy that was dead-lettered or moved away before. Not stored.
     pub(crate) is_returning: bool,
     /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
@@ -187,7 +187,11 @@ impl Tracking {
     ) -> impl Iterator<Item = (CopyRef, &Record)> {
         let older = self.records.departed(msg_id, DeviceNumber::NONE..=number).take(DEPARTED_SEARCH_MAX);
         let removed = older.filter(|(other, ..)| registry.get(*other).is_none());
-        self.records.departed(msg_id, number..=number).chain(removed).map(|(_, at, record)| (at, record))
+        let departed =
+            self.records.departed(msg_id, number..=number).chain(removed).map(|(_, at, record)| (at, record));
+        // A copy that has left with its slot is counted at its new member, even if that is this one again.
+        let has_moved = |at| self.records.copy(at).is_some_and(|(_, copy)| copy.state == CopyState::Moved);
+        departed.filter(move |(at, _)| !(self.is_sharded && has_moved(*at)))
     }
 }
 
@@ -356,16 +360,26 @@ impl Messages {
         commit: &mut Commit,
     ) -> Option<Id> {
         let NewRecord { mut record, reply, .. } = new;
-        if let Some((at, other)) = self.tracking.departed_copy(registry, to.number, &record) {
-            record.is_cancelled = other.is_cancelled;
+        let is_sharded = self.tracking.is_sharded;
+        let may_return = !is_sharded || (record.origin == Origin::Local && !record.is_copying);
+        if may_return && let Some((at, other)) = self.tracking.departed_copy(registry, to.number, &record) {
+            record.is_cancelled |= other.is_cancelled;
             self.tracking.records.update(at, |copy| copy.has_returned = true);
             if !record.is_copying {
+                if is_sharded {
+                    // The hub waits for a part, although it has no new copy.
+                    self.tracking.requests.add_summary(record.msg_id, id, reply, commit);
+                }
                 // A copy that returns continues its record, so that it keeps its age and any cancellation.
                 return Some(at.record);
             }
         }
+        if let Some(shared) = self.tracking.record_of_moved_copies(&record, !reply.is_empty()) {
+            return Some(shared);
+        }
         let is_original = record.is_copying;
-        self.tracking.requests.add_summary(record.msg_id, reply, commit);
+        let first = if is_sharded { id } else { FIRST_ID };
+        self.tracking.requests.add_summary(record.msg_id, first, reply, commit);
         self.tracking.records.insert(id, record);
         (!is_original).then_some(id)
     }

@@ -10,6 +10,7 @@ use store::Id;
 use crate::area::common::{DeviceNumber, keys};
 use crate::area::messages::counters::Counter;
 use crate::area::messages::order::UNKNOWN_PRIORITY;
+use crate::slots::SlotSet;
 use crate::{DeviceMessage, DeviceName};
 
 pub(super) const FIRST_ID: Id = Id::from_u64(0);
@@ -127,6 +128,8 @@ pub(super) struct Record {
     pub(super) is_cancelled: bool,
     /// The priority of a message to a group. Only the record's own key stores it.
     pub(super) priority: u8,
+    /// The slots whose devices get a copy, if not all do. Only the record's own key stores it.
+    pub(super) scope: Option<Box<SlotSet>>,
     pub(super) totals: Totals,
 }
 
@@ -158,6 +161,7 @@ impl Record {
             is_copying: address.is_class(),
             is_cancelled: false,
             priority: message.priority(),
+            scope: None,
             totals: Totals::default(),
         }
     }
@@ -209,6 +213,7 @@ impl Record {
             is_copying,
             is_cancelled,
             priority: UNKNOWN_PRIORITY,
+            scope: None,
             totals: Totals::default(),
         })
     }

@@ -9,6 +9,7 @@ use store::{Commit, Id};
 use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record, read_id};
 use super::replace::Slot;
 use crate::area::common::{DeviceNumber, keys};
+use crate::slots::SlotSet;
 
 /// The maximum number of copies under one key. Each outcome rewrites them all, and each key costs memory.
 const CHUNK_COPIES_MAX: usize = 16;
@@ -40,7 +41,9 @@ impl Records {
         let id = read_id(&mut key)?;
         if key.is_empty() {
             let record = Record::read(&mut value)?;
-            self.insert(id, Record { priority: value.first().copied().unwrap_or(record.priority), ..record });
+            let priority = value.first().copied().unwrap_or(record.priority);
+            let scope = value.get(1..).and_then(SlotSet::from_bytes).map(Box::new);
+            self.insert(id, Record { priority, scope, ..record });
             self.changed_records.clear();
             return Some(());
         }
@@ -172,6 +175,24 @@ impl Records {
         }
     }
 
+    /// Removes all other slots from the scopes of the messages that are being copied.
+    pub(super) fn limit_scopes(&mut self, slots: &SlotSet) {
+        let lost = SlotSet::ALL.without(slots);
+        if lost.is_empty() {
+            return;
+        }
+        for id in &self.copying {
+            let Some(record) = self.all.get_mut(id) else { continue };
+            let scope = record.scope.as_deref().unwrap_or(&SlotSet::ALL).without(&lost);
+            record.scope = Some(Box::new(scope));
+            self.changed_records.insert(*id);
+        }
+    }
+
+    pub(super) fn oldest(&self) -> Option<&Record> {
+        self.all.values().next().map(Box::as_ref)
+    }
+
     pub(super) fn take_retained_bytes(&mut self, id: Id) -> u64 {
         self.all.get_mut(&id).map_or(0, |record| std::mem::take(&mut record.totals.retained_bytes))
     }
@@ -180,6 +201,7 @@ impl Records {
     pub(super) fn end_copying(&mut self, id: Id, failure: Option<(DeviceNumber, CopyState)>) {
         let Some(record) = self.all.get_mut(&id) else { return };
         record.is_copying = false;
+        record.scope = None;
         self.copying.remove(&id);
         self.changed_records.insert(id);
         if let Some((number, state)) = failure {
@@ -238,6 +260,7 @@ impl Records {
             set_member(&mut self.open, (record.msg_id, id), record.is_open());
             let mut value = record.to_bytes();
             value.extend(record.is_copying.then_some(record.priority));
+            value.extend(record.scope.iter().flat_map(|scope| scope.as_bytes()));
             commit.set(keys::delivery(id), value);
             on_changed(id, record);
         }

@@ -41,8 +41,8 @@ impl RequestKey {
 
 #[derive(Debug)]
 struct Request {
-    /// The newest record that a cancellation covers.
-    last_record: Id,
+    /// The newest record that a cancellation covers, or the oldest that a summary does.
+    bound: Id,
     /// The envelope of the message that asked for a reply, or nothing.
     reply: Bytes,
 }
@@ -58,6 +58,8 @@ pub struct DueSummary {
     pub is_cancellation: bool,
     /// The envelope of the message that asked for it.
     pub envelope: Bytes,
+    /// The first copy that it covers.
+    pub first: CopyRef,
     key: RequestKey,
 }
 
@@ -77,7 +79,7 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn recover(&mut self, mut key: &[u8], mut value: &[u8]) -> Option<()> {
         let key = RequestKey { msg_id: read_msg_id(&mut key)?, cancelled_by: read_msg_id(&mut key) };
-        self.insert(key, Request { last_record: read_id(&mut value)?, reply: Bytes::copy_from_slice(value) });
+        self.insert(key, Request { bound: read_id(&mut value)?, reply: Bytes::copy_from_slice(value) });
         Some(())
     }
 
@@ -97,11 +99,18 @@ impl Requests {
         (!self.cursors.is_empty()).then(|| self.next_step.unwrap_or(now))
     }
 
-    pub(super) fn add_summary(&mut self, msg_id: MsgId, reply: Bytes, commit: &mut Commit) {
+    pub(super) fn add_summary(&mut self, msg_id: MsgId, first: Id, reply: Bytes, commit: &mut Commit) {
         let key = RequestKey { msg_id, cancelled_by: None };
         if !reply.is_empty() && !self.all.contains_key(&key) {
-            self.add(key, Request { last_record: FIRST_ID, reply }, commit);
+            self.add(key, Request { bound: first, reply }, commit);
         }
+    }
+
+    /// Returns whether a pending summary covers a record.
+    pub(super) fn summary_covers(&self, msg_id: MsgId, record: Id) -> bool {
+        self.all
+            .get(&RequestKey { msg_id, cancelled_by: None })
+            .is_some_and(|request| request.bound <= record)
     }
 
     pub(super) fn on_record_changed(&mut self, msg_id: MsgId) {
@@ -117,8 +126,7 @@ impl Requests {
     }
 
     fn add(&mut self, key: RequestKey, request: Request, commit: &mut Commit) {
-        commit
-            .set(key.to_bytes(), [&request.last_record.as_u64().to_be_bytes()[..], &request.reply].concat());
+        commit.set(key.to_bytes(), [&request.bound.as_u64().to_be_bytes()[..], &request.reply].concat());
         self.insert(key, request);
     }
 
@@ -146,6 +154,10 @@ pub(super) fn reply_envelope(message: &DeviceMessage) -> Bytes {
 }
 
 impl Tracking {
+    pub(crate) fn pending_summaries(&self) -> impl Iterator<Item = MsgId> {
+        self.requests.all.keys().filter(|key| key.cancelled_by.is_none()).map(|key| key.msg_id)
+    }
+
     pub(crate) fn may_have_summary(&self) -> bool {
         !self.requests.unchecked.is_empty()
     }
@@ -159,8 +171,9 @@ impl Messages {
         if records.open_with_msg_id(key.msg_id).any(|record| record.is_copying || !is_cancellation) {
             return None;
         }
-        let envelope = requests.all.get(&key)?.reply.clone();
-        Some(DueSummary { msg_id: key.msg_id, is_cancellation, envelope, key })
+        let Request { bound, reply } = requests.all.get(&key)?;
+        let first = if is_cancellation { CopyRef::MIN } else { CopyRef { record: *bound, position: 0 } };
+        Some(DueSummary { msg_id: key.msg_id, is_cancellation, envelope: reply.clone(), first, key })
     }
 
     pub(crate) fn summary_sent(&mut self, summary: &DueSummary, commit: &mut Commit) {
@@ -187,7 +200,7 @@ impl Messages {
         let last_record =
             self.tracking.records.with_msg_id(msg_id, FIRST_ID).next_back().map_or(FIRST_ID, |(id, _)| id);
         let key = RequestKey { msg_id, cancelled_by: Some(request_id) };
-        self.tracking.requests.add(key, Request { last_record, reply }, tx);
+        self.tracking.requests.add(key, Request { bound: last_record, reply }, tx);
         self.cancellation_step(now, registry, key, tx);
     }
 
@@ -205,8 +218,7 @@ impl Messages {
         let Tracking { requests, records, .. } = &mut self.tracking;
         let Some(from) = requests.cursors.remove(&key) else { return };
         let Some(request) = requests.all.get(&key) else { return };
-        let covered =
-            records.with_msg_id(key.msg_id, from.record).take_while(|(id, _)| *id <= request.last_record);
+        let covered = records.with_msg_id(key.msg_id, from.record).take_while(|(id, _)| *id <= request.bound);
         // Visit position 0 even if there is no copy yet, so that the record is marked.
         let positions = covered.flat_map(|(record, found)| {
             let first = if record == from.record { from.position } else { 0 };

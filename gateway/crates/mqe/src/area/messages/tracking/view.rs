@@ -4,7 +4,7 @@ use mq_wire::{MsgId, QName, UserId};
 use store::Id;
 
 use super::Tracking;
-use super::record::{CopyCounts, CopyRef, CopyState, FIRST_ID, LAST_ID, Record};
+use super::record::{CopyCounts, CopyRef, CopyState, LAST_ID, Origin, Record};
 use crate::DeviceName;
 use crate::area::common::TrackingError;
 use crate::area::messages::Messages;
@@ -52,6 +52,8 @@ pub struct CopyView {
     pub number: u32,
     /// The state.
     pub state: CopyState,
+    /// Whether it came with its device from another gateway or member.
+    pub is_imported: bool,
 }
 
 /// The figures for `status` and the metrics.
@@ -104,7 +106,11 @@ impl Tracking {
     }
 
     pub(crate) fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
-        let mut records = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
+        self.delivery_from(msg_id, CopyRef::MIN)
+    }
+
+    pub(crate) fn delivery_from(&self, msg_id: MsgId, first: CopyRef) -> Result<DeliveryView, TrackingError> {
+        let mut records = self.records.with_msg_id(msg_id, first.record).map(|(_, record)| record);
         let mut view = self.record_view(records.next().ok_or_else(|| self.missing_record(msg_id))?);
         for record in records {
             if view.addresses.len() < ADDRESSES_MAX
@@ -160,17 +166,18 @@ impl Tracking {
 impl Messages {
     pub(crate) fn copies(&self, msg_id: MsgId, from: CopyRef) -> impl Iterator<Item = CopyView> {
         let records = &self.tracking.records;
-        let copies = records.with_msg_id(msg_id, from.record).flat_map(move |(id, _)| {
+        let copies = records.with_msg_id(msg_id, from.record).flat_map(move |(id, record)| {
             let (first, last) = CopyRef::all_in(id).into_inner();
-            records.copies(first.max(from)..=last)
+            records.copies(first.max(from)..=last).map(|copy| (copy, record.origin == Origin::Imported))
         });
-        copies.map(|(at, id, copy)| {
+        copies.map(|((at, id, copy), is_imported)| {
             let is_in_flight =
                 copy.state.is_pending() && id.is_some_and(|id| self.may_have_message(copy.number, id));
             CopyView {
                 at,
                 number: copy.number.0,
                 state: if is_in_flight { CopyState::InDoubt } else { copy.state },
+                is_imported,
             }
         })
     }

@@ -1,0 +1,104 @@
+//! Continues the delivery record of a copy that moves with its device, and limits a member's records to its slots.
+
+use bytes::Bytes;
+use store::Id;
+
+use super::Tracking;
+use super::intake::NewRecord;
+use super::options::Options;
+use super::record::{FIRST_ID, Origin, Record};
+use super::requests::reply_envelope;
+use crate::area::common::TrackingError;
+use crate::area::messages::Messages;
+use crate::area::messages::admission::{Plan, Route};
+use crate::peer::MovedRecord;
+use crate::slots::SlotSet;
+use crate::{DeviceMessage, DeviceName, Now};
+
+/// The number of a MsgId's newest records among which a moved copy looks for one to join.
+const SEARCHED_MAX: usize = 16;
+
+impl NewRecord {
+    pub(crate) fn set_scope(&mut self, scope: SlotSet) {
+        self.record.scope = Some(Box::new(scope));
+    }
+}
+
+impl Tracking {
+    pub(crate) fn has_scope(&self, original: Id) -> bool {
+        self.records.get(original).is_some_and(|record| record.scope.is_some())
+    }
+
+    /// Returns whether a message to a group is for this one of its members.
+    pub(crate) fn is_in_scope(&self, original: Id, device: &DeviceName) -> bool {
+        !self.is_sharded
+            || self
+                .records
+                .get(original)
+                .and_then(|record| record.scope.as_ref())
+                .is_none_or(|scope| scope.covers(device))
+    }
+
+    pub(crate) fn oldest_arrival_ms(&self) -> Option<u64> {
+        self.records.oldest().map(|record| record.arrived_ms)
+    }
+
+    pub(crate) fn moved_record(&self, id: Id) -> Option<MovedRecord> {
+        let at = self.records.find(id)?;
+        let Record { msg_id, address, is_cancelled, .. } = *self.records.get(at.record)?;
+        Some(MovedRecord {
+            address,
+            is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
+            awaits_summary: self.is_sharded && self.requests.summary_covers(msg_id, at.record),
+        })
+    }
+
+    /// Returns the record that earlier copies of the same group message got when they moved here.
+    pub(super) fn record_of_moved_copies(&self, new: &Record, awaits_summary: bool) -> Option<Id> {
+        if new.is_copying || !new.address.is_class() {
+            return None;
+        }
+        let identity = |record: &Record| {
+            (record.address, record.queue, record.origin, record.put_at, record.is_cancelled)
+        };
+        let mut newest = self.records.with_msg_id(new.msg_id, FIRST_ID).rev().take(SEARCHED_MAX);
+        let found = newest.find(|(id, old)| {
+            identity(old) == identity(new)
+                && old.key == new.key
+                && self.requests.summary_covers(new.msg_id, *id) == awaits_summary
+        });
+        found.map(|(id, _)| id)
+    }
+}
+
+impl Messages {
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.tracking.is_sharded
+    }
+
+    /// Makes these the only slots in which the pending group messages have recipients, because a device that has had its
+    /// copy may leave and return.
+    pub(crate) fn limit_to_slots(&mut self, slots: &SlotSet) {
+        self.tracking.is_sharded = true;
+        self.tracking.records.limit_scopes(slots);
+    }
+
+    pub(crate) fn wants_summary(&self, message: &DeviceMessage) -> Result<bool, TrackingError> {
+        Options::read(message).map(|options| options.wants_summary)
+    }
+
+    /// Gives a message from another gateway the record that it had there.
+    pub(crate) fn continue_record(&self, now: Now, plan: &mut Plan<'_>, moved: Option<&MovedRecord>) {
+        let Some(moved) = moved.filter(|_| self.tracking.is_enabled()) else { return };
+        let message = plan.message;
+        let origin = if plan.route == Route::Forwarded { Origin::Forwarded } else { Origin::Imported };
+        let record = Record {
+            key: Options::read(message).ok().and_then(|options| options.key),
+            is_copying: false,
+            is_cancelled: moved.is_cancelled,
+            ..Record::new(moved.address, message, origin, now.wall_ms)
+        };
+        let reply = if moved.awaits_summary { reply_envelope(message) } else { Bytes::new() };
+        plan.record = Some(Box::new(NewRecord { record, reply, is_returning: false, is_outdated: false }));
+    }
+}

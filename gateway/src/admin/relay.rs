@@ -1,0 +1,155 @@
+//! Lets a hub answer a request by passing requests to its members, as the operator who made it.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio_util::task::TaskTracker;
+
+use super::access::{AuthenticatedOperator, request_actor};
+use super::context::IsRepeat;
+use super::params::OPERATION_BYTES_MAX;
+use super::router::{Shared, router};
+use super::{API, AdminBounds, AdminService, ApiBuilder, OPERATOR_HEADER, Role};
+use crate::schema::Problem;
+
+/// The interface under which a member's audit trail has a request that the hub has passed on.
+const AUDIT_INTERFACE: &str = "hub";
+
+/// A request without its body, from an operator whom the hub has authenticated.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RelayedRequest {
+    /// The path under [`API`], with any query.
+    pub(crate) target: String,
+    pub(crate) is_post: bool,
+    pub(crate) is_admin: bool,
+    operator: Option<String>,
+    claimed_name: Option<String>,
+    address: Option<SocketAddr>,
+    is_repeat: bool,
+}
+
+#[cfg(test)]
+impl RelayedRequest {
+    pub(crate) fn post_as_admin(path: &str) -> Self {
+        Self {
+            target: path.to_owned(),
+            is_post: true,
+            is_admin: true,
+            operator: None,
+            claimed_name: None,
+            address: None,
+            is_repeat: false,
+        }
+    }
+}
+
+/// The API as it covers this process alone.
+pub(crate) struct LocalApi(LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>);
+
+impl LocalApi {
+    pub(crate) fn new<S: AdminService>(
+        backend: Arc<S>,
+        declare: fn(&mut ApiBuilder<S>),
+        bounds: AdminBounds,
+    ) -> Self {
+        Self(LazyLock::new(Box::new(move || {
+            let declared = ApiBuilder::new(declare).router(&backend);
+            let request_time_max = bounds.request_time_max;
+            let shared = Shared {
+                token: String::new(),
+                operators: None,
+                backend,
+                request_time_max,
+                tracker: TaskTracker::new(),
+            };
+            router(&Arc::new(shared), declared, Value::Null)
+        })))
+    }
+
+    /// Returns the status and body of the response.
+    pub(crate) async fn call(&self, relayed: RelayedRequest, body: Bytes) -> (u16, Bytes) {
+        let RelayedRequest { target, is_post, is_admin, operator, claimed_name, address, is_repeat } =
+            relayed;
+        let role = if is_admin { Role::Admin } else { Role::ReadOnly };
+        let mut request = Request::builder()
+            .method(if is_post { Method::POST } else { Method::GET })
+            .uri(format!("{API}{target}"))
+            .header(header::CONTENT_TYPE, "application/json")
+            .extension(AuthenticatedOperator { name: operator, role, interface: AUDIT_INTERFACE })
+            .extension(IsRepeat(is_repeat));
+        if let Some(name) = claimed_name {
+            request = request.header(OPERATOR_HEADER, name);
+        }
+        if let Some(address) = address {
+            request = request.extension(address);
+        }
+        let response = match request.body(Body::from(body)) {
+            Ok(request) => TowerToHyperService::new(self.0.clone()).call(request).await.into_response(),
+            Err(error) => Problem::malformed(error).into_response(),
+        };
+        (response.status().as_u16(), to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default())
+    }
+}
+
+impl std::fmt::Debug for LocalApi {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LocalApi")
+    }
+}
+
+/// Lets the service answer a request for all members, if it is their hub and the request concerns them.
+pub(super) async fn gather(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let is_post = request.method() == Method::POST;
+    let target = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix(API));
+    let target = target.filter(|target| {
+        (is_post || request.method() == Method::GET) && shared.backend.gathers(target, is_post)
+    });
+    let Some(target) = target.map(str::to_owned) else { return Ok(next.run(request).await) };
+    let actor = request_actor(&request);
+    let extensions = request.extensions();
+    let relayed = RelayedRequest {
+        target,
+        is_post,
+        is_admin: extensions
+            .get::<AuthenticatedOperator>()
+            .is_some_and(|operator| operator.role == Role::Admin),
+        operator: actor.operator,
+        claimed_name: actor.name,
+        address: extensions.get().copied(),
+        is_repeat: matches!(extensions.get(), Some(IsRepeat(true))),
+    };
+    let (parts, body) = request.into_parts();
+    let body = to_bytes(body, OPERATION_BYTES_MAX)
+        .await
+        .map_err(|error| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error))?;
+    // An operation runs to completion even if the client disconnects.
+    let answer = shared.tracker.spawn(Arc::clone(&shared.backend).gather(relayed, body.clone()));
+    let timeout = |_| {
+        Problem::unavailable(
+            "request timed out; `members list` shows whether a member is slow, and an operation that has started will continue",
+        )
+    };
+    match tokio::time::timeout(shared.request_time_max, answer)
+        .await
+        .map_err(timeout)?
+        .map_err(Problem::unavailable)??
+    {
+        Some(answer) => Ok(axum::Json(answer).into_response()),
+        None => Ok(next.run(Request::from_parts(parts, body.into())).await),
+    }
+}

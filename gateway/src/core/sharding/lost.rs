@@ -1,0 +1,66 @@
+//! Queues again the entries of a lost history, for `ha recover`. The slots may have moved since, and its tickets are gone.
+
+use mqe::outbox::OutboxEntry;
+use store::UnitId;
+
+use super::member::lane_of;
+use super::merge::Ticket;
+use super::note::{Routed, Upstream};
+use super::queues::HUB_QUEUE;
+use super::{Queue, parse_note};
+use crate::core::event_loop::{Core, Turn};
+
+impl Core {
+    /// Returns whether the entry was added, or `None` if it is not from a queue between members.
+    pub(in crate::core) fn merge_queued_entry(
+        &mut self,
+        queue: &str,
+        envelope: &[u8],
+        entry: &OutboxEntry,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> anyhow::Result<Option<bool>> {
+        if !Queue::is_name(queue) {
+            return Ok(None);
+        }
+        anyhow::ensure!(
+            self.sharding.is_some(),
+            "the copy is of a sharded gateway, but the configuration has no [sharding]"
+        );
+        let note = OutboxEntry::split_note(envelope).0;
+        if queue == HUB_QUEUE {
+            return Ok(Some(match parse_note(note)? {
+                Upstream::Receipt { .. }
+                | Upstream::Part(_)
+                | Upstream::Vacated { .. }
+                | Upstream::Announced { .. } => false,
+                note => self.send_to_hub(lane_of(entry.device), entry, &note, unit, turn).is_some(),
+            }));
+        }
+        let topology = self.topology();
+        match parse_note(note)? {
+            Routed::Group { scope, .. } => {
+                let scopes = topology.scopes().into_iter();
+                let entries = scopes.map(|(destination, own)| {
+                    let scope = own.without(&own.without(&scope));
+                    (destination, move |stub| Routed::Group { scope, stub })
+                });
+                self.route_with_ticket(
+                    (entry.message.descriptor.msg_id, Ticket::new(None)),
+                    entries,
+                    entry,
+                    unit,
+                    turn,
+                );
+            }
+            Routed::Cancel { subject, is_operators, .. } => {
+                let note = Routed::Cancel { subject, is_operators, stub: None };
+                topology
+                    .serving()
+                    .for_each(|member| _ = self.add_routed((member, false), (entry, &note), unit, turn));
+            }
+            note => self.reroute(entry, note == Routed::Parked, unit, turn),
+        }
+        Ok(Some(true))
+    }
+}

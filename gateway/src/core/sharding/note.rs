@@ -1,0 +1,125 @@
+//! The notes that tell the receiver of an entry what to do with it. They are stored and sent as JSON, except for the most
+//! common one in each direction, which is empty.
+
+use mq_wire::MsgId;
+use mqe::slots::SlotSet;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::to_json;
+use super::topology::slot_set;
+use crate::schema::{CopyReport, DeliveryReport};
+
+/// A MsgId, as hexadecimal text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Subject(pub(super) MsgId);
+
+/// Identifies one of a ticket's entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stub {
+    /// The message that the ticket is for, or that it cancels.
+    pub(super) subject: Subject,
+    pub(super) ticket: u64,
+    pub(super) index: usize,
+}
+
+/// The note on an entry from the hub to a member.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Routed {
+    /// A new message for the entry's device.
+    #[default]
+    Plain,
+    /// Any other message for the entry's device.
+    Direct { is_retry: bool, is_from_device: bool, stub: Option<Stub> },
+    /// A message that was parked at the previous owner of its slot.
+    Parked,
+    /// A message for those members of the entry's group that are in `scope`.
+    Group {
+        #[serde(with = "slot_set")]
+        scope: SlotSet,
+        stub: Stub,
+    },
+    /// A cancellation. Without a stub it gets no answer.
+    Cancel { subject: Subject, is_operators: bool, stub: Option<Stub> },
+}
+
+/// The note on an entry from a member to the hub.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Upstream {
+    /// A put of the entry's device.
+    #[default]
+    Put,
+    /// A put whose reply-to queue is a token for this queue of the device.
+    Request { reply_queue: String },
+    /// A presence event.
+    Event,
+    /// A message whose report with this feedback is due.
+    Report { feedback: i32 },
+    /// A dead letter for the queue manager that the message came from.
+    Letter { reason: i32, explanation: Option<String> },
+    /// An undelivered message to be parked under the gateway's name, or else to become a dead letter.
+    Park { reason: i32, detail: String },
+    /// A message for a device in another member's slot.
+    Reroute { is_parked: bool },
+    /// The outcome of an entry with a stub. One that is refused has its message.
+    Receipt { stub: Stub, is_stored: bool, refusal: Option<i32> },
+    /// A part of the summary that the entry's message requests.
+    Part(Box<Part>),
+    /// The old owner has nothing left in the slots of this step.
+    Vacated { epoch: u64 },
+    /// The old owner has sent its last presence event for the slots of this step.
+    Announced { epoch: u64, sequence: u64 },
+}
+
+/// A member's share of a summary, or the sum of several.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(super) subject: Subject,
+    pub(super) is_cancellation: bool,
+    /// The copies, including those that have moved away. `None` if the part covers no record.
+    pub(super) report: Option<DeliveryReport>,
+    /// The number of those copies that came from another member.
+    pub(super) imported: u64,
+    pub(super) listed: Vec<CopyReport>,
+}
+
+impl Routed {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        if *self == Self::Plain { Vec::new() } else { to_json(self) }
+    }
+
+    pub(super) fn stub(&self) -> Option<Stub> {
+        match self {
+            Self::Direct { stub, .. } | Self::Cancel { stub, .. } => *stub,
+            Self::Group { stub, .. } => Some(*stub),
+            Self::Plain | Self::Parked => None,
+        }
+    }
+}
+
+impl Upstream {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        if matches!(self, Self::Put) { Vec::new() } else { to_json(self) }
+    }
+}
+
+pub(crate) fn parse_note<T: DeserializeOwned + Default>(note: &[u8]) -> serde_json::Result<T> {
+    if note.is_empty() { Ok(T::default()) } else { serde_json::from_slice(note) }
+}
+
+impl TryFrom<String> for Subject {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        MsgId::from_hex(&text).map(Self).ok_or("not a MsgId")
+    }
+}
+
+impl From<Subject> for String {
+    fn from(subject: Subject) -> Self {
+        subject.0.to_string()
+    }
+}

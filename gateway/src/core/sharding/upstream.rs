@@ -1,0 +1,279 @@
+//! The hub applies what a member has for MQ, as if the member's devices were its own.
+
+use std::collections::BTreeSet;
+
+use mq_wire::{Feedback, QMgrName, QName, Reason, ReportOptions};
+use mqe::DeviceName;
+use mqe::outbox::{OutboxEntry, device_lane};
+use mqe::slots::Slot;
+use qmgr::{ReportKind, RouteOutcome};
+use store::{Commit, DiskSpace, UnitId};
+
+use super::note::Upstream;
+use super::queues::HUB_QUEUE;
+use super::{MemberName, Refused, StoreTag};
+use crate::core::event_loop::{Core, Turn};
+use crate::core::{DeadLetter, DevicePutBody, to_mq_even_if_expired};
+use crate::refusal::RefusedBy;
+
+/// An entry from a member.
+#[derive(Debug)]
+pub(crate) struct UpstreamEntry {
+    pub(crate) id: u64,
+    pub(crate) lane: u64,
+    /// Whether the entry's device waits for the outcome.
+    pub(crate) is_awaited: bool,
+    pub(crate) entry: OutboxEntry,
+    pub(crate) note: Upstream,
+    /// Whether the queue manager that a put names is a device, or `None` if its member cannot say now.
+    pub(crate) is_to_device: Option<bool>,
+    /// The explanation for a dead letter, if an operator has set the entry aside.
+    pub(crate) set_aside: Option<(Reason, String)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct UpstreamOutcome {
+    pub(crate) applied: u64,
+    /// The first entry of each lane that must wait, and the reason.
+    pub(crate) deferred: Vec<(UpstreamEntry, Reason)>,
+}
+
+impl UpstreamEntry {
+    pub(crate) fn is_put(&self) -> bool {
+        matches!(self.note, Upstream::Put | Upstream::Request { .. })
+    }
+
+    /// Returns the queue and queue manager that the entry is for.
+    pub(crate) fn destination(&self) -> (QName, QMgrName) {
+        let message = &self.entry.message;
+        match self.note {
+            Upstream::Report { .. } => (message.descriptor.reply_to_q, message.descriptor.reply_to_q_mgr),
+            Upstream::Letter { .. } => (message.via_queue, message.via_qmgr),
+            _ if !message.via_queue.is_blank() && !self.is_put() => (message.via_queue, message.via_qmgr),
+            _ => (message.queue, self.entry.q_mgr),
+        }
+    }
+}
+
+impl Core {
+    /// Returns the device that a put's queue manager may be, if only the owner of its slot can say.
+    pub(crate) fn possible_device(&self, (queue, q_mgr): (QName, QMgrName)) -> Option<DeviceName> {
+        let is_known = self.context.names.contains(&q_mgr)
+            || q_mgr == self.queue_manager.name()
+            || self.source_for(&q_mgr).is_some();
+        let device = DeviceName::try_from(q_mgr).ok().filter(|_| !q_mgr.is_blank() && !is_known)?;
+        let has_no_route = self.context.default_source.is_some()
+            || self.queue_manager.explain_route(queue, q_mgr).outcome
+                == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR);
+        // Such a name is taken for a device's whether or not the device exists.
+        (!(has_no_route && self.area.matches_onboarding(&device))).then_some(device)
+    }
+
+    /// Applies a member's entries in one unit. `deleted` has the applied ones that the member has deleted since the last batch.
+    pub(crate) fn apply_upstream(
+        &mut self,
+        (member, store): (MemberName, StoreTag),
+        (entries, deleted): (Vec<UpstreamEntry>, &[Refused]),
+        turn: &mut Turn,
+    ) -> UpstreamOutcome {
+        let mut outcome = UpstreamOutcome::default();
+        if self.topology().member(member).is_none_or(|known| known.store != store) {
+            return outcome;
+        }
+        let unit = turn.batch.new_unit();
+        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
+        let mut applied = Vec::new();
+        let mut marks = Vec::new();
+        let mut waiting_lanes = BTreeSet::new();
+        for entry in entries {
+            if waiting_lanes.contains(&entry.lane) {
+                continue;
+            }
+            if matches!(entry.note, Upstream::Vacated { .. } | Upstream::Announced { .. }) {
+                marks.push(entry.note.clone());
+            }
+            match self.apply_or_keep(member, &entry, unit, &mut commit, turn) {
+                Ok(refusal) => applied.push((entry.id, refusal.map(|reason| reason.0))),
+                Err(reason) => {
+                    waiting_lanes.insert(entry.lane);
+                    outcome.deferred.push((entry, reason));
+                }
+            }
+        }
+        outcome.applied = applied.len() as u64;
+        if let Some(sharding) = &mut self.sharding {
+            sharding.applied.record(Some(member), deleted, applied, &mut commit);
+            sharding.expect_new_status(member);
+        }
+        let marked = self.with_marks(member, &marks, &mut commit);
+        self.commit_unit(commit, turn);
+        marked.into_iter().for_each(|topology| self.set_topology(topology, turn));
+        self.advance_resize(turn);
+        turn.urgent = true;
+        outcome
+    }
+
+    /// Like [`Self::apply_or_dispose`], but a moving device's entry waits in the hub's own queue, because the device cannot
+    /// leave its member without it. Its later entries then follow it there.
+    fn apply_or_keep(
+        &mut self,
+        member: MemberName,
+        upstream: &UpstreamEntry,
+        unit: UnitId,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<Option<Reason>, Reason> {
+        let Some(device) = upstream.entry.device.filter(|device| device_lane(device) == upstream.lane) else {
+            return self.apply_or_dispose(member, upstream, unit, commit, turn);
+        };
+        let kept_lane = !upstream.lane;
+        let is_moving = |core: &Self| core.topology().step_of(Slot::of(&device)).is_some();
+        if !self.outbox.has_lane(HUB_QUEUE, kept_lane) || upstream.set_aside.is_some() {
+            match self.apply_or_dispose(member, upstream, unit, commit, turn) {
+                Err(_) if upstream.set_aside.is_none() && is_moving(self) => {}
+                outcome => return outcome,
+            }
+        } else if !self.outbox.has_room(HUB_QUEUE) && !is_moving(self) {
+            return Err(Reason::Q_FULL);
+        }
+        self.send_to_hub(kept_lane, &upstream.entry, &upstream.note, unit, turn);
+        Ok(None)
+    }
+
+    /// Returns the reason if the entry's waiting device must be told of a refusal, and fails if the entry must wait.
+    fn apply_or_dispose(
+        &mut self,
+        member: MemberName,
+        upstream: &UpstreamEntry,
+        unit: UnitId,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<Option<Reason>, Reason> {
+        let Err(reason) = self.apply_upstream_entry(member, upstream, unit, commit, turn) else {
+            return Ok(None);
+        };
+        let is_final = !RefusedBy::Gateway(reason).is_temporary();
+        if upstream.is_awaited && is_final {
+            return Ok(Some(reason));
+        }
+        let may_dispose = upstream.set_aside.is_some() || (upstream.is_put() && is_final);
+        if !may_dispose || matches!(upstream.note, Upstream::Receipt { .. }) {
+            return Err(reason);
+        }
+        let message = &upstream.entry.message;
+        let (queue, q_mgr) = upstream.destination();
+        let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
+        let (mut md, body) = to_mq_even_if_expired(message, turn.now.wall_ms);
+        let (reason, explanation) =
+            upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));
+        if explanation.is_some() {
+            md.report.remove(ReportOptions::DISCARD_MSG);
+        }
+        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation };
+        if let Err(refused) = self.put_dead_letter(letter, None, commit, turn) {
+            let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
+            self.park_under_gateway_name(message.clone().with_via(queue, q_mgr), &detail, commit, turn)?;
+        }
+        Ok(None)
+    }
+
+    fn apply_upstream_entry(
+        &mut self,
+        member: MemberName,
+        upstream: &UpstreamEntry,
+        unit: UnitId,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        let OutboxEntry { device, q_mgr, ref message, .. } = upstream.entry;
+        if self.store.room() == DiskSpace::Short && !message.payload.is_empty() {
+            return Err(Reason::STORAGE_MEDIUM_FULL);
+        }
+        let origin = message.origin_qmgr;
+        match &upstream.note {
+            Upstream::Put | Upstream::Request { .. } => {
+                let device = device.ok_or(Reason::UNEXPECTED_ERROR)?;
+                let is_to_device = upstream.is_to_device.ok_or(Reason::Q_MGR_QUIESCING)?;
+                if let Upstream::Request { reply_queue } = &upstream.note {
+                    let queue = QName::new(reply_queue).map_err(|_| Reason::MISSING_REPLY_TO_Q)?;
+                    self.tokens.add(crate::core::reply_token(&device, &queue), device, queue, commit)?;
+                }
+                let body =
+                    DevicePutBody { queue: message.queue, q_mgr, token: None, message: message.clone() };
+                let user = self.rules(&device).user;
+                self.forward_device_message(
+                    (device, user),
+                    (&body, is_to_device),
+                    &mut Default::default(),
+                    (unit, commit),
+                    turn,
+                )
+                .map(drop)
+            }
+            Upstream::Event => self.put_members_event(q_mgr, message, commit, turn),
+            Upstream::Report { feedback } => {
+                let kind = report_kind(Feedback(*feedback));
+                let (md, data) = to_mq_even_if_expired(message, turn.now.wall_ms);
+                let dropped = self.put_report(device.as_ref(), origin, kind, (&md, &data), commit, turn)?;
+                let is_exception = matches!(kind, ReportKind::Exception(_));
+                dropped
+                    .filter(|reason| is_exception || RefusedBy::Gateway(*reason).is_temporary())
+                    .map_or(Ok(()), Err)
+            }
+            Upstream::Letter { reason, explanation } => {
+                let letter = DeadLetter::of_message(
+                    message,
+                    (message.via_queue, message.via_qmgr),
+                    Reason(*reason),
+                    turn.now.wall_ms,
+                );
+                let letter = DeadLetter { explanation: explanation.clone(), ..letter };
+                self.dead_letter_to_origin(device.as_ref(), origin, letter, commit, turn)
+            }
+            Upstream::Park { reason, detail } => {
+                if self.park_under_gateway_name(message.clone(), detail, commit, turn).is_ok() {
+                    return Ok(());
+                }
+                let letter = DeadLetter::of_message(
+                    message,
+                    upstream.destination(),
+                    Reason(*reason),
+                    turn.now.wall_ms,
+                );
+                self.dead_letter_to_origin(None, origin, letter, commit, turn)
+            }
+            Upstream::Reroute { is_parked } => Ok(self.reroute(&upstream.entry, *is_parked, unit, turn)),
+            Upstream::Receipt { stub, is_stored, refusal } => {
+                let refusal = refusal.map(Reason);
+                let merges = self.sharding.as_ref().map(|sharding| &sharding.merges);
+                if let Some(reason) =
+                    merges.and_then(|merges| merges.refusal_after(*stub, *is_stored, refusal))
+                {
+                    let address =
+                        device.map_or_else(|| upstream.destination(), |group| message.address(&group));
+                    self.dead_letter_to_origin(
+                        device.as_ref(),
+                        origin,
+                        DeadLetter::of_message(message, address, reason, turn.now.wall_ms),
+                        commit,
+                        turn,
+                    )?;
+                }
+                let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
+                merges.for_each(|merges| merges.add_receipt(member, *stub, (*is_stored, refusal), commit));
+                Ok(())
+            }
+            Upstream::Part(part) => {
+                let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
+                merges.for_each(|merges| merges.add_part(member, (**part).clone(), message, commit));
+                Ok(())
+            }
+            Upstream::Vacated { .. } | Upstream::Announced { .. } => Ok(()),
+        }
+    }
+}
+
+fn report_kind(feedback: Feedback) -> ReportKind {
+    let kinds = [ReportKind::Arrival, ReportKind::Delivery, ReportKind::Expiration];
+    kinds.into_iter().find(|kind| kind.feedback() == feedback).unwrap_or(ReportKind::Exception(feedback))
+}

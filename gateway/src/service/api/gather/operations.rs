@@ -1,0 +1,240 @@
+//! Passes each operation to the members that it concerns. One on a device whose slot is moving waits for the move.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mqe::DeviceId;
+use mqe::slots::Slot;
+use serde_json::json;
+
+use super::{Answers, Members, successes};
+use crate::clock;
+use crate::core::Core;
+use crate::core::sharding::{MemberName, Topology};
+use crate::schema::{
+    BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, GROUP_CHANGE_DEVICES_MAX, Operation,
+    OperationReport, Problem, parse_msg_id,
+};
+use crate::service::api::deliveries::describe_cancellation;
+use crate::service::api::operations::{as_refusal, device_mutation};
+
+/// The time for which an operation waits for moving slots.
+const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The time for which a cancellation waits for the members to take the messages that are ahead of it.
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The outcome for one of several devices, with the member that has it.
+type Outcome = (MemberName, Result<Vec<String>, Problem>);
+
+impl Members {
+    /// Returns `None` if only the hub is concerned.
+    pub(super) async fn operate(
+        &self,
+        operation: Operation,
+        is_dry_run: bool,
+    ) -> Result<Option<OperationReport>, Problem> {
+        let devices = operation.devices();
+        let is_too_long =
+            matches!(operation, Operation::AddToGroup { .. } | Operation::RemoveFromGroup { .. })
+                && devices.len() > GROUP_CHANGE_DEVICES_MAX;
+        let done = match &operation {
+            Operation::CancelMessage { message_id } => self.cancel(message_id, is_dry_run).await?,
+            Operation::Reload { .. } | Operation::ReloadExits {} => describe(
+                self.operate_everywhere(&operation)
+                    .await
+                    .into_iter()
+                    .map(|(member, it)| (member, it.map(|it| it.done))),
+            )?,
+            // Only some members have something to act on.
+            Operation::Park { device: None, .. } | Operation::SetAside { .. } => {
+                let answers = self.operate_everywhere(&operation).await;
+                let is_done = matches!(operation, Operation::SetAside { .. })
+                    && answers.iter().any(|(_, it)| it.is_ok());
+                let answers = answers.into_iter().filter(|(_, answer)| !is_done || answer.is_ok()).collect();
+                successes(answers)?.into_iter().flat_map(|(_, report)| report.done).collect()
+            }
+            _ if devices.is_empty() || is_too_long => return Ok(None),
+            _ => self.operate_on_devices(&operation, is_dry_run).await?,
+        };
+        Ok(Some(OperationReport { done }))
+    }
+
+    pub(super) async fn operate_batch(&self, batch: BatchRequest) -> Result<Option<BatchReport>, Problem> {
+        let BatchRequest { operations, dry_run } = &batch;
+        if operations.len() > BATCH_OPERATIONS_MAX
+            || operations.iter().any(|it| device_mutation(it.clone()).is_err())
+        {
+            return Ok(None);
+        }
+        let devices = Vec::from_iter(operations.iter().flat_map(Operation::devices));
+        let apply = |member, indexes: Vec<usize>| async move {
+            let operations = Vec::from_iter(indexes.iter().map(|index| operations[*index].clone()));
+            let request = json!(BatchRequest { operations, dry_run: *dry_run });
+            match self.call::<BatchReport>(member, self.path(), Some(&request)).await {
+                Ok(report) => report
+                    .results
+                    .into_iter()
+                    .map(|it| it.error.map_or(Ok(it.done), |it| Err(Problem::refused(it))))
+                    .collect(),
+                Err(problem) => vec![Err(problem); indexes.len()],
+            }
+        };
+        let results = self.by_owner(&devices, apply).await.into_iter().map(|(_, outcome)| match outcome {
+            Ok(done) => Ok(BatchResult { done, error: None }),
+            Err(problem) if problem.is_unavailable() => Err(problem),
+            Err(problem) => Ok(BatchResult { done: Vec::new(), error: Some(problem.detail) }),
+        });
+        Ok(Some(BatchReport { results: results.collect::<Result<_, _>>()? }))
+    }
+
+    async fn operate_everywhere(&self, operation: &Operation) -> Answers<OperationReport> {
+        self.call_all(|_| self.path().to_owned(), Some(json!(operation))).await
+    }
+
+    /// Splits an operation by the members of its devices. Each member checks its part before any applies it.
+    async fn operate_on_devices(
+        &self,
+        operation: &Operation,
+        is_dry_run: bool,
+    ) -> Result<Vec<String>, Problem> {
+        let devices = operation.devices();
+        let apply_at = |path| {
+            move |member, indexes: Vec<usize>| async move {
+                let part = json!(operation.with_devices(&indexes));
+                let outcome =
+                    self.call::<OperationReport>(member, path, Some(&part)).await.map(|report| report.done);
+                let mut outcomes = vec![outcome.clone().map(|_| Vec::new()); indexes.len()];
+                outcomes[0] = outcome;
+                outcomes
+            }
+        };
+        if devices.len() > 1 && !is_dry_run {
+            let checked = self.by_owner(&devices, apply_at("/operate/dry-run")).await;
+            if let Some(problem) = checked.into_iter().find_map(|(_, outcome)| outcome.err()) {
+                return Err(Problem::refused(problem));
+            }
+        }
+        describe(self.by_owner(&devices, apply_at(self.path())).await)
+    }
+
+    /// Calls `apply` with each member and the indexes of its devices. Returns an outcome for each device, in order.
+    async fn by_owner<F: Future<Output = Vec<Result<Vec<String>, Problem>>>>(
+        &self,
+        devices: &[&str],
+        apply: impl Fn(MemberName, Vec<usize>) -> F,
+    ) -> Vec<Outcome> {
+        // The hub explains why a name is invalid, and has the messages that are parked under its own.
+        let names = devices.iter().map(|id| DeviceId::new(id).ok().map(|id| id.name()));
+        let slots = Vec::from_iter(names.map(|name| {
+            name.filter(|name| name.queue_manager() != self.shard.hub.0).map(|it| Slot::of(&it))
+        }));
+        let owner = |topology: &Topology, index: usize| match slots[index] {
+            Some(slot) => topology.owner(slot).filter(|_| topology.step_of(slot).is_none()),
+            None => Some(self.shard.hub),
+        };
+        let deadline = clock::instant() + MOVE_WAIT_MAX;
+        let mut outcomes = BTreeMap::new();
+        while outcomes.len() < devices.len() {
+            let topology = self.shard.topology();
+            let mut parts = BTreeMap::<_, Vec<_>>::new();
+            for index in (0..devices.len()).filter(|index| !outcomes.contains_key(index)) {
+                parts.entry(owner(&topology, index)).or_default().push(index);
+            }
+            let moving = parts.remove(&None).unwrap_or_default();
+            for (member, indexes) in
+                parts.into_iter().filter_map(|(member, indexes)| Some((member?, indexes)))
+            {
+                let results = apply(member, indexes.clone()).await;
+                let now = self.shard.topology();
+                let is_outdated = indexes.iter().any(|index| owner(&now, *index) != Some(member));
+                let is_final = |result: &Result<_, Problem>| {
+                    !is_outdated || result.as_ref().err().is_none_or(Problem::is_unavailable)
+                };
+                let results = indexes.into_iter().zip(results).filter(|(_, result)| is_final(result));
+                outcomes.extend(results.map(|(index, result)| (index, (member, result))));
+            }
+            if !moving.is_empty()
+                && tokio::time::timeout_at(deadline.into(), self.shard.changed_since(topology.version))
+                    .await
+                    .is_err()
+            {
+                let problem = |index: usize| {
+                    Problem::refused(format!(
+                        "the slot of device {} is moving; see `members list`",
+                        devices[index]
+                    ))
+                };
+                outcomes
+                    .extend(moving.into_iter().map(|index| (index, (self.shard.hub, Err(problem(index))))));
+            }
+        }
+        outcomes.into_values().collect()
+    }
+
+    /// Cancels a message behind those that are on their way to each member, and also at once.
+    async fn cancel(&self, message_id: &str, is_dry_run: bool) -> Result<Vec<String>, Problem> {
+        let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
+        if !is_dry_run {
+            let core = self.backend.core.live_connection().await?;
+            core.update_durably(move |core, turn| core.route_operators_cancellation(msg_id, turn)).await?;
+            let deadline = clock::instant() + QUEUE_WAIT_MAX;
+            while core.query(Core::has_routed_cancellations).await? && clock::instant() < deadline {
+                tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
+            }
+            let answers =
+                self.operate_everywhere(&Operation::CancelMessage { message_id: msg_id.to_string() }).await;
+            if let Some(Err(problem)) = answers
+                .into_iter()
+                .map(|(_, it)| it)
+                .find(|it| it.as_ref().is_err_and(Problem::is_unavailable))
+            {
+                return Err(Problem::unavailable(format!(
+                    "{problem}; the cancellation is stored, and that member applies it when it is back"
+                )));
+            }
+        }
+        let mut lines =
+            describe_cancellation(&self.delivery(message_id).await.map_err(as_refusal)?, is_dry_run);
+        if !is_dry_run && self.backend.core.query(Core::has_routed_cancellations).await? {
+            lines.push(
+                "a member has yet to take the cancellation from its queue: see `members list`".to_owned(),
+            );
+        }
+        Ok(lines)
+    }
+}
+
+/// Returns the sentences of all members. Fails if any member has, and then says what the others have done.
+fn describe(outcomes: impl IntoIterator<Item = Outcome>) -> Result<Vec<String>, Problem> {
+    let outcomes = Vec::from_iter(outcomes);
+    if let [(only, _), others @ ..] = &outcomes[..]
+        && others.iter().all(|(member, outcome)| member == only && outcome.is_ok() == outcomes[0].1.is_ok())
+    {
+        return outcomes
+            .into_iter()
+            .map(|(_, outcome)| outcome)
+            .collect::<Result<Vec<_>, _>>()
+            .map(|lines| lines.concat());
+    }
+    let mut done = Vec::new();
+    let mut failures = BTreeMap::new();
+    for (member, outcome) in outcomes {
+        match outcome {
+            Ok(lines) => done.extend(lines.iter().map(|line| format!("{member}: {line}"))),
+            Err(problem) => _ = failures.entry(member).or_insert(problem),
+        }
+    }
+    if failures.is_empty() {
+        return Ok(done);
+    }
+    let failed =
+        Vec::from_iter(failures.iter().map(|(member, problem)| format!("{member}: {problem}"))).join("\n");
+    // A refusal means that nothing was done.
+    if done.is_empty() && !failures.values().any(Problem::is_unavailable) {
+        return Err(Problem::refused(failed));
+    }
+    Err(Problem::unavailable(
+        format!("not every member has applied it:\n{failed}\n{}", done.join("\n")).trim_end(),
+    ))
+}

@@ -1,0 +1,154 @@
+//! The source through which a member drains its queue at the hub. The hub has run the exits.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use mq_wire::{Mqxqh, QMgrName};
+use mqe::DeviceName;
+use mqe::outbox::OutboxEntry;
+use mqe_exits::{Direction, Origin};
+
+use super::client::CallError;
+use super::server::PULL_WAIT_MAX;
+use super::wire::PulledEntry;
+use super::{Client, RETRY_DELAY, Shard};
+use crate::clock;
+use crate::core::sharding::{Refused, Routed, RoutedBatch};
+use crate::core::{
+    BatchLimits, CoreHandle, Delivery, MessageKey, Transfer, TransferResult, to_mq_even_if_expired,
+};
+use crate::settings::HUB_SOURCE;
+use crate::source::{
+    self, BrowseStep, ChunkKind, Interruption, SourceControl, SourceMessage, TransmissionQueue,
+};
+
+/// A member's queue at the hub.
+#[derive(Debug)]
+pub(crate) struct HubQueue {
+    client: Client,
+    q_mgr: QMgrName,
+    control: Arc<SourceControl>,
+    /// The core, while the hub responds.
+    core: Option<Arc<CoreHandle>>,
+    /// What the core needs for the entries of the last pull, beyond their messages.
+    notes: Arc<BTreeMap<u64, (Routed, Option<DeviceName>, QMgrName)>>,
+    deleted: Vec<Refused>,
+}
+
+impl From<CallError> for Interruption {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Stopped => Self::Recovery,
+            error => Self::Retry { detail: error.to_string(), after: RETRY_DELAY },
+        }
+    }
+}
+
+impl HubQueue {
+    pub(crate) fn new(shard: &Arc<Shard>, q_mgr: QMgrName, control: Arc<SourceControl>) -> Self {
+        let client = Client::new(shard, shard.hub);
+        Self { client, q_mgr, control, core: None, notes: Arc::default(), deleted: Vec::new() }
+    }
+
+    async fn pull(
+        &mut self,
+        waits: bool,
+        wants_only_cancellations: bool,
+    ) -> Result<Vec<SourceMessage>, Interruption> {
+        let core = self.core.clone().ok_or(Interruption::Recovery)?;
+        self.control.record_progress(PULL_WAIT_MAX);
+        let pulled = self.client.pull::<Routed>(&core, true, |pull| {
+            pull.waits = waits;
+            pull.wants_only_cancellations = wants_only_cancellations;
+        });
+        let (pull, entries) = pulled.await.inspect_err(|_| self.core = None)?;
+        self.deleted = pull.applied;
+        let notes = entries
+            .iter()
+            .map(|it| (it.id, (it.note.clone(), it.entry.device, it.entry.message.origin_qmgr)));
+        self.notes = Arc::new(notes.collect());
+        Ok(entries.into_iter().map(to_message).collect())
+    }
+}
+
+/// Returns an entry as a transmission queue would have it, for the undelivered rule and a dead letter.
+fn to_message(
+    PulledEntry { id, entry: OutboxEntry { device, message, .. }, .. }: PulledEntry<Routed>,
+) -> SourceMessage {
+    let (remote_q_name, remote_q_mgr_name) =
+        device.map_or((message.via_queue, message.via_qmgr), |device| message.address(&device));
+    let (msg_desc, body) = to_mq_even_if_expired(&message, clock::now().wall_ms);
+    let header = Mqxqh { remote_q_name, remote_q_mgr_name, msg_desc, ..Mqxqh::default() };
+    let original = source::wrap(Origin::new(HUB_SOURCE, Direction::FromMq), header, &[&body]);
+    let expiry_ms = message.expiry_ms.unwrap_or(0);
+    let message = Box::new(message);
+    let delivery = match device {
+        Some(device) => Delivery::Device { device, message },
+        None => Delivery::Queue { message },
+    };
+    let key = MessageKey::new(id);
+    SourceMessage { key, message: original, file: None, shared_body: None, expiry_ms, routed: Some(delivery) }
+}
+
+impl TransmissionQueue for HubQueue {
+    type Bookmark = SourceMessage;
+
+    async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
+        if self.core.replace(Arc::clone(core)).is_none() {
+            // The source counts as running only once the hub has responded.
+            self.pull(false, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn fetch(
+        &mut self,
+        chunk: ChunkKind,
+        limits: BatchLimits,
+    ) -> Result<Vec<SourceMessage>, Interruption> {
+        let mut fetched = Vec::new();
+        // One pull is a whole batch.
+        while fetched.is_empty() && chunk != ChunkKind::Next {
+            fetched = self.pull(chunk == ChunkKind::First, false).await?;
+            if chunk == ChunkKind::FirstNoWait {
+                break;
+            }
+        }
+        fetched.truncate(limits.messages_max);
+        Ok(fetched)
+    }
+
+    async fn transfer(&mut self, transfers: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
+        let core = self.core.as_ref().ok_or(Interruption::Recovery)?;
+        let batch = RoutedBatch {
+            transfers,
+            notes: Arc::clone(&self.notes),
+            deleted: std::mem::take(&mut self.deleted),
+        };
+        Ok(core.update(move |core, turn| core.apply_routed(batch, turn)).await?.0)
+    }
+
+    async fn browse(&mut self) -> Result<BrowseStep<SourceMessage>, Interruption> {
+        let cancellations = self.pull(false, true).await?.into_iter();
+        Ok(BrowseStep { messages: cancellations.map(|it| (it.clone(), it.message)).collect(), is_last: true })
+    }
+
+    async fn fetch_browsed(&mut self, message: SourceMessage) -> Result<Option<SourceMessage>, Interruption> {
+        Ok(Some(message))
+    }
+
+    fn q_mgr(&self) -> QMgrName {
+        self.q_mgr
+    }
+
+    fn is_all_or_nothing(&self) -> bool {
+        false
+    }
+
+    // The hub sends an entry again until a pull names it.
+    async fn release(&mut self) {}
+
+    async fn close(&mut self) {
+        self.core = None;
+    }
+}
