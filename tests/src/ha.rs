@@ -77,12 +77,12 @@ impl Node {
             let section = table.entry(section).or_insert(Table::new().into());
             section.as_table_mut().unwrap().entry(key).or_insert(value);
         }
-        Self {
-            service: service.with_config(&table.to_string()),
-            name: name.into(),
-            role: Role::Down,
-            is_frozen: false,
-        }
+        Self::single(service.with_config(&table.to_string()), name)
+    }
+
+    /// Makes a node of a service that has its configuration, with or without an `[ha]` section.
+    pub fn single(service: Service, name: &str) -> Self {
+        Self { service, name: name.into(), role: Role::Down, is_frozen: false }
     }
 
     /// Returns the value of `[ha] node`.

@@ -26,12 +26,33 @@ pub type HeldFrame = Sender<()>;
 
 /// A proxy for the links between gateways that can hold one of their frames.
 #[derive(Debug, Default)]
-pub struct LinkProxy(PendingHold);
+pub struct LinkProxy(PendingHold, SharedBarrier);
+
+/// Selects the frames that a proxy refuses.
+pub type FrameFilter = fn(&[u8]) -> bool;
+
+type SharedBarrier = Arc<Mutex<Option<Barrier>>>;
+
+#[derive(Debug)]
+struct Barrier {
+    filter: FrameFilter,
+    has_refused: bool,
+}
 
 impl LinkProxy {
     /// Starts a listener that forwards to `target` through this proxy, and returns its address.
     pub fn forward_to(&self, target: SocketAddr) -> SocketAddr {
-        start_proxy(target, Arc::clone(&self.0))
+        start_proxy(target, Arc::clone(&self.0), Arc::clone(&self.1))
+    }
+
+    /// Closes every link that carries a selected frame, until the next call.
+    pub fn refuse(&self, filter: FrameFilter) {
+        *self.1.lock().unwrap() = Some(Barrier { filter, has_refused: false });
+    }
+
+    /// Returns `true` if the current filter has selected a frame.
+    pub fn has_refused(&self) -> bool {
+        self.1.lock().unwrap().as_ref().is_some_and(|barrier| barrier.has_refused)
     }
 
     /// Forwards `frames` requests and responses, then holds the next one. The receiver yields its handle.
@@ -87,7 +108,7 @@ pub fn move_device(gateway: &Service, args: &str) -> ProcessOutput {
     Process::run("move", command, gateway.folder(), Duration::from_secs(90))
 }
 
-fn start_proxy(target: SocketAddr, hold: PendingHold) -> SocketAddr {
+fn start_proxy(target: SocketAddr, hold: PendingHold, barrier: SharedBarrier) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
@@ -95,10 +116,12 @@ fn start_proxy(target: SocketAddr, hold: PendingHold) -> SocketAddr {
             let Ok(server) = TcpStream::connect(target) else { continue };
             for (from, to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
                 let hold = Arc::clone(&hold);
+                let barrier = Arc::clone(&barrier);
+                _ = to.set_nodelay(true);
                 thread::spawn(move || {
                     // Close both sides, whatever the reason that forwarding stopped.
                     let _ = (
-                        forward_frames(&from, &to, &hold),
+                        forward_frames(&from, &to, &hold, &barrier),
                         from.shutdown(Shutdown::Both),
                         to.shutdown(Shutdown::Both),
                     );
@@ -109,12 +132,23 @@ fn start_proxy(target: SocketAddr, hold: PendingHold) -> SocketAddr {
     address
 }
 
-fn forward_frames(mut from: &TcpStream, mut to: &TcpStream, hold: &PendingHold) -> io::Result<()> {
+fn forward_frames(
+    mut from: &TcpStream,
+    mut to: &TcpStream,
+    hold: &PendingHold,
+    barrier: &SharedBarrier,
+) -> io::Result<()> {
     for count in 0.. {
         let mut length = [0; 4];
         from.read_exact(&mut length)?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         from.read_exact(&mut frame)?;
+        if let Some(barrier) =
+            barrier.lock().unwrap().as_mut().filter(|it| count >= HANDSHAKE_FRAMES && (it.filter)(&frame))
+        {
+            barrier.has_refused = true;
+            break;
+        }
         let is_due = |(remaining, _): &mut (usize, _)| {
             count >= HANDSHAKE_FRAMES && std::mem::replace(remaining, remaining.saturating_sub(1)) == 0
         };

@@ -335,7 +335,8 @@ impl Service {
         let mut stream = TcpStream::connect(self.admin)?;
         stream.set_read_timeout(Some(START_TIMEOUT))?;
         let length = body.len();
-        let is_unversioned = ["/healthz", "/readyz", "/metrics", "/openapi.json"].contains(&path);
+        let is_unversioned =
+            ["/healthz", "/readyz", "/readyz/node", "/metrics", "/openapi.json"].contains(&path);
         let api = if is_unversioned { "" } else { "/v1" };
         write!(
             stream,

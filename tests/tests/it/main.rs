@@ -84,6 +84,7 @@ mod scenarios;
 mod secrets;
 mod sending;
 mod services;
+mod sharding;
 mod shared_bodies;
 mod simulator;
 mod slow_link;

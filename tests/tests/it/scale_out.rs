@@ -101,7 +101,7 @@ fn region_moves_between_three_gateways() {
     // The guide's command must work while an application has a queue open.
     let mut running = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     running.open("ORDERS%DEV.EAST1", "EAST", mq_wire::OpenOptions::OUTPUT).unwrap();
-    let guide = include_str!("../../../gateway/docs/guide/scale-out.md");
+    let guide = include_str!("../../../gateway/docs/guide/regions.md");
     hq.mqsc(guide.split('`').find(|code| code.starts_with("ALTER QREMOTE")).unwrap());
     for name in REGIONS.map(|(region, _)| region).into_iter().chain(["GATE1", "GATE2", "GATE3"]) {
         assert!(hq.mqsc(&format!("DISPLAY QUEUE({name}) DEFPSIST")).contains("DEFPSIST(YES)"), "{name}");

@@ -1,7 +1,7 @@
 //! TLS on the MQ and device listeners, on outgoing connections, and against other TLS implementations.
 
 mod channels;
-mod devices;
+pub(crate) mod devices;
 mod files;
 mod foreign;
 mod rotation;

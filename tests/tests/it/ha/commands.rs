@@ -37,6 +37,11 @@ fn roles_are_reported_and_switch_swaps_them() {
         };
         wait_for_readyz(active, 200, format!("ready: {is_active}; {is_standby}"));
         wait_for_readyz(standby, 503, format!("not ready: {is_standby}; {is_active}"));
+        for node in [active, standby] {
+            wait::until("the node's probe", TIMEOUT, || {
+                (nodes[node].get("/readyz/node").0 == 200).then_some(())
+            });
+        }
         assert!(run_tool(&nodes[active], &["status"]).contains(&is_active));
         wait::until("the backup on every node", TIMEOUT, || {
             (nodes[active].status()["last_backup"]["node"] == "a").then_some(())

@@ -22,7 +22,7 @@ fn describe(status: &Status) -> String {
 }
 
 /// Waits until the device's status contains `text`, which is either `ready` or part of an error message.
-async fn wait_for_status(device: &Device, text: &str) {
+pub(crate) async fn wait_for_status(device: &Device, text: &str) {
     let mut status = device.watch();
     let seen = tokio::time::timeout(TIMEOUT, status.wait_for(|status| describe(status).contains(text))).await;
     assert!(seen.is_ok_and(|seen| seen.is_ok()), "expected {text:?}: {:?}", device.status());
