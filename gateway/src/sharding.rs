@@ -41,7 +41,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(crate) struct Shard {
     pub(crate) name: MemberName,
     pub(crate) hub: MemberName,
-    core: CoreHandle,
+    pub(crate) core: CoreHandle,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     /// The hub, as a template for the link to any member.
     template: Peer,
@@ -96,7 +96,7 @@ impl Shard {
     /// Waits until the topology differs from this version, or the core has stopped.
     pub(crate) async fn changed_since(&self, version: u64) {
         if self.topology.wait(|topology| (topology.version != version).then_some(())).await.is_err() {
-            std::future::pending().await
+            std::future::pending::<()>().await;
         }
     }
 

@@ -25,6 +25,7 @@ use integration_tests::{swarm, wait};
 const PARTS: [&str; 3] = ["hub", "members", "add"];
 const TIMEOUT: Duration = Duration::from_secs(600);
 const BYTES: usize = 1024;
+const ROOM: &str = "[devices]\ncount_max = 1000000";
 
 fn main() {
     let has = |word: &str| std::env::args().any(|arg| arg == word);
@@ -106,7 +107,7 @@ fn measure_members(program: &str, devices: usize) {
     );
     let mut of_one = None;
     for members in [1, 2, 4] {
-        let mut shards = start_routing(program, Layout { members, ..Layout::default() });
+        let mut shards = start_routing(program, Layout { members, config: ROOM, ..Layout::default() });
         route(&shards, WARM_UP.0 * members, WARM_UP.1);
         let sample = |shards: &mut Shards| {
             let sum = |sum: [f64; 2], node: &mut Node| {

@@ -77,7 +77,7 @@ impl Recorders {
                     Protocol::Mqtt => recorder.receive_over_mqtt().await,
                     Protocol::Http => recorder.receive_over_http().await,
                 };
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep_until((Instant::now() + RETRY_DELAY).into()).await;
             }
         });
     }

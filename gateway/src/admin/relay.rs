@@ -27,7 +27,7 @@ use crate::schema::Problem;
 const AUDIT_INTERFACE: &str = "hub";
 
 /// A request without its body, from an operator whom the hub has authenticated.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RelayedRequest {
     /// The path under [`API`], with any query.
     pub(crate) target: String,
@@ -39,18 +39,15 @@ pub(crate) struct RelayedRequest {
     is_repeat: bool,
 }
 
-#[cfg(test)]
 impl RelayedRequest {
+    /// Returns a read-only request of the hub's own.
+    pub(crate) fn get(target: String) -> Self {
+        Self { target, ..Self::default() }
+    }
+
+    #[cfg(test)]
     pub(crate) fn post_as_admin(path: &str) -> Self {
-        Self {
-            target: path.to_owned(),
-            is_post: true,
-            is_admin: true,
-            operator: None,
-            claimed_name: None,
-            address: None,
-            is_repeat: false,
-        }
+        Self { is_post: true, is_admin: true, ..Self::get(path.to_owned()) }
     }
 }
 

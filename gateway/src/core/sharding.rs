@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 
 use super::event_loop::{Core, Turn};
 use crate::settings::Config;
-pub(crate) use member::{Presence, RoutedBatch};
+pub(crate) use member::{Presence, RoutedBatch, RoutedNotes};
 use merge::Merges;
 pub(crate) use note::{Routed, Upstream, parse_note};
 use queues::AppliedEntries;
@@ -47,6 +47,8 @@ pub(crate) use upstream::{UpstreamEntry, UpstreamOutcome};
 const PREFIX: &[u8] = b"gH";
 const NAME: &[u8] = b"gHn";
 const TOPOLOGY: &[u8] = b"gHt";
+/// The time in which a running member calls a hub that has started.
+const MEMBERS_CALL_MS: u64 = 3_000;
 
 /// The state of a hub or member.
 #[derive(Debug)]
@@ -68,6 +70,8 @@ pub(crate) struct Sharding {
     sent_marks: BTreeSet<member::Mark>,
     /// The devices in the step's slots whose presence this member announces when the step has ended.
     unannounced: BTreeSet<u32>,
+    /// Whether this member has inhibited puts to its own transmission queue since it started.
+    refuses_applications: bool,
 }
 
 impl Sharding {
@@ -110,6 +114,7 @@ impl Sharding {
             contacts: BTreeMap::new(),
             sent_marks: BTreeSet::new(),
             unannounced: BTreeSet::new(),
+            refuses_applications: false,
         };
         let mut commit = Commit::default();
         if stored_name.is_none() {
@@ -122,9 +127,11 @@ impl Sharding {
             return Ok(None);
         }
         let topology = if sharding.is_hub && topology.members.len() <= 1 {
-            // No other store depends on this one, so a restore needs no operator.
+            // Unless a member says otherwise, no other store depends on this one, so a restore needs no operator.
             sharding.release_queues(outbox, batch);
-            topology.of_one(name, sharding.store)
+            let is_new = topology.hub().map_or(area.device_count() == 0, |hub| hub.store != sharding.store);
+            let waits_until_ms = if is_new { now.wall_ms + MEMBERS_CALL_MS } else { 0 };
+            Topology { waits_until_ms, ..topology.of_one(name, sharding.store) }
         } else {
             topology
         };
@@ -208,6 +215,10 @@ impl Sharding {
         self.topology.member(self.name).is_some_and(|member| member.store == self.store)
     }
 
+    fn is_routing(&self) -> bool {
+        self.is_hub && self.is_accepted() && self.topology.is_trusted(crate::clock::now().wall_ms)
+    }
+
     pub(super) fn topology(&self) -> &Arc<Topology> {
         &self.topology
     }
@@ -255,6 +266,7 @@ impl Core {
     /// Performs the work that changes in this turn have made due.
     pub(super) fn step_sharding(&mut self, turn: &mut Turn) {
         if self.sharding.is_some() {
+            self.refuse_applications(turn);
             self.send_marks(turn);
             self.put_merged_summaries(turn);
         }

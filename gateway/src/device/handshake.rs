@@ -37,7 +37,7 @@ pub(super) async fn resolve_proxy(
             match error {
                 // A proxy's health checks end with a reset.
                 ProxyError::Socket(error) => {
-                    tracing::debug!(peer = %accepted.peer, %error, "connection closed")
+                    tracing::debug!(peer = %accepted.peer, %error, "connection closed");
                 }
                 error => tracing::warn!(peer = %accepted.peer, "refused: {error}"),
             }

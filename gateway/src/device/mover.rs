@@ -55,7 +55,7 @@ async fn run_peer(server: Arc<DeviceServer>, name: QMgrName) {
         }
         clock::sleep_until(Some(clock::instant() + RETRY_FIRST)).await;
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Serves the batches of requests on an incoming link.
@@ -88,7 +88,7 @@ pub(crate) async fn respond(core: &CoreHandle, peer: QMgrName, batch: &Bytes) ->
                 }
             }
             Request::End(..) => {
-                tracing::debug!(%device, %peer, "the other gateway is transferring the device")
+                tracing::debug!(%device, %peer, "the other gateway is transferring the device");
             }
             _ => {}
         }

@@ -129,7 +129,7 @@ fn reports_unknown_keys_and_sections() {
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
-        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, admin, log, limits, exit, source, class, group, peer, listener",
+        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, sharding, admin, log, limits, exit, source, class, group, peer, listener",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
 }

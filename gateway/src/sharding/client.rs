@@ -69,7 +69,8 @@ impl Client {
 
     /// Offers a topology, which must be durable, and returns the member's status.
     pub(crate) async fn status(&mut self, topology: Option<Topology>) -> Result<MemberStatus, CallError> {
-        let (mut status, _) = self.call::<MemberStatus>(&Request::Status(topology), &[]).await?;
+        let (mut status, _) =
+            self.call::<MemberStatus>(&Request::Status(topology.map(Box::new)), &[]).await?;
         status.endpoints.host = self.host();
         Ok(status)
     }

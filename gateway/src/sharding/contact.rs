@@ -15,7 +15,7 @@ pub(super) async fn run(shard: Arc<Shard>, name: MemberName) {
         let Err(Stopped) = poll(&shard, &core, name).await;
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 async fn poll(

@@ -71,11 +71,17 @@ pub(super) async fn respond(
         Request::PullFromHub(pull) => {
             to_frame(serve_pull(core, caller, Queue::To(caller), pull).await.map(|it| ((), it)))
         }
-        _ if caller != shard.hub => anyhow::bail!("{caller} is not the hub, which is {}", shard.hub),
+        _ if caller != shard.hub => {
+            let refusal =
+                format!("{} has the [gateway] name {}, but the hub has {caller}", shard.name, shard.hub);
+            to_frame(Err::<((), [u8; 0]), _>(CallError::Refused(refusal)))
+        }
         Request::PullFromMember(pull) => {
             to_frame(serve_pull(core, caller, Queue::ToHub, pull).await.map(|it| ((), it)))
         }
-        Request::Status(topology) => to_frame(status(shard, core, topology).await.map(|status| (status, []))),
+        Request::Status(topology) => {
+            to_frame(status(shard, core, topology.map(|it| *it)).await.map(|status| (status, [])))
+        }
         Request::Topology => {
             let topology = core.update_durably(|core, _| core.topology()).await?;
             to_frame(Ok((&*topology, [])))

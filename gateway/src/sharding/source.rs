@@ -1,10 +1,9 @@
 //! The source through which a member drains its queue at the hub. The hub has run the exits.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mq_wire::{Mqxqh, QMgrName};
-use mqe::DeviceName;
 use mqe::outbox::OutboxEntry;
 use mqe_exits::{Direction, Origin};
 
@@ -13,7 +12,7 @@ use super::server::PULL_WAIT_MAX;
 use super::wire::PulledEntry;
 use super::{Client, RETRY_DELAY, Shard};
 use crate::clock;
-use crate::core::sharding::{Refused, Routed, RoutedBatch};
+use crate::core::sharding::{Refused, Routed, RoutedBatch, RoutedNotes};
 use crate::core::{
     BatchLimits, CoreHandle, Delivery, MessageKey, Transfer, TransferResult, to_mq_even_if_expired,
 };
@@ -31,7 +30,7 @@ pub(crate) struct HubQueue {
     /// The core, while the hub responds.
     core: Option<Arc<CoreHandle>>,
     /// What the core needs for the entries of the last pull, beyond their messages.
-    notes: Arc<BTreeMap<u64, (Routed, Option<DeviceName>, QMgrName)>>,
+    notes: RoutedNotes,
     deleted: Vec<Refused>,
 }
 

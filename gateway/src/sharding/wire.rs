@@ -20,7 +20,7 @@ pub(super) const TAG: u8 = b'S';
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Request {
     /// Offers a topology, and asks for the member's status once that is durable.
-    Status(Option<Topology>),
+    Status(Option<Box<Topology>>),
     Topology,
     /// Asks for the caller's next entries, which are the response's data.
     PullFromHub(Pull),

@@ -53,6 +53,9 @@ fn operators_see_one_fleet() {
     assert_eq!(list(&shards, "devices list").len(), 12);
     succeeds(hub, &format!("groups add pilot {}", chosen.join(" ")), "");
     assert_eq!(list(&shards, "groups show pilot").len(), 3);
+    succeeds(hub, "route NEWS%/pilot GATE1", "group pilot has 3 devices");
+    let at_member = app(&shards[1]).put_one(&format!("NEWS%{at_one}"), "GATE1", "misplaced");
+    assert_eq!(integration_tests::mq::reason(at_member), Reason::PUT_INHIBITED);
 
     let id = put(&shards[0], "NEWS%/pilot", "hello", "--property mqe_summary=true --reply-to DEV.QUEUE.1");
     wait_for_copies(hub, 3);
@@ -93,7 +96,7 @@ fn operators_see_one_fleet() {
     shards[2].kill();
     let hub = &shards[0];
     for command in
-        ["status", "members list", "devices list", "groups list", "deliveries list", &format!("trace {id}")]
+        ["members list", "status", "devices list", "groups list", "deliveries list", &format!("trace {id}")]
     {
         fails(hub, command, "M2");
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use crate::cli::http::ServiceArgs;
-use crate::cli::response::{ReportArgs, parse};
+use crate::cli::response::{ListingArgs, parse};
 use crate::cli::table::table_from_items;
 use crate::schema::{MemberChange, MembersReport, OperationReport, StepReport, human};
 
@@ -29,7 +29,7 @@ enum MembersCommand {
     #[command(
         after_help = "Example:\n  mqe-gateway members list\n\nExit status: 1 if a member does not respond."
     )]
-    List(ReportArgs),
+    List(ListingArgs),
     /// Add a member and move its share of the devices to it, or change a member's address
     #[command(
         after_help = "Example:\n  mqe-gateway members add M1 --address m1a.example.com:7415,m1b.example.com:7415"
@@ -98,8 +98,11 @@ fn parse_member(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), address.to_owned()))
 }
 
-fn list(output: &ReportArgs) -> anyhow::Result<()> {
-    let report: MembersReport = output.print_and_return("/members", |report| {
+fn list(output: &ListingArgs) -> anyhow::Result<()> {
+    let report: &MembersReport = &output.get("/members")?;
+    let columns =
+        "name responds is_draining slots devices messages queued_at_hub queued_at_member address problem";
+    output.format.print(&report.members, columns, |_| {
         let problems = problems(report).map(|problem| format!("PROBLEM: {}\n", user_input::escape(problem)));
         let answers = (report.answers_pending > 0).then(|| {
             format!(
@@ -114,7 +117,9 @@ fn list(output: &ReportArgs) -> anyhow::Result<()> {
         let progress = (!is_settled(report)).then(|| format_progress(report) + "\n");
         [format_members(report)].into_iter().chain(progress).chain(answers).chain(problems).collect()
     })?;
-    ensure_complete(&Vec::from_iter(report.members.into_iter().filter(|it| !it.responds).map(|it| it.name)))
+    ensure_complete(&Vec::from_iter(
+        report.members.iter().filter(|it| !it.responds).map(|it| it.name.clone()),
+    ))
 }
 
 /// Fails if an answer lacks these members.
@@ -136,8 +141,11 @@ impl ProgressArgs {
     /// Makes a change, and prints its progress until the slots have moved. It outlasts a restart or takeover of the hub.
     fn follow(&self, request: &MemberChange) -> anyhow::Result<()> {
         change(&self.service, request)?;
+        if self.no_wait {
+            return Ok(());
+        }
         let mut last = String::new();
-        while !self.no_wait {
+        loop {
             let line = match self.service.get_json("/members").and_then(|json| parse::<MembersReport>(&json))
             {
                 Ok(report) if is_settled(&report) && report.members.iter().all(|member| member.responds) => {
@@ -158,7 +166,6 @@ impl ProgressArgs {
             last = line;
             std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(())
     }
 }
 

@@ -305,7 +305,8 @@ mod tests {
         backlog.observe(7, None, left);
         let mut events = Vec::new();
         let put = |_, event: Event, _, _: &mut Commit| {
-            Ok::<(), ()>(events.push((event.to.state, event.is_silent())))
+            events.push((event.to.state, event.is_silent()));
+            Ok::<(), ()>(())
         };
         backlog.publish(9, 0, &mut Commit::default(), put).unwrap();
         assert_eq!(events, [(State::Offline, false), (State::Absent, true)]);

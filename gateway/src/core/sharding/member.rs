@@ -39,10 +39,13 @@ pub(super) enum Mark {
 pub(crate) struct RoutedBatch {
     pub(crate) transfers: VecDeque<Transfer>,
     /// The note, device and queue manager of origin of each entry, by its id.
-    pub(crate) notes: Arc<BTreeMap<u64, (Routed, Option<DeviceName>, QMgrName)>>,
+    pub(crate) notes: RoutedNotes,
     /// The applied entries that the hub has deleted since the last batch.
     pub(crate) deleted: Vec<Refused>,
 }
+
+/// The note, device and origin of each entry from the hub, by id.
+pub(crate) type RoutedNotes = Arc<BTreeMap<u64, (Routed, Option<DeviceName>, QMgrName)>>;
 
 /// Whether a member has a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -372,6 +375,21 @@ impl Core {
         self.outbox
             .add(HUB_QUEUE, (lane, Capacity::None), (entry, &note.to_bytes()), unit, &mut turn.batch)
             .ok()
+    }
+
+    /// Inhibits puts to a member's transmission queue after the startup scripts, because only the hub routes messages.
+    pub(super) fn refuse_applications(&mut self, turn: &mut Turn) {
+        let Some(sharding) = self.sharding.as_mut().filter(|it| !it.is_hub && !it.refuses_applications)
+        else {
+            return;
+        };
+        sharding.refuses_applications = self.context.serving.load(std::sync::atomic::Ordering::Acquire);
+        if sharding.refuses_applications
+            && let Ok(alter) =
+                mqsc::read_command(&format!("ALTER QLOCAL('{}') PUT(DISABLED)", self.context.primary_name()))
+        {
+            self.queue_manager.run(turn.qmgr_now(), &alter, &mut turn.batch, &mut turn.mq_effects);
+        }
     }
 
     /// Reports the progress of a step that takes slots from this member. Each mark follows the entries that it is about.

@@ -198,7 +198,7 @@ impl Merges {
 
     pub(super) fn await_summary(&mut self, msg_id: MsgId, member: MemberName, commit: &mut Commit) {
         self.change_tally((Subject(msg_id), Answer::Summary), commit, |tally| {
-            _ = tally.awaited.insert(member)
+            _ = tally.awaited.insert(member);
         });
     }
 

@@ -47,6 +47,8 @@ pub(crate) struct Pull {
     pub(crate) stores: [StoreTag; 2],
     /// The version of the receiver's topology.
     pub(crate) version: u64,
+    /// Whether the receiver owns slots in that topology.
+    pub(crate) has_slots: bool,
     /// The entries whose effects are durable at the receiver.
     pub(crate) applied: Vec<Refused>,
     /// The entries that the receiver cannot apply now, and whose lanes should wait.
@@ -166,6 +168,7 @@ impl Core {
         Ok(Pull {
             stores: [sharding.store, other.ok_or(ShardingError::NotAdded(sharding.name))?.store],
             version: topology.version,
+            has_slots: topology.member(sharding.name).is_some_and(|own| !own.slots.is_empty()),
             applied: sharding.applied.0.get(&AppliedEntries::key(sender)).cloned().unwrap_or_default(),
             ..Pull::default()
         })
@@ -179,6 +182,9 @@ impl Core {
         pull: &Pull,
         turn: &mut Turn,
     ) -> Result<PullOutcome, ShardingError> {
+        if pull.has_slots {
+            self.note_owner(receiver, turn);
+        }
         let sharding = self.accepted_sharding()?;
         let topology = self.topology();
         let member = topology.member(receiver).ok_or(ShardingError::NotAdded(receiver))?;

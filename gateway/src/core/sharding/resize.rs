@@ -45,6 +45,12 @@ pub(crate) enum ShardingError {
         "{0} has devices of its own; a new member needs an empty data directory, and `members accept` recovers a lost hub"
     )]
     HasDevices(MemberName),
+    #[error("{0} is not a member; `mqe-gateway members list` shows them")]
+    NoSuchMember(MemberName),
+    #[error(
+        "{0} has slots that this hub does not know of, so nothing is routed; run `mqe-gateway members accept --member {0}=HOST:PORT`, or stop {0} and run `members accept` if it is obsolete"
+    )]
+    UnknownOwner(MemberName),
     #[error("a gateway can have at most {MEMBERS_MAX} members")]
     TooMany,
     #[error("{0} is the only member that takes devices; add another first")]
@@ -138,6 +144,18 @@ impl Core {
         self.advance_resize(turn);
     }
 
+    /// Stops a hub without members from routing, because another gateway has slots.
+    pub(super) fn note_owner(&mut self, name: MemberName, turn: &mut Turn) {
+        let own = self.topology();
+        if own.members.len() == 1
+            && own.member(name).is_none()
+            && own.unknown_owner.is_none()
+            && let Ok(topology) = self.hub_topology()
+        {
+            self.publish(Topology { unknown_owner: Some(name), ..topology }, turn);
+        }
+    }
+
     /// Adds a member, changes its address, or lets one that is draining take slots again.
     pub(crate) fn add_member(
         &mut self,
@@ -146,6 +164,9 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), ShardingError> {
         let mut topology = self.hub_topology()?;
+        if let Some(owner) = topology.unknown_owner {
+            return Err(ShardingError::UnknownOwner(owner));
+        }
         let count = topology.members.len();
         match (topology.member_mut(name), found) {
             (Some(member), Some((_, status))) if status.store != member.store => {
@@ -171,7 +192,7 @@ impl Core {
     /// Starts to take all slots from a member. It is then removed, unless it is the hub.
     pub(crate) fn drain_member(&mut self, name: MemberName, turn: &mut Turn) -> Result<(), ShardingError> {
         let mut topology = self.hub_topology()?;
-        topology.member_mut(name).ok_or(ShardingError::NotAdded(name))?.is_draining = true;
+        topology.member_mut(name).ok_or(ShardingError::NoSuchMember(name))?.is_draining = true;
         if topology.members.iter().all(|member| member.is_draining) {
             return Err(ShardingError::LastMember(name));
         }
@@ -195,6 +216,7 @@ impl Core {
         } else {
             Topology::clone(&own)
         };
+        topology.unknown_owner = None;
         let mut changed = Vec::new();
         for member in &mut topology.members {
             addresses.remove(&member.name).into_iter().for_each(|address| member.address = address);
@@ -259,7 +281,7 @@ impl Core {
         let since = topology.version + 1;
         match topology.step.take() {
             Some(step) if step.phase == Phase::Closing => {
-                topology.step = Some(Step { phase: Phase::Moving, since, ..step })
+                topology.step = Some(Step { phase: Phase::Moving, since, ..step });
             }
             Some(step) if step.phase == Phase::Moving => {
                 for member in &mut topology.members {

@@ -34,7 +34,7 @@ impl Core {
     ) -> Result<bool, EnqueueError> {
         let wants_summary = self.area.check_routing(to, message)?;
         let topology = &sharding.topology;
-        if !sharding.is_hub || !sharding.is_accepted() {
+        if !sharding.is_routing() {
             return Err(EnqueueError::NotRouting);
         }
         // A held cancellation would otherwise hit this later message at only some members.
@@ -99,7 +99,7 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<(), EnqueueError> {
-        let sharding = self.sharding.as_ref().filter(|sharding| sharding.is_hub && sharding.is_accepted());
+        let sharding = self.sharding.as_ref().filter(|sharding| sharding.is_routing());
         let sharding = sharding.ok_or(EnqueueError::NotRouting)?;
         // The request could overtake the message at only some members.
         if sharding.merges.is_uncommitted_elsewhere(msg_id, unit) {

@@ -32,6 +32,12 @@ pub(crate) struct Topology {
     pub(super) sources: BTreeMap<String, String>,
     /// The last sequence number of a member's presence events when it gave up slots.
     pub(super) presence_sequence: u64,
+    /// A member that has called a hub without members, and has slots. The hub has lost its store, or has an old one.
+    #[serde(default)]
+    pub(crate) unknown_owner: Option<MemberName>,
+    /// The time until which a new or restored hub without members waits for such a call.
+    #[serde(skip)]
+    pub(crate) waits_until_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -86,6 +92,11 @@ pub(crate) enum Phase {
 pub(super) type Destination = (MemberName, bool);
 
 impl Topology {
+    /// Returns whether messages and devices may be routed by this topology, because no member contradicts it.
+    pub(crate) fn is_trusted(&self, now_ms: u64) -> bool {
+        self.members.len() > 1 || self.unknown_owner.is_none() && now_ms >= self.waits_until_ms
+    }
+
     /// Returns this topology with the hub as the owner of all slots.
     pub(super) fn of_one(self, name: MemberName, store: StoreTag) -> Self {
         let hub = Member { slots: SlotSet::ALL, ..Member::new(name, String::new(), store) };

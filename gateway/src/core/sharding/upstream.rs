@@ -242,7 +242,10 @@ impl Core {
                 );
                 self.dead_letter_to_origin(None, origin, letter, commit, turn)
             }
-            Upstream::Reroute { is_parked } => Ok(self.reroute(&upstream.entry, *is_parked, unit, turn)),
+            Upstream::Reroute { is_parked } => {
+                self.reroute(&upstream.entry, *is_parked, unit, turn);
+                Ok(())
+            }
             Upstream::Receipt { stub, is_stored, refusal } => {
                 let refusal = refusal.map(Reason);
                 let merges = self.sharding.as_ref().map(|sharding| &sharding.merges);

@@ -160,7 +160,7 @@ impl AdminService for Backend {
     }
 
     fn slot_table(&self) -> Option<String> {
-        self.hub().ok().map(|hub| members::slot_table(&hub.topology()))
+        self.hub().ok().map(|hub| members::slot_table(&hub.topology(), clock::now().wall_ms))
     }
 
     fn serve_mq(&self, stream: Stream, peer: SocketAddr) {

@@ -74,9 +74,11 @@ impl Client {
             let names = certificate.as_ref().or(other).map_or(&[][..], |certificate| &certificate.hosts);
             let root = certificate.as_ref().and_then(|certificate| certificate.root_pem.as_deref());
             roots.extend(root);
+            // A member's own address would be wrong after the next move of slots.
+            let proxy = listener.proxies.last().filter(|_| backend.shard.is_some());
             let mut endpoint = DeviceEndpoint {
                 protocol: listener.protocol.to_string(),
-                host: choose_host(address.ip(), names, &machine),
+                host: choose_host(proxy.map_or(address.ip(), ipnet::IpNet::addr), names, &machine),
                 port: address.port(),
                 tls: listener.tls,
                 needs_ca_file: root.is_some(),

@@ -32,6 +32,8 @@ pub(in crate::service) struct RouteContext {
     extra_queues: Arc<[Pattern]>,
     sources: Vec<String>,
     device_rules: AddressingRules,
+    /// The links to the members, at a running hub.
+    hub: Option<Arc<crate::sharding::Shard>>,
 }
 
 impl RouteContext {
@@ -45,7 +47,12 @@ impl RouteContext {
             extra_queues: config.extra_queue_patterns(),
             sources: config.source_names(),
             device_rules: AddressingRules::from_config(config),
+            hub: None,
         }
+    }
+
+    pub(in crate::service) fn with_shard(self, shard: Option<Arc<crate::sharding::Shard>>) -> Self {
+        Self { hub: shard.filter(|shard| shard.is_hub()), ..self }
     }
 
     /// Returns whether the gateway drains this transmission queue of the embedded queue manager.
@@ -244,7 +251,8 @@ impl DryRun<'_> {
         let addressing = AddressSettings { q_mgr: *q_mgr, names: Arc::clone(names), refuses_segments: false };
         Ok(match resolve_delivery(passed, &addressing, original, 0) {
             Delivery::Device { device, message } if device.is_class() => {
-                let (route, is_delivered) = super::groups::describe_route(core, device).await?;
+                let (route, is_delivered) =
+                    super::groups::describe_route((core, self.context.hub.as_ref()), device).await?;
                 self.steps.extend(route);
                 let mut first_copy = None;
                 if self.chain.receives_copies()

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mqe::slots::Slot;
 use mqe::{DeviceId, DeviceName};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use super::backend::Backend;
 use crate::admin::RelayedRequest;
 use crate::core::sharding::{MemberName, Presence};
-use crate::schema::Problem;
+use crate::schema::{GroupReport, Problem};
 use crate::sharding::{Client, Shard};
 
 /// The number of times that a query is made while slots change their owners.
@@ -89,7 +89,7 @@ pub(super) async fn answer(
     request: RelayedRequest,
     body: Bytes,
 ) -> Result<Option<Value>, Problem> {
-    let members = Members { shard: Arc::clone(backend.hub()?), backend, request: request.clone() };
+    let members = Members { shard: Arc::clone(backend.hub()?), request: request.clone() };
     let Some(route) = Route::find(&request.target, request.is_post) else { return Ok(None) };
     Ok(Some(match route {
         Route::Status => json!(members.status().await?),
@@ -117,6 +117,12 @@ pub(super) async fn answer(
     }))
 }
 
+/// Returns a group or class, with the devices of all members.
+pub(super) async fn group(shard: &Arc<Shard>, address: DeviceName) -> Result<Option<GroupReport>, Problem> {
+    let target = format!("/groups/{}", utf8_percent_encode(address.as_str(), NON_ALPHANUMERIC));
+    Members { shard: Arc::clone(shard), request: RelayedRequest::get(target) }.group().await
+}
+
 /// Returns whether any member has a device or group. One that does not respond is assumed to have it.
 pub(super) async fn may_exist(shard: &Arc<Shard>, name: DeviceName) -> bool {
     let topology = shard.topology();
@@ -137,7 +143,6 @@ pub(super) async fn may_exist(shard: &Arc<Shard>, name: DeviceName) -> bool {
 /// The members, as one operator's request reaches them.
 #[derive(Clone)]
 struct Members {
-    backend: Arc<Backend>,
     shard: Arc<Shard>,
     request: RelayedRequest,
 }

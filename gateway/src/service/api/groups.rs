@@ -1,6 +1,8 @@
 //! The routes that list groups and their members. A large group takes many short queries, so that the core keeps
 //! serving devices.
 
+use std::sync::Arc;
+
 use mqe::DeviceName;
 
 use super::backend::Backend;
@@ -10,6 +12,7 @@ use crate::admin::params::{GroupPath, NoParams};
 use crate::core::{Core, CoreHandle, GroupSummary};
 use crate::schema::{GroupMember, GroupReport, Page, PageQuery, Problem, human};
 use crate::settings::group_or_class_address;
+use crate::sharding::Shard;
 
 const PAGE_MEMBERS_MAX: usize = 1_000;
 
@@ -29,12 +32,19 @@ pub(super) async fn reports(core: &CoreHandle) -> Result<Vec<GroupReport>, Probl
 
 /// Describes what would happen to a message for a group: the steps, and whether any device would get it.
 pub(super) async fn describe_route(
-    core: &CoreHandle,
+    (core, hub): (&CoreHandle, Option<&Arc<Shard>>),
     address: DeviceName,
 ) -> Result<(Vec<String>, bool), Problem> {
-    let group = match core.query(move |core| core.group_summary(&address)).await? {
-        Ok(summary) => with_member_count(core, summary).await?,
-        Err(unknown) => return Ok((vec![unknown.detail], false)),
+    let of_all = match hub {
+        Some(hub) => super::gather::group(hub, address)
+            .await
+            .or_else(|it| if it.is_unavailable() { Err(it) } else { Ok(None) })?,
+        None => None,
+    };
+    let group = match (of_all, core.query(move |core| core.group_summary(&address)).await?) {
+        (Some(group), _) => group,
+        (None, Ok(summary)) => with_member_count(core, summary).await?,
+        (None, Err(unknown)) => return Ok((vec![unknown.detail], false)),
     };
     let kind = if group.kind == "class" { "class" } else { "group" };
     let mut steps = vec![

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use serde_json::json;
+use tokio::task::JoinSet;
 
 use super::backend::Backend;
 use super::routes::Context;
@@ -20,6 +21,7 @@ use crate::schema::{
 use crate::settings::is_address_list;
 use crate::sharding::{CallError, Client, Shard};
 
+const CONTACT_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The time after which a move of slots is a problem.
 const STALLED_AFTER_MS: u64 = 30_000;
@@ -29,7 +31,9 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
         "/members",
         "members",
         "List the members of a sharded gateway",
-        |context: Context, NoParams {}, NoParams {}| async move { report(&context.backend).await },
+        |context: Context, NoParams {}, NoParams {}| async move {
+            report(&context.backend, current_contacts(context.backend.hub()?).await).await
+        },
     );
     let summary = "Add or drain a member, or accept a restored store";
     api.post(
@@ -62,11 +66,30 @@ impl Backend {
     }
 }
 
-pub(crate) async fn report(backend: &Backend) -> Result<MembersReport, Problem> {
+/// Calls every member. One that is slow to respond is left out.
+async fn current_contacts(shard: &Arc<Shard>) -> BTreeMap<MemberName, Contact> {
+    let mut calls = JoinSet::new();
+    for &Member { name, .. } in &shard.topology().members {
+        let mut client = Client::new(shard, name);
+        calls.spawn(async move {
+            let status = tokio::time::timeout(CONTACT_TIME_MAX, client.status(None)).await.ok()?;
+            Some((name, status.map_err(|error| error.to_string())))
+        });
+    }
+    calls.join_all().await.into_iter().flatten().collect()
+}
+
+/// Describes the members. For one that is not in `current`, it uses the hub's last regular call.
+async fn report(
+    backend: &Backend,
+    mut current: BTreeMap<MemberName, Contact>,
+) -> Result<MembersReport, Problem> {
     let digests = backend.hub()?.digests();
     let read = |core: &Core| (core.topology(), core.member_contacts(), core.pending_answers());
     let (topology, contacts, answers_pending) = backend.core.query(read).await?;
     let members = contacts.into_iter().map(|(member, contact, queued_at_hub)| {
+        let contact = current.remove(&member.name).or(contact);
+        let unknown_owner = topology.unknown_owner.map(|name| ShardingError::UnknownOwner(name).to_string());
         let status = contact.clone().and_then(Result::ok);
         let responds = status.is_some();
         let status = status.unwrap_or_default();
@@ -79,7 +102,7 @@ pub(crate) async fn report(backend: &Backend) -> Result<MembersReport, Problem> 
             messages: status.messages,
             queued_at_hub,
             queued_at_member: status.queued,
-            problem: contact.and_then(|contact| problem(&member, contact, &digests)),
+            problem: unknown_owner.or(contact.and_then(|contact| problem(&member, contact, &digests))),
             listeners: member.endpoints.listeners,
             address: member.address,
         }
@@ -125,7 +148,7 @@ pub(super) async fn add_to_status(backend: &Backend, status: &mut StatusReport) 
     if backend.hub().is_err() {
         return Ok(());
     }
-    let report = report(backend).await?;
+    let report = report(backend, BTreeMap::new()).await?;
     status
         .add_problems(ProblemKind::Member, report.members.iter().filter_map(|member| member.problem.clone()));
     let now_ms = clock::now().wall_ms;
@@ -167,7 +190,8 @@ async fn add(
 ) -> Result<String, Problem> {
     let mut found = None;
     if let Some(address) = address.filter(|_| name != shard.hub) {
-        let status = client_at(shard, name, &address)?.status(None).await.map_err(Problem::refused)?;
+        let refuse = |error| Problem::refused(format!("{error}; the address must be its [sharding] listen"));
+        let status = client_at(shard, name, &address)?.status(None).await.map_err(refuse)?;
         found = Some((address, status));
     }
     core.update_durably(move |core, turn| core.add_member(name, found, turn)).await??;
@@ -238,10 +262,12 @@ fn parse_name(name: &str) -> Result<MemberName, Problem> {
 }
 
 /// Returns where a proxy finds the devices of each slot. Each line has a listener's name, a host, a port and the member's
-/// slots as a hexadecimal bitmap. The host `-` is that of the hub.
-pub(super) fn slot_table(topology: &Topology) -> String {
+/// slots as a hexadecimal bitmap. The host `-` is that of the hub. An empty table leaves the proxy with its last one.
+pub(super) fn slot_table(topology: &Topology, now_ms: u64) -> String {
     let mut table = String::new();
-    for member in topology.members.iter().filter(|member| !member.slots.is_empty()) {
+    for member in
+        topology.members.iter().filter(|member| !member.slots.is_empty() && topology.is_trusted(now_ms))
+    {
         for (name, address) in &member.endpoints.listeners {
             let host = Some(address.ip()).filter(|host| !host.is_unspecified()).or(member.endpoints.host);
             let host = host.map_or("-".to_owned(), |host| host.to_canonical().to_string());

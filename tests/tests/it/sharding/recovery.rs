@@ -10,11 +10,6 @@ fn put_to_all(shards: &Shards, text: &str, waiting: u64) {
     wait_for_copies(&shards[0], waiting);
 }
 
-fn stop_and_wipe(shards: &mut Shards, index: usize) {
-    shards[index].destroy();
-    shards.restart(index);
-}
-
 #[test]
 fn single_gateway_becomes_a_hub_and_single_again() {
     let mut shards = Shards::prepare(GATEWAY, Layout { members: 1, ..Layout::default() });
@@ -74,12 +69,16 @@ fn lost_hub_learns_the_slots_from_its_members() {
     let devices = add_devices(&shards, 8);
     let [_, device] = one_of_each(&shards, &devices);
     put_to_all(&shards, "before", 8);
-    stop_and_wipe(&mut shards, 0);
+    shards[0].destroy();
+    shards.restart(0);
+    put(&shards[0], &format!("NEWS%{device}"), "meanwhile", "");
+    shards[0].wait_until_problem("members accept --member M1=");
+    assert_eq!(shards[0].depth("GATE1"), 1, "the message is not routed to the hub itself");
     let refusal = shards.members(&format!("add M1 --address {}", shards.address(1))).stderr;
     assert!(refusal.contains("members accept"), "{refusal}");
     shards.members(&format!("accept --member M1={}", shards.address(1))).assert_success();
     put(&shards[0], &format!("NEWS%{device}"), "after", "");
-    assert_eq!(pull(&shards[1], &device, 2), ["before", "after"]);
+    assert_eq!(pull(&shards[1], &device, 3), ["before", "meanwhile", "after"]);
 }
 
 #[test]

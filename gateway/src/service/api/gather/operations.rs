@@ -176,7 +176,7 @@ impl Members {
     async fn cancel(&self, message_id: &str, is_dry_run: bool) -> Result<Vec<String>, Problem> {
         let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
         if !is_dry_run {
-            let core = self.backend.core.live_connection().await?;
+            let core = self.shard.core.live_connection().await?;
             core.update_durably(move |core, turn| core.route_operators_cancellation(msg_id, turn)).await?;
             let deadline = clock::instant() + QUEUE_WAIT_MAX;
             while core.query(Core::has_routed_cancellations).await? && clock::instant() < deadline {
@@ -196,7 +196,7 @@ impl Members {
         }
         let mut lines =
             describe_cancellation(&self.delivery(message_id).await.map_err(as_refusal)?, is_dry_run);
-        if !is_dry_run && self.backend.core.query(Core::has_routed_cancellations).await? {
+        if !is_dry_run && self.shard.core.query(Core::has_routed_cancellations).await? {
             lines.push(
                 "a member has yet to take the cancellation from its queue: see `members list`".to_owned(),
             );

@@ -25,6 +25,8 @@ impl Members {
                     {
                         status.add_problems(ProblemKind::Member, [problem.detail]);
                     }
+                    let listed = status.members.iter_mut().flat_map(|report| &mut report.members);
+                    listed.filter(|it| it.name == member.to_string()).for_each(|it| it.responds = false);
                     status.missing_members.push(member.to_string());
                 }
             }

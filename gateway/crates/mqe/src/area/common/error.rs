@@ -147,7 +147,7 @@ pub enum EnqueueError {
     /// The message has reached a member of a sharded gateway, or a hub whose store has changed.
     #[doc(hidden)]
     #[error(
-        "only a hub routes messages, and after a restore it waits for `members accept`; see `members list`"
+        "only the hub takes messages; a new or restored one waits a few seconds for its members, and then for `members accept` if `members list` says so"
     )]
     NotRouting,
     /// An earlier message with the same MsgId is being cancelled while slots move.
