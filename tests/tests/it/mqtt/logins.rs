@@ -189,10 +189,10 @@ fn login_limit_uses_the_address_behind_a_proxy() {
     assert!(is_accepted(text, "DEV7", "se:ven") && is_accepted(binary, "DEV6", "six"));
     wait_for_device_details(&service, "DEV6", "192.0.2.7");
 
-    let endless = [&binary[..14], &[0xFF; 5_000]].concat();
+    let endless = [&binary[..14], &[0xFF; 9_000]].concat();
     for (address, bytes, logged) in [
         (service.mqtt(), &b"\x10\x0C\0\x04MQTT\x04\x02\0\0\0\0"[..], "sent no valid PROXY header"),
-        (service.mqtt(), &endless, "exceeds 4096 bytes"),
+        (service.mqtt(), &endless, "exceeds 8192 bytes"),
         (service.http(), binary, "not in the listener's `proxies`"),
     ] {
         let mut client = Client::open_at(address);
