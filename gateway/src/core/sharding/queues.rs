@@ -182,7 +182,8 @@ impl Core {
         pull: &Pull,
         turn: &mut Turn,
     ) -> Result<PullOutcome, ShardingError> {
-        if pull.has_slots {
+        // A drained member's last pull may be late, but it names this store.
+        if pull.has_slots && self.sharding.as_ref().is_some_and(|own| own.store != pull.senders_store()) {
             self.note_owner(receiver, turn);
         }
         let sharding = self.accepted_sharding()?;
