@@ -16,7 +16,7 @@ const HEADER_BYTES_MAX: usize = 8192;
 const TERMINATED_TLS: u8 = 0xE7;
 const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
 
-/// What a proxy says about its client.
+/// The client details in a PROXY header.
 #[derive(Debug, Default)]
 pub(crate) struct ProxiedClient {
     /// `None` for the proxy's own connection, such as a health check.

@@ -42,7 +42,7 @@ pub(crate) struct MemberReport {
     pub(crate) queued_at_member: u64,
     /// The address of each of its device listeners, by name.
     pub(crate) listeners: BTreeMap<String, SocketAddr>,
-    /// What needs an operator's attention.
+    /// A problem that needs an operator's attention.
     pub(crate) problem: Option<String>,
 }
 

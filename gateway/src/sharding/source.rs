@@ -29,7 +29,7 @@ pub(crate) struct HubQueue {
     control: Arc<SourceControl>,
     /// The core, while the hub responds.
     core: Option<Arc<CoreHandle>>,
-    /// What the core needs for the entries of the last pull, beyond their messages.
+    /// The routing details of the entries of the last pull.
     notes: RoutedNotes,
     deleted: Vec<Refused>,
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::core::event_loop::{Core, Turn};
 
 const MEMBERS_MAX: usize = 64;
-/// What one step moves at most, as far as the old owner's averages tell. It takes at least one slot.
+/// The limits of one step, estimated from the old owner's averages. A step moves at least one slot.
 const STEP_SLOTS_MAX: usize = 128;
 const STEP_DEVICES_MAX: u64 = 1_000;
 const STEP_MESSAGES_MAX: u64 = 10_000;
@@ -57,7 +57,7 @@ pub(crate) enum ShardingError {
     LastMember(MemberName),
 }
 
-/// What a member tells the hub about itself.
+/// The status that a member reports to the hub.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct MemberStatus {
