@@ -12,6 +12,7 @@ use mqe_exits::channel::{
     SegmentResponse,
 };
 use mqe_exits::prelude::*;
+use mqe_exits::{UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 use mqe_gateway::GatewayBuilder;
 
 /// Registers all test exits.
@@ -29,6 +30,8 @@ pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
         )
         .channel_exit("by-name", ChannelExitConstructor::auto_definition(|_| Ok(DefineByNameExit)))
         .exit("when-told", |_| Ok(Arc::new(PayloadCommandExit)))
+        .exit("exclaim", |_| Ok(Arc::new(ExclaimExit)))
+        .rule("park-all", |_| Ok(Arc::new(ParkAllRule)))
         .exit_with("by-file", ExitSetup::options::<FileCommandExit>)
         .exit_with("wait", ExitSetup::options::<WaitExit>)
         .exit_with("prefix", prefix::Prefix::new)
@@ -157,6 +160,26 @@ impl ReceiveExit for PayloadCommandExit {
             },
             _ => {}
         }
+        Ok(ExitResponse::Ok)
+    }
+}
+
+struct ParkAllRule;
+
+#[async_trait]
+impl UndeliveredRule for ParkAllRule {
+    async fn decide(&self, _: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
+        Ok(UndeliveredAction::Park)
+    }
+}
+
+/// A receive exit that appends an exclamation mark each time it runs.
+struct ExclaimExit;
+
+#[async_trait]
+impl ReceiveExit for ExclaimExit {
+    async fn receive(&self, _: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        message.payload_mut()?.append(b"!");
         Ok(ExitResponse::Ok)
     }
 }

@@ -29,6 +29,8 @@ pub struct Layout<'a> {
     pub hub_config: &'a str,
     /// The database that mirrors them all.
     pub database: Option<&'a Cluster>,
+    /// Whether each has a second node in [`Shards::standbys`], which needs the database.
+    pub has_standbys: bool,
     /// Whether their links pass through [`Shards::links`].
     pub has_link_proxy: bool,
 }
@@ -38,10 +40,12 @@ pub struct Layout<'a> {
 pub struct Shards {
     /// The gateways.
     pub gateways: Vec<Node>,
+    /// The second node of each gateway, which the test starts.
+    pub standbys: Vec<Node>,
     /// The proxy for the links between them.
     pub links: LinkProxy,
-    /// The address at which the others reach each gateway.
-    addresses: Vec<SocketAddr>,
+    /// The addresses at which the others reach the nodes of each gateway, separated by commas.
+    addresses: Vec<String>,
 }
 
 /// A running HAProxy.
@@ -64,10 +68,16 @@ impl Shards {
     /// Writes the configurations.
     pub fn prepare(program: &str, layout: Layout<'_>) -> Self {
         let links = LinkProxy::default();
-        let listeners = Vec::from_iter((0..=layout.members).map(|_| free_address()));
+        let nodes: &[&str] = if layout.has_standbys { &["a", "b"] } else { &["a"] };
+        let listeners = Vec::from_iter(
+            (0..=layout.members).map(|_| Vec::from_iter(nodes.iter().map(|_| free_address()))),
+        );
         let reach = |own: &SocketAddr| if layout.has_link_proxy { links.forward_to(*own) } else { *own };
-        let addresses = Vec::from_iter(listeners.iter().map(reach));
-        let prepare = |(index, listen): (usize, &SocketAddr)| {
+        let join =
+            |own: &Vec<SocketAddr>| Vec::from_iter(own.iter().map(|it| reach(it).to_string())).join(",");
+        let addresses = Vec::from_iter(listeners.iter().map(join));
+        let prepare = |index: usize, node: usize| {
+            let listen = listeners[index][node];
             let service = Service::prepare(program).with_protocols();
             std::fs::write(service.folder().join("sharding.secret"), "s".repeat(32)).unwrap();
             let member = if index == 0 { String::new() } else { name(index) };
@@ -82,16 +92,19 @@ impl Shards {
             );
             let config = merge(&[&own, layout.config, if index == 0 { layout.hub_config } else { "" }]);
             match layout.database {
-                Some(cluster) => Node::new(service, cluster, "a", &config),
+                Some(cluster) => Node::new(service, cluster, nodes[node], &config),
                 None => Node::single(service.with_config(&config), &name(index)),
             }
         };
-        Self { gateways: listeners.iter().enumerate().map(prepare).collect(), links, addresses }
+        let gateways = (0..=layout.members).map(|index| prepare(index, 0)).collect();
+        let standbys =
+            (0..=layout.members).filter(|_| layout.has_standbys).map(|index| prepare(index, 1)).collect();
+        Self { gateways, standbys, links, addresses }
     }
 
     /// Returns the address to pass to `members add`.
-    pub fn address(&self, index: usize) -> SocketAddr {
-        self.addresses[index]
+    pub fn address(&self, index: usize) -> &str {
+        &self.addresses[index]
     }
 
     /// Runs `members` at the hub, with space-separated arguments.

@@ -243,6 +243,8 @@ pub(crate) struct Transfer {
     pub(crate) reporter: Option<QMgrName>,
     /// The explanation of the exit that refused the message.
     pub(crate) explanation: Option<String>,
+    /// The original, if the exits have changed more than its address and a hub will pass it to a member.
+    pub(crate) before_exits: Option<Box<DeviceMessage>>,
 }
 
 /// Identifies a message while its source is processing it.

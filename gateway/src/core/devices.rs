@@ -471,7 +471,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let stored = match self.sharding {
-            Some(_) => self.route((*target, message), Sender::Device(sender), unit, turn),
+            Some(_) => self.route((*target, message), None, Sender::Device(sender), unit, turn),
             None => self.store_here(*target, message, Intake::Deliver, unit, turn),
         };
         match stored {

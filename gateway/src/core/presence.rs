@@ -115,16 +115,8 @@ impl Core {
         // A tool that opens a stopped store sends nothing, and neither does a service that is closing its
         // connections. The next start reports the difference.
         let queue = settings.queue.filter(|_| self.context.serving.load(Ordering::Acquire));
-        if queue != self.presence.queue {
-            self.restart_presence(queue, turn);
-        }
+        self.observe_changes(queue, turn);
         let Some(queue) = queue else { return };
-        for (number, reason) in self.area.take_presence_changes() {
-            match reason {
-                Some(DisconnectReason::Idle) => self.presence.idle.insert(number, now + settings.http_idle),
-                _ => self.observe_presence(number, reason, turn),
-            }
-        }
         if let Some(sharding) = &mut self.sharding {
             self.presence.backlog.raise_sequence(sharding.presence_sequence());
             for number in sharding.take_held_events(&mut self.presence.topology_version) {
@@ -141,6 +133,32 @@ impl Core {
             }
             self.presence.refusal = refusal;
             self.presence.next_step = Some(now + refusal.map_or(STEP_INTERVAL, |_| RETRY_DELAY));
+        }
+    }
+
+    /// Stores which devices in these slots have had no event yet, because their next member does not announce them. Call
+    /// it before the slots begin to move.
+    pub(super) fn keep_enrolments(&mut self, slots: &SlotSet, turn: &mut Turn) {
+        self.observe_changes(self.context.presence.queue, turn);
+        let mut commit = Commit::default();
+        self.presence.backlog.keep_enrolments(|id| slots.covers(&id.name()), &mut commit);
+        turn.batch.commit(commit);
+    }
+
+    /// Brings the backlog up to date for this queue.
+    fn observe_changes(&mut self, queue: Option<QueueAddress>, turn: &mut Turn) {
+        if queue != self.presence.queue {
+            self.restart_presence(queue, turn);
+        }
+        if queue.is_none() {
+            return;
+        }
+        let idle_until = turn.now.instant + self.context.presence.http_idle;
+        for (number, reason) in self.area.take_presence_changes() {
+            match reason {
+                Some(DisconnectReason::Idle) => self.presence.idle.insert(number, idle_until),
+                _ => self.observe_presence(number, reason, turn),
+            }
         }
     }
 
@@ -217,11 +235,6 @@ impl Core {
             (_, None) => (State::Offline, reason.or(Some(DisconnectReason::Closed))),
             _ => (State::Online, None),
         };
-        if is_move && state == State::Absent {
-            let mut commit = Commit::default();
-            self.presence.backlog.keep_enrolment(number, &mut commit);
-            turn.batch.commit(commit);
-        }
         let observed = Observation { state, at_ms: turn.now.wall_ms, protocol, reason, is_move };
         self.presence.backlog.observe(number, device.map(|device| device.id), observed);
     }

@@ -14,6 +14,7 @@ mod lost;
 mod member;
 mod merge;
 mod note;
+mod original;
 mod queues;
 mod resize;
 mod route;
@@ -273,6 +274,12 @@ impl Core {
     }
 
     fn set_topology(&mut self, topology: Topology, turn: &mut Turn) {
+        let own_name = self.sharding.as_ref().map(|sharding| sharding.name);
+        if let Some(step) =
+            topology.step.as_ref().filter(|step| Some(step.from) == own_name && step.phase == Phase::Moving)
+        {
+            self.keep_enrolments(&step.slots, turn);
+        }
         let now = turn.mqe_now();
         let Some(sharding) = &mut self.sharding else { return };
         sharding.install(topology, (&mut self.area, &mut self.outbox), now, &mut turn.batch);

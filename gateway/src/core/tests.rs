@@ -249,6 +249,7 @@ impl Harness {
                 delivery,
                 reporter: None,
                 explanation: None,
+                before_exits: None,
             }
         };
         locked.iter().map(deliver).collect()

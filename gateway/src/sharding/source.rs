@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mq_wire::{Mqxqh, QMgrName};
+use mqe::DeviceMessage;
 use mqe::outbox::OutboxEntry;
 use mqe_exits::{Direction, Origin};
 
@@ -60,23 +61,29 @@ impl HubQueue {
             pull.waits = waits;
             pull.wants_only_cancellations = wants_only_cancellations;
         });
-        let (pull, entries) = pulled.await.inspect_err(|_| self.core = None)?;
+        let (pull, mut entries) = pulled.await.inspect_err(|_| self.core = None)?;
         self.deleted = pull.applied;
+        let originals: anyhow::Result<Vec<_>> =
+            entries.iter_mut().map(|it| it.note.take_original(&mut it.entry)).collect();
+        let originals = originals
+            .map_err(|error| CallError::Refused(format!("cannot read the hub's entries: {error:#}")))?;
         let notes = entries
             .iter()
             .map(|it| (it.id, (it.note.clone(), it.entry.device, it.entry.message.origin_qmgr)));
         self.notes = Arc::new(notes.collect());
-        Ok(entries.into_iter().map(to_message).collect())
+        Ok(entries.into_iter().zip(originals).map(|(entry, original)| to_message(entry, original)).collect())
     }
 }
 
 /// Returns an entry as a transmission queue would have it, for the undelivered rule and a dead letter.
 fn to_message(
     PulledEntry { id, entry: OutboxEntry { device, message, .. }, .. }: PulledEntry<Routed>,
+    before_exits: Option<DeviceMessage>,
 ) -> SourceMessage {
     let (remote_q_name, remote_q_mgr_name) =
         device.map_or((message.via_queue, message.via_qmgr), |device| message.address(&device));
-    let (msg_desc, body) = to_mq_even_if_expired(&message, clock::now().wall_ms);
+    let (msg_desc, body) =
+        to_mq_even_if_expired(before_exits.as_ref().unwrap_or(&message), clock::now().wall_ms);
     let header = Mqxqh { remote_q_name, remote_q_mgr_name, msg_desc, ..Mqxqh::default() };
     let original = source::wrap(Origin::new(HUB_SOURCE, Direction::FromMq), header, &[&body]);
     let expiry_ms = message.expiry_ms.unwrap_or(0);

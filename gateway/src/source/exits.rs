@@ -27,6 +27,8 @@ pub(crate) struct Exits {
     pub(crate) separator: char,
     /// Whether the messages are retried dead letters, some of which are bound for an outbox.
     pub(crate) redrives: bool,
+    /// Whether another process may make the dead letter of a message.
+    is_sharded: bool,
 }
 
 /// The destinations of a chunk's messages, up to the first that could not be processed.
@@ -47,6 +49,7 @@ impl Exits {
             refuses_segments: config.gateway.segments == Segments::Refuse,
             separator: config.gateway.separator.char(),
             redrives,
+            is_sharded: config.sharding.is_on(),
         }
     }
 
@@ -116,9 +119,13 @@ impl Exits {
             |message| address::resolve_delivery(message, addressing, &fetched.message, fetched.expiry_ms);
         match outcome {
             Some(ChainOutcome::Passed { message, emitted }) => {
-                transfers.push(
-                    to_transfer(core, fetched, message.map_or(Delivery::DiscardedByExit, resolve)).await?,
-                );
+                let is_changed = self.is_sharded
+                    && message.as_ref().is_some_and(|passed| is_changed(&fetched.message, passed));
+                let mut transfer =
+                    to_transfer(core, fetched, message.map_or(Delivery::DiscardedByExit, resolve)).await?;
+                transfer.before_exits =
+                    is_changed.then(|| Box::new(address::to_parkable(&fetched.message, addressing.q_mgr)));
+                transfers.push(transfer);
                 for (part, mut original) in (1..).zip(emitted) {
                     let mut transfer = to_transfer(core, fetched, resolve(original.clone())).await?;
                     // Its dead letter has its own address and content, so that a re-drive does not repeat the others.
@@ -167,6 +174,12 @@ impl Exits {
     }
 }
 
+/// Returns whether the exits have changed a message's descriptor or data.
+fn is_changed(original: &ExitMessage, passed: &ExitMessage) -> bool {
+    let descriptor = |message: &ExitMessage| message.xqh().ok().map(|header| header.msg_desc);
+    original.payload().ok() != passed.payload().ok() || descriptor(original) != descriptor(passed)
+}
+
 /// Replaces the parts of a split message, which begin at `first`, with a refusal of the whole if they can never be
 /// stored together. `limits` keeps the gateway's limits for the next message.
 async fn refuse_if_never_fits(
@@ -212,5 +225,14 @@ async fn to_transfer(
         Delivery::Device { device, .. } => crate::core::reporter(device),
         _ => None,
     };
-    Ok(Transfer { key, original, file, shared_body, delivery, reporter, explanation: None })
+    Ok(Transfer {
+        key,
+        original,
+        file,
+        shared_body,
+        delivery,
+        reporter,
+        explanation: None,
+        before_exits: None,
+    })
 }

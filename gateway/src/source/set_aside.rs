@@ -59,7 +59,16 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
         let delivery = Delivery::DeadLetter(Reason(request.message.reason));
         let explanation = Some(request.message.explanation());
-        let transfer = Transfer { key, original, file, shared_body, delivery, reporter: None, explanation };
+        let transfer = Transfer {
+            key,
+            original,
+            file,
+            shared_body,
+            delivery,
+            reporter: None,
+            explanation,
+            before_exits: None,
+        };
         if let BatchOutcome::Blocked { cause, refused, .. } =
             self.move_batch([transfer].into(), pending_counts).await?
         {

@@ -1,8 +1,10 @@
 //! A sharded gateway, from the point of view of its operators and applications.
 
+mod failover;
 mod proxy;
 mod recovery;
 mod resizing;
+mod undelivered;
 
 use std::time::Duration;
 
@@ -102,6 +104,7 @@ fn operators_see_one_fleet() {
     }
     fails(hub, &format!("devices show {at_two}"), "M2");
     succeeds(hub, &format!("devices show {at_one}"), at_one);
+    fails(hub, &format!("devices resume {}", chosen.join(" ")), "1 of 3 devices failed");
     wait::until("the metric", TIMEOUT, || (hub.metric("mqe_member_up{member=\"M2\"}") == 0.0).then_some(()));
     put(&shards[0], "NEWS%/all", "meanwhile", "");
     assert_eq!(pull(hub, at_hub, 1), ["meanwhile"]);
@@ -119,6 +122,19 @@ fn wrong_member_does_not_create_a_device() {
         assert_eq!(statuses, [204, 503], "{device}");
     }
     assert_eq!(list(&shards, "devices list").len(), 8);
+}
+
+#[test]
+fn drained_member_that_restarts_does_not_stop_the_hub() {
+    let mut shards = start(1, "");
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    shards.members("drain M1").assert_success();
+    shards[1].kill();
+    shards.restart(1);
+    shards[1].wait_until_problem("M1 is not a member");
+    put(&shards[0], &format!("NEWS%{device}"), "afterwards", "");
+    assert_eq!(pull(&shards[0], &device, 1), ["afterwards"]);
+    assert_eq!(shards[0].status()["problems"], serde_json::json!([]));
 }
 
 #[test]

@@ -45,7 +45,13 @@ impl Core {
             turn.batch.share_body(body.clone());
         }
         if let Some(Offer { device, message, intake }) = self.offer_in(&transfer.delivery, intake) {
-            let report = self.store_for_device(device, &message, intake, unit, turn);
+            let report = if self.sharding.is_none() || intake == Intake::Park {
+                self.store_here(device, &message, intake, unit, turn)
+            } else {
+                let sender =
+                    if intake == Intake::Retry { Sender::DeadLetterQueue } else { Sender::Application };
+                self.route((device, &message), transfer.before_exits.as_deref(), sender, unit, turn)
+            };
             let report = report.map_err(|error| self.refusal_by_store(&error, device, intake))?;
             self.send_reports(report, reporter(&device), &message, &mut puts, turn);
             let Delivery::Park { detail, .. } = &transfer.delivery else { return Ok(Disposition::Moved) };
@@ -127,24 +133,8 @@ impl Core {
         Ok(self.area.plan(turn.mqe_now(), device, &message, intake, None)?.is_withdrawn())
     }
 
-    /// Stores a message for a device or group, or routes it to its members. Returns the report that it requests on its
-    /// arrival, or on expiring before that.
-    pub(in crate::core) fn store_for_device(
-        &mut self,
-        device: DeviceName,
-        message: &DeviceMessage,
-        intake: Intake,
-        unit: UnitId,
-        turn: &mut Turn,
-    ) -> Result<Option<RequestedReport>, EnqueueError> {
-        if self.sharding.is_none() || intake == Intake::Park {
-            return self.store_here(device, message, intake, unit, turn);
-        }
-        let sender = if intake == Intake::Retry { Sender::DeadLetterQueue } else { Sender::Application };
-        self.route((device, message), sender, unit, turn)
-    }
-
-    /// Like [`Self::store_for_device`], in this process's device store.
+    /// Stores a message in this process's device store. Returns the report that it requests on its arrival, or on expiring
+    /// before that.
     pub(in crate::core) fn store_here(
         &mut self,
         device: DeviceName,

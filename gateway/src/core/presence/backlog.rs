@@ -5,7 +5,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `gP` number | the stream (`u32`), the state, and the device's id. The state is 1 if the last event said connected, 2 if the device has left for another member before its first event, or else 0 |
+//! | `gP` number | the stream (`u32`), the state, and the device's id. The state is 1 if the last event said connected, 2 if its slot has begun to move before its first event, or else 0 |
 //! | `gQ` | the last sequence number (`u64`), the stream (`u32`), and the stream's name |
 //!
 //! A stream is the events of one store to one queue. A new stream announces every device again.
@@ -150,14 +150,17 @@ impl Backlog {
         events.filter(|event| event.from == State::Absent).for_each(|event| event.to.is_move = false);
     }
 
-    /// Stores that a device which has left for another member is yet to be announced, because that member does not announce it.
-    pub(super) fn keep_enrolment(&mut self, number: u32, commit: &mut Commit) {
-        let is_owed =
-            |waiting: &&Waiting| waiting.events[0].from == State::Absent && !waiting.events[0].is_silent();
-        if let Some(Waiting { id, .. }) = self.waiting.get(&number).filter(is_owed) {
-            self.announced.insert(number, Announced { id: *id, stream: self.stream, state: State::Absent });
-            self.save(&[number], commit);
+    /// Stores that the selected devices are yet to be announced, so that they are even if they leave before a crash.
+    pub(super) fn keep_enrolments(&mut self, is_selected: impl Fn(DeviceId) -> bool, commit: &mut Commit) {
+        let mut owed = Vec::new();
+        for (number, Waiting { id, events, .. }) in &self.waiting {
+            if events[0].from == State::Absent && !events[0].is_silent() && is_selected(*id) {
+                self.announced
+                    .insert(*number, Announced { id: *id, stream: self.stream, state: State::Absent });
+                owed.push(*number);
+            }
         }
+        self.save(&owed, commit);
     }
 
     /// Adds the events that lead to an observed state. An absent device has no `id`.
@@ -294,7 +297,7 @@ mod tests {
         let mut backlog = Backlog::default();
         let mut commit = Commit::default();
         observe(&mut backlog, 7, State::Offline);
-        backlog.keep_enrolment(7, &mut commit);
+        backlog.keep_enrolments(|_| true, &mut commit);
 
         let mut backlog = Backlog::default();
         for change in commit.changes {

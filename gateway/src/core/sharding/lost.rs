@@ -38,7 +38,10 @@ impl Core {
             }));
         }
         let topology = self.topology();
-        match parse_note(note)? {
+        let mut note: Routed = parse_note(note)?;
+        let entry = &mut entry.clone();
+        note.take_original(entry)?;
+        match note {
             Routed::Group { scope, .. } => {
                 let scopes = topology.scopes().into_iter();
                 let entries = scopes.map(|(destination, own)| {

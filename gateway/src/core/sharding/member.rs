@@ -148,8 +148,11 @@ impl Core {
             (Delivery::Device { device, message }, &Routed::Group { scope, stub }) => {
                 let stored =
                     self.area.accept_scoped(turn.mqe_now(), (*device, scope), message, unit, &mut turn.batch);
-                let empty = (!stored.map_err(refusal)?)
-                    .then_some((Reason::UNKNOWN_OBJECT_Q_MGR, to_entry(Some(*device), message)));
+                let empty = (!stored.map_err(refusal)?).then(|| {
+                    let letter =
+                        crate::core::dead_letter(&transfer.original, None, Reason::UNKNOWN_OBJECT_Q_MGR);
+                    (letter.reason, letter_entry(Some(*device), *origin, &letter, turn))
+                });
                 self.send_receipt(stub, empty.is_none(), empty, unit, turn);
                 return Ok(Disposition::Moved);
             }
@@ -305,17 +308,10 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) {
-        let DeadLetter { reason, queue, q_mgr, md, body, file, explanation } = letter;
-        keep_shared(&md, &body, &mut turn.batch);
-        let message = DeviceMessage::from_mq(empty_message().queue, origin, &md, body, turn.now.wall_ms);
-        let entry = to_entry(device, &message.with_via(queue, q_mgr).with_file(file));
-        self.send_to_hub(
-            lane_of(device),
-            &entry,
-            &Upstream::Letter { reason: reason.0, explanation },
-            unit,
-            turn,
-        );
+        keep_shared(&letter.md, &letter.body, &mut turn.batch);
+        let entry = letter_entry(device, origin, &letter, turn);
+        let note = Upstream::Letter { reason: letter.reason.0, explanation: letter.explanation };
+        self.send_to_hub(lane_of(device), &entry, &note, unit, turn);
     }
 
     /// Asks the hub for a report, which it builds as if it had the message.
@@ -452,6 +448,18 @@ impl Sharding {
     pub(in crate::core) fn wake_pull(&mut self, queue: &str) {
         self.waiting_pulls.remove(queue);
     }
+}
+
+/// Returns the entry from which the hub makes a dead letter.
+fn letter_entry(
+    device: Option<DeviceName>,
+    origin: QMgrName,
+    letter: &DeadLetter,
+    turn: &Turn,
+) -> OutboxEntry {
+    let DeadLetter { queue, q_mgr, md, body, file, .. } = letter;
+    let message = DeviceMessage::from_mq(empty_message().queue, origin, md, body.clone(), turn.now.wall_ms);
+    to_entry(device, &message.with_via(*queue, *q_mgr).with_file(file.clone()))
 }
 
 pub(super) fn lane_of(device: Option<DeviceName>) -> u64 {

@@ -6,6 +6,7 @@ use mqe::slots::SlotSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::original::Original;
 use super::to_json;
 use super::topology::slot_set;
 use crate::schema::{CopyReport, DeliveryReport};
@@ -43,6 +44,8 @@ pub(crate) enum Routed {
     },
     /// A cancellation. Without a stub it gets no answer.
     Cancel { subject: Subject, is_operators: bool, stub: Option<Stub> },
+    /// A message that the exits have changed, with its own note.
+    Changed { original: Original, note: Box<Self> },
 }
 
 /// The note on an entry from a member to the hub.
@@ -95,6 +98,7 @@ impl Routed {
         match self {
             Self::Direct { stub, .. } | Self::Cancel { stub, .. } => *stub,
             Self::Group { stub, .. } => Some(*stub),
+            Self::Changed { note, .. } => note.stub(),
             Self::Plain | Self::Parked => None,
         }
     }

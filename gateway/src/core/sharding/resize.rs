@@ -324,6 +324,8 @@ impl Core {
         member.is_draining
             && member.slots.is_empty()
             && member.name != sharding.name
+            // It gets no later topology, and would repeat the marks of this step after each restart.
+            && !sharding.topology.is_in_step(member.name)
             && status.is_some_and(|status| status.is_empty)
             && self.outbox.lanes(&Queue::To(member.name).name()).next().is_none()
             && !sharding.merges.awaits(member.name)

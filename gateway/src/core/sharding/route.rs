@@ -10,6 +10,7 @@ use store::{Commit, UnitId};
 
 use super::merge::{Answer, Ticket};
 use super::note::{Routed, Stub, Subject};
+use super::original::Original;
 use super::queues::Lane;
 use super::topology::Destination;
 use super::{Phase, Queue, Sharding};
@@ -58,6 +59,7 @@ impl Core {
     pub(in crate::core) fn route(
         &mut self,
         (to, message): (DeviceName, &DeviceMessage),
+        before_exits: Option<&DeviceMessage>,
         sender: Sender,
         unit: UnitId,
         turn: &mut Turn,
@@ -65,18 +67,20 @@ impl Core {
         let sharding = self.sharding.as_ref().ok_or(EnqueueError::NotRouting)?;
         let answer = self.check_route(sharding, (to, message), sender)?.then_some(Answer::Summary);
         let msg_id = message.descriptor.msg_id;
-        let entry = to_entry(Some(to), message);
+        let mut entry = to_entry(Some(to), message);
+        let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
+        let original = original.as_ref();
         if !to.is_class() {
             let destination = sharding.topology.destination(Slot::of(&to)).ok_or(EnqueueError::NotRouting)?;
             let is_retry = sender == Sender::DeadLetterQueue;
             let is_from_device = matches!(sender, Sender::Device(_));
             let note = |stub| Routed::Direct { is_retry, is_from_device, stub };
             if answer.is_some() {
-                let entries = [(destination, |stub| note(Some(stub)))];
+                let entries = [(destination, |stub| note(Some(stub)).with_original(original))];
                 self.route_with_ticket((msg_id, Ticket::new(answer)), entries, &entry, unit, turn);
             } else {
                 let note = if sender == Sender::Application { Routed::Plain } else { note(None) };
-                self.add_routed(destination, (&entry, &note), unit, turn);
+                self.add_routed(destination, (&entry, &note.with_original(original)), unit, turn);
             }
             return Ok(None);
         }
@@ -85,8 +89,9 @@ impl Core {
             return Ok(requested_report(ReportKind::Expiration, message, turn));
         }
         let scopes = sharding.topology.scopes().into_iter();
-        let entries =
-            scopes.map(|(destination, scope)| (destination, move |stub| Routed::Group { scope, stub }));
+        let entries = scopes.map(|(destination, scope)| {
+            (destination, move |stub| Routed::Group { scope, stub }.with_original(original))
+        });
         self.route_with_ticket((msg_id, Ticket::new(answer)), entries, &entry, unit, turn);
         Ok(requested_report(ReportKind::Arrival, message, turn))
     }

@@ -123,21 +123,25 @@ pub(super) async fn group(shard: &Arc<Shard>, address: DeviceName) -> Result<Opt
     Members { shard: Arc::clone(shard), request: RelayedRequest::get(target) }.group().await
 }
 
-/// Returns whether any member has a device or group. One that does not respond is assumed to have it.
-pub(super) async fn may_exist(shard: &Arc<Shard>, name: DeviceName) -> bool {
-    let topology = shard.topology();
-    let holders =
-        if name.is_class() { topology.in_order_of_moves() } else { topology.holders(Slot::of(&name)) };
-    for member in holders {
-        if Client::new(shard, member)
-            .lookup(&[name])
-            .await
-            .map_or(true, |found| found.contains(&Presence::Known))
-        {
-            return true;
+/// Returns whether any member has a device or group. Fails if one that may have it does not respond.
+pub(super) async fn exists(shard: &Arc<Shard>, name: DeviceName) -> Result<bool, Problem> {
+    loop {
+        let topology = shard.topology();
+        let holders =
+            if name.is_class() { topology.in_order_of_moves() } else { topology.holders(Slot::of(&name)) };
+        for member in holders {
+            let found = Client::new(shard, member).lookup(&[name]).await;
+            if found
+                .map_err(|error| Problem::unavailable(format!("member {error}")))?
+                .contains(&Presence::Known)
+            {
+                return Ok(true);
+            }
+        }
+        if shard.topology().version == topology.version {
+            return Ok(false);
         }
     }
-    shard.topology().version != topology.version
 }
 
 /// The members, as one operator's request reaches them.

@@ -141,7 +141,12 @@ pub(super) async fn parse_recipient(
         (id.name(), backend.core.query(move |core| core.recipient(id.as_str())).await?)
     };
     match (found, backend.hub()) {
-        (Err(problem), Ok(hub)) if problem.status == 404 && gather::may_exist(hub, name).await => Ok(name),
+        // The message can wait for a member that does not respond.
+        (Err(problem), Ok(hub))
+            if problem.status == 404 && gather::exists(hub, name).await.unwrap_or(true) =>
+        {
+            Ok(name)
+        }
         (_, Err(error @ ShardingError::NotTheHub)) => Err(error.into()),
         (found, _) => found.map_err(|problem| invalid(problem.detail)),
     }

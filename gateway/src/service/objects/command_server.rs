@@ -205,6 +205,7 @@ impl CommandServer {
                 delivery,
                 reporter: None,
                 explanation: None,
+                before_exits: None,
             };
             let transfer_command = |responder| {
                 Command::Source(SourceCommand::Transfer {

@@ -179,6 +179,7 @@ fn fleet_grows_and_shrinks_through_kills() {
         hub_config: &source,
         database: Some(&database),
         has_link_proxy: true,
+        ..Layout::default()
     };
     let mut shards = Shards::start(GATEWAY, layout);
     shards.add(1);

@@ -37,7 +37,8 @@ const NOTE_TAG: u8 = b'N';
 
 impl OutboxEntry {
     /// Encodes everything except the payload.
-    pub(super) fn envelope(&self, note: &[u8]) -> Bytes {
+    #[doc(hidden)]
+    pub fn envelope(&self, note: &[u8]) -> Bytes {
         let message = self.message.envelope();
         let (kind, reason) = match self.kind {
             EntryKind::Put => (0, 0),

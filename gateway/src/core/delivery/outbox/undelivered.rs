@@ -173,8 +173,7 @@ impl Core {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let gateway_name = self.context.primary_name();
         let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
-        self.store_for_device(gateway_name, &message, Intake::Park, unit, turn)
-            .map_err(|error| error.reason())?;
+        self.store_here(gateway_name, &message, Intake::Park, unit, turn).map_err(|error| error.reason())?;
         self.process.last_park_reason = Some(detail.to_owned());
         Ok(LocalOutcome::Parked)
     }

@@ -16,6 +16,7 @@ use crate::dead_letters::{ParsedDeadLetter, describe_reason, format_put_time, su
 use crate::message_dump::Message;
 use crate::schema::{DeadLetter, DeadLetterQuery, Problem};
 use crate::service::api::backend::Backend;
+use crate::service::api::gather;
 use crate::service::api::queues::{QueueCursor, QueuedMessage, put_time_ms};
 
 /// The maximum number of cached summaries, which then take about 50 MB.
@@ -55,6 +56,8 @@ pub(super) struct Selection<'a> {
     rewrites: Vec<RewriteOptions>,
     /// The first letters that [`Self::next`] has visited. Summaries of any others are dropped at the end.
     visited: Vec<Id>,
+    /// The members' answers so far to [`Self::is_members_device`].
+    members_devices: Mutex<BTreeMap<DeviceName, bool>>,
 }
 
 impl<'a> Selection<'a> {
@@ -88,6 +91,7 @@ impl<'a> Selection<'a> {
             gateway_names: config.gateway_names(),
             rewrites,
             visited: Vec::new(),
+            members_devices: Mutex::default(),
             cursor: QueueCursor::open(backend, super::queue_name(backend, query.queue.as_deref()).await?)
                 .await?,
         })
@@ -187,8 +191,27 @@ impl<'a> Selection<'a> {
             {
                 Destination { queue, q_mgr, route: RetryRoute::Gateway }
             }
+            RetryRoute::Outbox if self.is_members_device(queue, q_mgr).await? => {
+                Destination { queue, q_mgr, route: RetryRoute::Gateway }
+            }
             route => Destination { queue, q_mgr, route },
         })
+    }
+
+    /// Returns whether the queue manager in an address is a device of any member of a sharded gateway.
+    async fn is_members_device(&self, queue: QName, q_mgr: QMgrName) -> Result<bool, Problem> {
+        let Ok(hub) = self.backend.hub() else { return Ok(false) };
+        let lock = || self.members_devices.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(device) = self.cursor.core.query(move |core| core.possible_device((queue, q_mgr))).await?
+        else {
+            return Ok(false);
+        };
+        if let Some(exists) = lock().get(&device) {
+            return Ok(*exists);
+        }
+        let exists = gather::exists(hub, device).await?;
+        lock().insert(device, exists);
+        Ok(exists)
     }
 
     /// Returns the queue and the device or group that an address names, by the rules of `destination-rewrite`.

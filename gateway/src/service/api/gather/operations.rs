@@ -1,4 +1,5 @@
-//! Passes each operation to the members that it concerns. One on a device whose slot is moving waits for the move.
+//! Passes each operation to the members that it concerns. One on a device that is between two members waits for
+//! the move.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use serde_json::json;
 use super::{Answers, Members, successes};
 use crate::clock;
 use crate::core::Core;
-use crate::core::sharding::{MemberName, Topology};
+use crate::core::sharding::{MemberName, Phase, Topology};
 use crate::schema::{
     BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, GROUP_CHANGE_DEVICES_MAX, Operation,
     OperationReport, Problem, parse_msg_id,
@@ -20,6 +21,8 @@ use crate::service::api::operations::{as_refusal, device_mutation};
 
 /// The time for which an operation waits for moving slots.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The time in which the new owner of a slot normally learns that it is.
+const OPENING_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The time for which a cancellation waits for the members to take the messages that are ahead of it.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -80,12 +83,16 @@ impl Members {
                 Err(problem) => vec![Err(problem); indexes.len()],
             }
         };
-        let results = self.by_owner(&devices, apply).await.into_iter().map(|(_, outcome)| match outcome {
-            Ok(done) => Ok(BatchResult { done, error: None }),
-            Err(problem) if problem.is_unavailable() => Err(problem),
-            Err(problem) => Ok(BatchResult { done: Vec::new(), error: Some(problem.detail) }),
-        });
-        Ok(Some(BatchReport { results: results.collect::<Result<_, _>>()? }))
+        // A member that does not respond fails only its own devices, because the others have been changed.
+        let to_result = |(device, (_, outcome)): (&&str, Outcome)| match outcome {
+            Ok(done) => BatchResult { done, error: None },
+            Err(problem) if problem.is_unavailable() => {
+                BatchResult { done: Vec::new(), error: Some(format!("repeat it for {device}: {problem}")) }
+            }
+            Err(problem) => BatchResult { done: Vec::new(), error: Some(problem.detail) },
+        };
+        let outcomes = self.by_owner(&devices, apply).await;
+        Ok(Some(BatchReport { results: devices.iter().zip(outcomes).map(to_result).collect() }))
     }
 
     async fn operate_everywhere(&self, operation: &Operation) -> Answers<OperationReport> {
@@ -129,11 +136,18 @@ impl Members {
         let slots = Vec::from_iter(names.map(|name| {
             name.filter(|name| name.queue_manager() != self.shard.hub.0).map(|it| Slot::of(&it))
         }));
-        let owner = |topology: &Topology, index: usize| match slots[index] {
-            Some(slot) => topology.owner(slot).filter(|_| topology.step_of(slot).is_none()),
-            None => Some(self.shard.hub),
-        };
         let deadline = clock::instant() + MOVE_WAIT_MAX;
+        let opening_deadline = clock::instant() + OPENING_WAIT_MAX;
+        let owner = |topology: &Topology, index: usize| {
+            let Some(slot) = slots[index] else { return Some(self.shard.hub) };
+            // A step may be waiting for this very operation, such as one that enables a device.
+            let is_settled = topology.step_of(slot).is_none_or(|step| match step.phase {
+                Phase::Closing => true,
+                Phase::Moving => false,
+                Phase::Opening => clock::instant() >= opening_deadline,
+            });
+            topology.owner(slot).filter(|_| is_settled)
+        };
         let mut outcomes = BTreeMap::new();
         while outcomes.len() < devices.len() {
             let topology = self.shard.topology();
@@ -154,11 +168,12 @@ impl Members {
                 let results = indexes.into_iter().zip(results).filter(|(_, result)| is_final(result));
                 outcomes.extend(results.map(|(index, result)| (index, (member, result))));
             }
-            if !moving.is_empty()
-                && tokio::time::timeout_at(deadline.into(), self.shard.changed_since(topology.version))
-                    .await
-                    .is_err()
-            {
+            if moving.is_empty() {
+                continue;
+            }
+            if clock::instant() < deadline {
+                _ = tokio::time::timeout(OPENING_WAIT_MAX, self.shard.changed_since(topology.version)).await;
+            } else {
                 let problem = |index: usize| {
                     Problem::refused(format!(
                         "the slot of device {} is moving; see `members list`",

@@ -1,0 +1,62 @@
+//! Carries a message's form before the exits to its member. A dead letter must have that form, because its retry runs the
+//! exits again.
+
+use anyhow::Context;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use mqe::DeviceMessage;
+use mqe::frame::FRAME_BYTES_MAX;
+use mqe::outbox::OutboxEntry;
+use serde::{Deserialize, Serialize};
+
+use super::note::Routed;
+use super::route::to_entry;
+
+/// The part of a note that describes the original of the entry's message.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Original {
+    /// Its envelope, in Base64.
+    envelope: String,
+    /// The length of its data, which follows that of the entry's message. `None` if they are equal.
+    data_bytes: Option<usize>,
+}
+
+impl Original {
+    /// Adds the original's data to an entry. Returns `None` if it is longer than any message for a device.
+    pub(super) fn attach(entry: &mut OutboxEntry, original: &DeviceMessage) -> Option<Self> {
+        let data = Some(&original.payload).filter(|data| **data != entry.message.payload);
+        if let Some(data) = data {
+            if data.len() > FRAME_BYTES_MAX {
+                return None;
+            }
+            entry.message.payload = [&entry.message.payload[..], data].concat().into();
+            entry.message.file = None;
+        }
+        let envelope = BASE64_STANDARD.encode(to_entry(None, original).envelope(&[]));
+        Some(Self { envelope, data_bytes: data.map(|data| data.len()) })
+    }
+}
+
+impl Routed {
+    pub(super) fn with_original(self, original: Option<&Original>) -> Self {
+        match original {
+            Some(original) => Self::Changed { original: original.clone(), note: Box::new(self) },
+            None => self,
+        }
+    }
+
+    /// Removes any original from this note and its entry, and returns it.
+    pub(crate) fn take_original(&mut self, entry: &mut OutboxEntry) -> anyhow::Result<Option<DeviceMessage>> {
+        let Self::Changed { original, note } = self else { return Ok(None) };
+        let payload = &mut entry.message.payload;
+        let data = match original.data_bytes {
+            Some(length) => {
+                entry.message.file = None;
+                payload.split_off(payload.len().checked_sub(length).context("an entry is truncated")?)
+            }
+            None => payload.clone(),
+        };
+        let original = OutboxEntry::from_record(&BASE64_STANDARD.decode(&original.envelope)?, data)?;
+        *self = std::mem::take(&mut **note);
+        Ok(Some(original.message))
+    }
+}

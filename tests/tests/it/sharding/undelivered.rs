@@ -1,0 +1,91 @@
+//! Messages that a member cannot deliver.
+
+use integration_tests::remote;
+
+use super::*;
+
+/// Waits until the hub has this many dead letters.
+fn wait_for_letters(shards: &Shards, count: usize) {
+    wait::until("the dead letters", TIMEOUT, || {
+        (list(shards, "dead-letters list").len() == count).then_some(())
+    });
+}
+
+#[test]
+fn dead_letter_has_the_message_from_before_the_exits() {
+    let config = "[devices]\nonboarding = 'listed'\n[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'";
+    let shards = start(1, config);
+    let hub = &shards[0];
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    succeeds(hub, &format!("devices disable {device} --intake refuse"), "");
+    app(hub).put_one(&format!("NEWS%{device}"), "GATE1", "direct").unwrap();
+    wait_for_letters(&shards, 1);
+    app(hub).put_one("NEWS%/pilot", "GATE1", "group").unwrap();
+    wait_for_letters(&shards, 2);
+    succeeds(hub, &format!("devices enable {device}"), "");
+    succeeds(hub, &format!("groups add pilot {device}"), "");
+    succeeds(hub, "dead-letters retry --all --yes", "");
+    assert_eq!(pull(&shards[1], &device, 2), ["direct!", "group!"]);
+
+    let long = "x".repeat(3 << 20);
+    app(hub).put_one(&format!("NEWS%{device}"), "GATE1", long.clone()).unwrap();
+    assert!(pull(&shards[1], &device, 1) == [format!("{long}!")]);
+    succeeds(hub, &format!("devices disable {device} --intake refuse"), "");
+    app(hub).put_one(&format!("NEWS%{device}"), "GATE1", long.clone()).unwrap();
+    assert!(crate::mqtt::dead_letters(hub, 1) == [(Reason::PUT_INHIBITED, long.into())]);
+}
+
+#[test]
+fn message_that_the_hub_cannot_park_becomes_a_dead_letter() {
+    let shards = start(1, "[gateway]\nundelivered = 'park-all'\n[park]\nmessages_max = 1");
+    let hub = &shards[0];
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    succeeds(hub, &format!("devices disable {device} --intake refuse"), "");
+    for text in ["parked", "dead"] {
+        app(hub).put_one(&format!("NEWS%{device}"), "GATE1", text).unwrap();
+    }
+    assert_eq!(crate::mqtt::dead_letters(hub, 1), [(Reason::PUT_INHIBITED, "dead".into())]);
+    succeeds(hub, &format!("devices enable {device}"), "");
+    succeeds(hub, "park release GATE1", "");
+    assert_eq!(pull(&shards[1], &device, 1), ["parked"]);
+}
+
+#[test]
+fn operator_can_clear_the_message_that_holds_up_a_step() {
+    let shards = start(1, "[gateway]\nundelivered = 'compat'");
+    let hub = &shards[0];
+    let devices = add_devices(&shards, 40);
+    // The first step takes the highest slots.
+    let slot = |device: &&String| mqe::slots::Slot::of(&device.parse().unwrap());
+    let device = devices.iter().max_by_key(slot).unwrap();
+    assert_eq!(shards.owner(device), 1);
+    succeeds(hub, &format!("devices disable {device} --intake refuse"), "");
+    put(hub, &format!("NEWS%{device}"), "held", "");
+    shards[1].wait_until_problem("source hub");
+    shards.members("drain M1 --no-wait").assert_success();
+    wait::until("the step", TIMEOUT, || (shards.report()["step"]["phase"] == "closing").then_some(()));
+    succeeds(hub, &format!("devices enable {device}"), "");
+    succeeds(&shards[1], "sources start hub", "");
+    wait::until("the drain", TIMEOUT, || shards.is_settled().then_some(()));
+    assert_eq!(pull(hub, device, 1), ["held"]);
+}
+
+#[test]
+fn retry_finds_a_members_device_despite_a_default_source() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let connect = format!("DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})", hq.mq().port());
+    let hub_config = &format!("[[source]]\nname = 'hq'\nconnect = '{connect}'");
+    let config = "[devices]\nonboarding = 'listed'";
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config, hub_config, ..Layout::default() });
+    shards.add(1);
+    let hub = &shards[0];
+    let [sender, receiver] = one_of_each(&shards, &add_devices(&shards, 8));
+    succeeds(hub, &format!("devices disable {receiver} --intake refuse"), "");
+    let between = format!("POST /v1/devices/{sender}/queues/NEWS@{receiver}");
+    assert_eq!(http::call(hub, &between, &[], "between").status, 201);
+    wait_for_letters(&shards, 1);
+    succeeds(hub, &format!("devices enable {receiver}"), "");
+    succeeds(hub, &format!("dead-letters retry --device {receiver} --yes"), "1 dead letter queued");
+    assert_eq!(pull(&shards[1], &receiver, 1), ["between"]);
+}
