@@ -1,7 +1,9 @@
 //! The source through which a member drains its queue at the hub. The hub has run the exits.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use mq_wire::{Mqxqh, QMgrName};
 use mqe::DeviceMessage;
@@ -22,6 +24,11 @@ use crate::source::{
     self, BrowseStep, ChunkKind, Interruption, SourceControl, SourceMessage, TransmissionQueue,
 };
 
+/// The sizes of a batch that show a steady stream of messages, but no backlog.
+const STREAMING: Range<usize> = 8..500;
+/// The interval between pulls from such a stream. A member then syncs less often for its share, however small that is.
+const STREAM_INTERVAL: Duration = Duration::from_millis(20);
+
 /// A member's queue at the hub.
 #[derive(Debug)]
 pub(crate) struct HubQueue {
@@ -33,6 +40,8 @@ pub(crate) struct HubQueue {
     /// The routing details of the entries of the last pull.
     notes: RoutedNotes,
     deleted: Vec<Refused>,
+    /// The earliest time for the next pull.
+    next_pull: Option<Instant>,
 }
 
 impl From<CallError> for Interruption {
@@ -47,7 +56,15 @@ impl From<CallError> for Interruption {
 impl HubQueue {
     pub(crate) fn new(shard: &Arc<Shard>, q_mgr: QMgrName, control: Arc<SourceControl>) -> Self {
         let client = Client::new(shard, shard.hub);
-        Self { client, q_mgr, control, core: None, notes: Arc::default(), deleted: Vec::new() }
+        Self {
+            client,
+            q_mgr,
+            control,
+            core: None,
+            notes: Arc::default(),
+            deleted: Vec::new(),
+            next_pull: None,
+        }
     }
 
     async fn pull(
@@ -115,7 +132,11 @@ impl TransmissionQueue for HubQueue {
         let mut fetched = Vec::new();
         // One pull is a whole batch.
         while fetched.is_empty() && chunk != ChunkKind::Next {
+            if let Some(at) = self.next_pull.take() {
+                tokio::time::sleep_until(at.into()).await;
+            }
             fetched = self.pull(chunk == ChunkKind::First, false).await?;
+            self.next_pull = STREAMING.contains(&fetched.len()).then(|| clock::instant() + STREAM_INTERVAL);
             if chunk == ChunkKind::FirstNoWait {
                 break;
             }
