@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use store::RecoveredMessage;
 
+use super::history::Event;
 use super::host::Host;
 use super::run::Status;
 
@@ -28,7 +29,10 @@ pub(super) fn find_excess(host: &Host, status: &Status) -> Option<String> {
     let content = host.disk.content();
     let key_bytes: usize = content.keyed.iter().map(|(key, value)| key.len() + value.len()).sum();
     let overhead = content.keyed.len() as u64 * RECORD_OVERHEAD_BYTES;
-    let live = shared_bytes(host, &content.messages) + key_bytes as u64 + overhead;
+    // Moved devices arrive one at a time, so the copies of a message are spread over the segments.
+    let has_moved_slots = host.run.history().entries.iter().any(|entry| entry.event == Event::SlotsMoved);
+    let message_bytes = if has_moved_slots { bytes_by_segment } else { shared_bytes };
+    let live = message_bytes(host, &content.messages) + key_bytes as u64 + overhead;
     let mut files = host.disk.journal.files();
     files.retain(|(path, _)| path != "journal/reserve");
     let used: u64 = files.iter().map(|(_, bytes)| bytes).sum();
