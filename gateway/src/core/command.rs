@@ -177,6 +177,8 @@ pub(crate) struct DevicePutOptions {
 /// What the exits did with a device's put, apart from changing it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExitEffects {
+    /// Whether the exits did not see the put, because they held an earlier one.
+    pub(crate) is_behind_held: bool,
     /// Whether the put is accepted without being delivered.
     pub(crate) is_discarded: bool,
     /// The further messages, which are accepted or refused with the put.

@@ -129,7 +129,8 @@ impl Core {
                         .refused_body
                         .map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
                     if let (Some(to), None) = (to.or(refused), written.dead_letter_reason) {
-                        self.blocked_puts.record(id, to, reason, options.exits.explanation, turn.now.wall_ms);
+                        let by_exit = options.exits.explanation.filter(|_| !options.exits.is_behind_held);
+                        self.blocked_puts.record(id, to, reason, by_exit, turn.now.wall_ms);
                     }
                     return false;
                 }

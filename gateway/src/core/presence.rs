@@ -12,7 +12,7 @@ use mq_wire::{Mqmd, QMgrName, Reason};
 use mqe::area::DisconnectReason;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::slots::SlotSet;
-use mqe::{DeviceMessage, DeviceName};
+use mqe::{DeviceId, DeviceMessage, DeviceName};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{Commit, DiskSpace, Id, Recovered};
 
@@ -82,6 +82,16 @@ impl Presence {
     }
 }
 
+/// The effect of the slots on an observation of a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SlotChange {
+    None,
+    /// The device has come from another member, or has left for one.
+    Moved,
+    /// Its slot is arriving, so its events must wait.
+    Held,
+}
+
 /// The HTTP devices that still count as connected between their requests.
 #[derive(Debug, Default)]
 struct IdleDevices {
@@ -136,12 +146,12 @@ impl Core {
         }
     }
 
-    /// Stores which devices in these slots have had no event yet, because their next member does not announce them. Call
-    /// it before the slots begin to move.
-    pub(super) fn keep_enrolments(&mut self, slots: &SlotSet, turn: &mut Turn) {
+    /// Stores the enrolments and removals in these slots that are yet to be announced, because the next member does not
+    /// announce them. Call it before the slots begin to move.
+    pub(super) fn keep_unannounced(&mut self, slots: &SlotSet, turn: &mut Turn) {
         self.observe_changes(self.context.presence.queue, turn);
         let mut commit = Commit::default();
-        self.presence.backlog.keep_enrolments(|id| slots.covers(&id.name()), &mut commit);
+        self.presence.backlog.keep_unannounced(|id| slots.covers(&id.name()), &mut commit);
         turn.batch.commit(commit);
     }
 
@@ -213,21 +223,13 @@ impl Core {
     fn observe_presence(&mut self, number: u32, reason: Option<DisconnectReason>, turn: &mut Turn) {
         let device = self.area.presence(number);
         self.presence.idle.remove(number);
-        let is_move = match (&mut self.sharding, device) {
-            (None, _) => false,
-            (Some(sharding), Some(device)) => {
-                if sharding.holds_events_of(number, &device.id.name()) {
-                    return;
-                }
-                self.area.has_moved_here(number) && self.presence.backlog.announced_id(number).is_none()
-            }
-            // After a restart, the device store may have forgotten why a device is absent.
-            (Some(_), None) => {
-                let announced = self.presence.backlog.announced_id(number);
-                self.area.absence_reason(number) == DisconnectReason::Moved
-                    || reason == Some(DisconnectReason::Restart)
-                        && announced.is_some_and(|id| !self.area.owns(&id.name()))
-            }
+        let is_move = match self
+            .sharding
+            .is_some()
+            .then(|| self.follow_slots(number, device.map(|it| it.id), reason, turn))
+        {
+            Some(SlotChange::Held) => return,
+            change => change == Some(SlotChange::Moved),
         };
         let protocol = device.and_then(|device| device.protocol);
         let (state, reason) = match (device, protocol) {
@@ -237,6 +239,44 @@ impl Core {
         };
         let observed = Observation { state, at_ms: turn.now.wall_ms, protocol, reason, is_move };
         self.presence.backlog.observe(number, device.map(|device| device.id), observed);
+    }
+
+    /// Decides what a slot move means for an observation, and stores what a restart could not work out again.
+    fn follow_slots(
+        &mut self,
+        number: u32,
+        present: Option<DeviceId>,
+        reason: Option<DisconnectReason>,
+        turn: &mut Turn,
+    ) -> SlotChange {
+        let backlog = &mut self.presence.backlog;
+        let announced = backlog.announced_id(number);
+        let Some((id, sharding)) = present.or(announced).zip(self.sharding.as_mut()) else {
+            let has_left = self.area.absence_reason(number) == DisconnectReason::Moved;
+            return if has_left { SlotChange::Moved } else { SlotChange::None };
+        };
+        let is_held = sharding.holds_events_of(number, &id.name());
+        let is_owned = self.area.owns(&id.name());
+        let is_move = if present.is_some() {
+            announced.is_none() && self.area.has_moved_here(number)
+        } else {
+            // After a restart, the device store may have forgotten why a device is absent.
+            let may_have_left = reason == Some(DisconnectReason::Restart) && !is_owned && !is_held;
+            self.area.absence_reason(number) == DisconnectReason::Moved
+                || may_have_left && !backlog.is_removed(number)
+        };
+        let mut commit = Commit::default();
+        match present {
+            Some(id) if is_move && is_held => backlog.keep_arrival(number, id, &mut commit),
+            None if !is_move && !is_owned => backlog.keep_removal(number, &mut commit),
+            _ => {}
+        }
+        turn.batch.commit(commit);
+        match (is_held, is_move) {
+            (true, _) => SlotChange::Held,
+            (_, true) => SlotChange::Moved,
+            _ => SlotChange::None,
+        }
     }
 
     /// Returns the last sequence number, unless an event for a device in these slots has yet to be put.

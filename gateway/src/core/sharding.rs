@@ -278,7 +278,7 @@ impl Core {
         if let Some(step) =
             topology.step.as_ref().filter(|step| Some(step.from) == own_name && step.phase == Phase::Moving)
         {
-            self.keep_enrolments(&step.slots, turn);
+            self.keep_unannounced(&step.slots, turn);
         }
         let now = turn.mqe_now();
         let Some(sharding) = &mut self.sharding else { return };

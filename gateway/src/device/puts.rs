@@ -134,11 +134,14 @@ pub(super) async fn prepare(
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
     let mut outcomes = server.chain.process(messages).await.into_iter();
+    let mut is_behind_held = false;
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
     for (put, (device, submission)) in puts.iter_mut().zip(&submissions) {
         if let Ok(body) = &mut put.body {
             let effects = &mut put.options.exits;
             let mut outcome = apply_outcome(body, effects, outcomes.next(), device, &submission.put, names);
+            effects.is_behind_held = is_behind_held;
+            is_behind_held |= outcome == Err(Reason::Q_MGR_QUIESCING);
             for body in (!effects.is_discarded).then_some(body).into_iter().chain(&mut effects.emitted) {
                 if outcome.is_ok() {
                     outcome = write_long_payload(core, &mut body.message).await;

@@ -74,6 +74,8 @@ struct Drain {
     blocked: BTreeSet<u64>,
     /// The step during or after which the last pull was made.
     epoch: u64,
+    /// Whether the last pull ended the delays, to find a message that an operator has set aside.
+    is_for_request: bool,
 }
 
 impl Drain {
@@ -87,6 +89,7 @@ impl Drain {
             deferred: Vec::new(),
             blocked: BTreeSet::new(),
             epoch: 0,
+            is_for_request: false,
         }
     }
 
@@ -113,8 +116,10 @@ impl Drain {
         let deferred = std::mem::take(&mut self.deferred);
         // A delayed entry may be that of a device that has to move now.
         let epoch = self.shard.topology().epoch;
-        let ends_delays = std::mem::replace(&mut self.epoch, epoch) != epoch
-            || self.control.blocking.has_request() && !self.blocked.is_empty();
+        // An operator's request may be for another member, so it must not make this loop spin.
+        self.is_for_request =
+            !self.is_for_request && self.control.blocking.has_request() && !self.blocked.is_empty();
+        let ends_delays = std::mem::replace(&mut self.epoch, epoch) != epoch || self.is_for_request;
         let pulled = self.client.pull::<Upstream>(core, false, |pull| {
             pull.deferred = deferred;
             pull.ends_delays = ends_delays;

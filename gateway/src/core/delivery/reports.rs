@@ -245,6 +245,11 @@ impl Core {
         let (queue, q_mgr) = message.address(device);
         keep_shared(&md, &body, &mut turn.batch);
         let source = self.source_for(&message.origin_qmgr).or_else(|| self.source_for(&q_mgr));
+        let is_undrained = self.context.names.contains(&q_mgr) && !self.context.drains_local_queue;
+        let source = source.or_else(|| self.context.default_source.clone().filter(|_| is_undrained));
+        // An operator has set such a put aside once, and could not do so again while it waited here.
+        let is_closed =
+            |core: &Self, reason| reason == Reason::PUT_INHIBITED && q_mgr == core.queue_manager.name();
         let outcome = if let (Some(source), Some(unit)) = (source, commit.unit) {
             let message = DeviceMessage { queue, ..message.clone() };
             let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
@@ -258,7 +263,7 @@ impl Core {
                 .map(drop)
         };
         match outcome {
-            Err(reason) if !RefusedBy::Gateway(reason).is_temporary() => {
+            Err(reason) if !RefusedBy::Gateway(reason).is_temporary() || is_closed(self, reason) => {
                 let letter =
                     DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None };
                 self.put_dead_letter(letter, None, commit, turn)

@@ -5,7 +5,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `gP` number | the stream (`u32`), the state, and the device's id. The state is 1 if the last event said connected, 2 if its slot has begun to move before its first event, or else 0 |
+//! | `gP` number | the stream (`u32`), the state, and the device's id. The state is 1 if the last event said connected, 2 if its slot has begun to move before its first event, or else 0. 128 is added if it was removed while its slot moved |
 //! | `gQ` | the last sequence number (`u64`), the stream (`u32`), and the stream's name |
 //!
 //! A stream is the events of one store to one queue. A new stream announces every device again.
@@ -21,6 +21,7 @@ const DEVICE_KEY: &[u8] = b"gP";
 const STREAM_KEY: &[u8] = b"gQ";
 /// The states, by their stored values.
 const STORED_STATES: [State; 3] = [State::Offline, State::Online, State::Absent];
+const REMOVED_FLAG: u8 = 0x80;
 /// The number of a device's waiting events above which two that cancel each other are dropped.
 const DEVICE_EVENTS_MAX: usize = 4;
 /// The number of waiting devices above which one that is removed before its first event gets no events. The backlog
@@ -64,6 +65,14 @@ struct Announced {
     id: DeviceId,
     stream: u32,
     state: State,
+    /// Whether it is known to have been removed, and not to have left with its slot.
+    is_removed: bool,
+}
+
+impl Announced {
+    fn new(id: DeviceId, stream: u32, state: State) -> Self {
+        Self { id, stream, state, is_removed: false }
+    }
 }
 
 #[derive(Debug)]
@@ -98,9 +107,11 @@ impl Backlog {
         }
         let number = u32::from_be_bytes(key.strip_prefix(DEVICE_KEY)?.try_into().ok()?);
         let stream = value.try_get_u32().ok()?;
-        let state = *STORED_STATES.get(usize::from(value.try_get_u8().ok()?))?;
+        let stored = value.try_get_u8().ok()?;
+        let state = *STORED_STATES.get(usize::from(stored & !REMOVED_FLAG))?;
+        let id = str::from_utf8(value).ok()?.parse().ok()?;
         self.announced
-            .insert(number, Announced { id: str::from_utf8(value).ok()?.parse().ok()?, stream, state });
+            .insert(number, Announced { id, stream, state, is_removed: stored & REMOVED_FLAG != 0 });
         Some(())
     }
 
@@ -150,17 +161,37 @@ impl Backlog {
         events.filter(|event| event.from == State::Absent).for_each(|event| event.to.is_move = false);
     }
 
-    /// Stores that the selected devices are yet to be announced, so that they are even if they leave before a crash.
-    pub(super) fn keep_enrolments(&mut self, is_selected: impl Fn(DeviceId) -> bool, commit: &mut Commit) {
-        let mut owed = Vec::new();
-        for (number, Waiting { id, events, .. }) in &self.waiting {
-            if events[0].from == State::Absent && !events[0].is_silent() && is_selected(*id) {
-                self.announced
-                    .insert(*number, Announced { id: *id, stream: self.stream, state: State::Absent });
-                owed.push(*number);
+    /// Stores the waiting enrolments and removals of the selected devices, which could not be told from moves after a crash.
+    pub(super) fn keep_unannounced(&mut self, is_selected: impl Fn(DeviceId) -> bool, commit: &mut Commit) {
+        let mut changed = Vec::new();
+        for (number, Waiting { id, events, .. }) in self.waiting.iter().filter(|(_, it)| is_selected(it.id)) {
+            let is_new = events[0].from == State::Absent && !events[0].is_silent();
+            let is_removed =
+                events.last().is_some_and(|last| last.to.state == State::Absent && !last.is_silent());
+            if is_new || is_removed && !self.announced.contains_key(number) {
+                let state = if is_new { State::Absent } else { State::Offline };
+                self.announced.insert(*number, Announced::new(*id, self.stream, state));
             }
+            self.announced.entry(*number).and_modify(|announced| announced.is_removed |= is_removed);
+            changed.extend((is_new || is_removed).then_some(*number));
         }
-        self.save(&owed, commit);
+        self.save(&changed, commit);
+    }
+
+    /// Stores that another member has announced a device.
+    pub(super) fn keep_arrival(&mut self, number: u32, id: DeviceId, commit: &mut Commit) {
+        self.announced.insert(number, Announced::new(id, self.stream, State::Offline));
+        self.save(&[number], commit);
+    }
+
+    /// Stores that an announced device is absent because it was removed.
+    pub(super) fn keep_removal(&mut self, number: u32, commit: &mut Commit) {
+        self.announced.entry(number).and_modify(|announced| announced.is_removed = true);
+        self.save(&[number], commit);
+    }
+
+    pub(super) fn is_removed(&self, number: u32) -> bool {
+        self.announced.get(&number).is_some_and(|announced| announced.is_removed)
     }
 
     /// Adds the events that lead to an observed state. An absent device has no `id`.
@@ -208,7 +239,11 @@ impl Backlog {
             self.last_sequence = sequence;
             match events.remove(0).to.state {
                 State::Absent => self.announced.remove(&number),
-                state => self.announced.insert(number, Announced { id: *id, stream: self.stream, state }),
+                state => {
+                    let is_removed = self.announced.get(&number).is_some_and(|old| old.is_removed);
+                    self.announced
+                        .insert(number, Announced { id: *id, stream: self.stream, state, is_removed })
+                }
             };
             if events.is_empty() {
                 self.waiting.remove(&number);
@@ -242,8 +277,9 @@ impl Backlog {
         let stream = &self.stream.to_be_bytes()[..];
         for number in numbers {
             let key = [DEVICE_KEY, &number.to_be_bytes()].concat();
-            if let Some(Announced { id, state, .. }) = self.announced.get(number) {
+            if let Some(Announced { id, state, is_removed, .. }) = self.announced.get(number) {
                 let state = STORED_STATES.iter().position(|stored| stored == state).unwrap_or_default() as u8;
+                let state = if *is_removed { state | REMOVED_FLAG } else { state };
                 commit.set(key, [stream, &[state], id.as_str().as_bytes()].concat());
             } else {
                 commit.remove(key);
@@ -297,7 +333,7 @@ mod tests {
         let mut backlog = Backlog::default();
         let mut commit = Commit::default();
         observe(&mut backlog, 7, State::Offline);
-        backlog.keep_enrolments(|_| true, &mut commit);
+        backlog.keep_unannounced(|_| true, &mut commit);
 
         let mut backlog = Backlog::default();
         for change in commit.changes {
@@ -313,6 +349,24 @@ mod tests {
         };
         backlog.publish(9, 0, &mut Commit::default(), put).unwrap();
         assert_eq!(events, [(State::Offline, false), (State::Absent, true)]);
+    }
+
+    #[test]
+    fn removal_before_a_slot_move_survives_a_crash() {
+        let mut backlog = Backlog::default();
+        let mut commit = Commit::default();
+        for number in [7, 8] {
+            observe(&mut backlog, number, State::Offline);
+        }
+        backlog.publish(9, 0, &mut commit, |_, _, _, _| Ok::<(), ()>(())).unwrap();
+        observe(&mut backlog, 7, State::Absent);
+        backlog.keep_unannounced(|_| true, &mut commit);
+
+        let mut backlog = Backlog::default();
+        for change in commit.changes {
+            backlog.recover(&change.key, &change.value.unwrap()).unwrap();
+        }
+        assert_eq!([7, 8].map(|number| backlog.is_removed(number)), [true, false]);
     }
 
     proptest! {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mq_wire::{Chars, Mqmd, MsgId, QMgrName, QName, Reason, ReportOptions};
+use mq_wire::{Chars, Feedback, Mqmd, MsgId, QMgrName, QName, Reason};
 use mqe::area::Intake;
 use mqe::outbox::{Capacity, OutboxEntry, OutboxError, device_lane};
 use mqe::{DeviceMessage, DeviceName};
+use qmgr::ReportKind;
 use serde::{Deserialize, Serialize};
 use store::{Commit, Id, UnitId};
 
@@ -146,6 +147,8 @@ impl Core {
                 return Ok(Disposition::Moved);
             }
             (Delivery::Device { device, message }, &Routed::Group { scope, stub }) => {
+                // Copies that move here later can share the body.
+                turn.batch.deduplicate(message.payload.clone());
                 let stored =
                     self.area.accept_scoped(turn.mqe_now(), (*device, scope), message, unit, &mut turn.batch);
                 let empty = (!stored.map_err(refusal)?).then(|| {
@@ -206,12 +209,20 @@ impl Core {
                     Err(error) => return Err(self.refusal_by_store(&error, *device, intake)),
                 }
             }
-            (Delivery::DeadLetter(reason) | Delivery::Discard(reason), _) => {
+            (Delivery::Discard(reason), _) => {
+                let DeadLetter { md, body, .. } = crate::core::dead_letter(&transfer.original, None, *reason);
+                self.send_report(
+                    *device,
+                    *origin,
+                    (ReportKind::Exception(Feedback(reason.0)), md, body),
+                    unit,
+                    turn,
+                );
+                (Disposition::Discarded, false)
+            }
+            (Delivery::DeadLetter(reason), _) => {
                 let mut letter = crate::core::dead_letter(&transfer.original, None, *reason);
                 letter.explanation.clone_from(&transfer.explanation);
-                if matches!(transfer.delivery, Delivery::Discard(_)) {
-                    letter.md.report |= ReportOptions::DISCARD_MSG;
-                }
                 let disposition = Disposition::for_dead_letter(&letter);
                 // The hub has the queue, and its refusal must not hold up this member's other devices.
                 self.send_letter(*device, *origin, letter, unit, turn);

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use mq_wire::{Feedback, QMgrName, QName, Reason, ReportOptions};
-use mqe::DeviceName;
 use mqe::outbox::{OutboxEntry, device_lane};
 use mqe::slots::Slot;
-use qmgr::{ReportKind, RouteOutcome};
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{ReportKind, RouteOutcome, report_message};
 use store::{Commit, DiskSpace, UnitId};
 
 use super::note::Upstream;
 use super::queues::HUB_QUEUE;
 use super::{MemberName, Refused, StoreTag};
 use crate::core::event_loop::{Core, Turn};
-use crate::core::{DeadLetter, DevicePutBody, to_mq_even_if_expired};
+use crate::core::{DeadLetter, DevicePutBody, reporter, to_mq_even_if_expired};
 use crate::refusal::RefusedBy;
 
 /// An entry from a member.
@@ -52,6 +52,23 @@ impl UpstreamEntry {
             _ if !message.via_queue.is_blank() && !self.is_put() => (message.via_queue, message.via_qmgr),
             _ => (message.queue, self.entry.q_mgr),
         }
+    }
+
+    /// Returns the message that becomes a dead letter if the entry is refused. For a report that is the report itself.
+    fn message_to_dispose_of(&self, own_name: QMgrName, turn: &Turn) -> Option<DeviceMessage> {
+        let OutboxEntry { device, message, .. } = &self.entry;
+        let Upstream::Report { feedback } = self.note else { return Some(message.clone()) };
+        let (md, data) = to_mq_even_if_expired(message, turn.now.wall_ms);
+        let from = device.as_ref().and_then(reporter).unwrap_or(own_name);
+        let report =
+            report_message(turn.qmgr_now(), from, report_kind(Feedback(feedback)), &md, &data, md.expiry)?;
+        Some(DeviceMessage::from_mq(
+            report.queue,
+            message.origin_qmgr,
+            &report.md,
+            report.body,
+            turn.now.wall_ms,
+        ))
     }
 }
 
@@ -160,19 +177,25 @@ impl Core {
         if !may_dispose || matches!(upstream.note, Upstream::Receipt { .. }) {
             return Err(reason);
         }
-        let message = &upstream.entry.message;
+        let Some(message) = upstream.message_to_dispose_of(self.queue_manager.name(), turn) else {
+            return Ok(None);
+        };
         let (queue, q_mgr) = upstream.destination();
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
-        let (mut md, body) = to_mq_even_if_expired(message, turn.now.wall_ms);
+        let (mut md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         let (reason, explanation) =
             upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));
+        let reason = match upstream.note {
+            Upstream::Letter { reason, .. } | Upstream::Park { reason, .. } => Reason(reason),
+            _ => reason,
+        };
         if explanation.is_some() {
             md.report.remove(ReportOptions::DISCARD_MSG);
         }
         let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation };
         if let Err(refused) = self.put_dead_letter(letter, None, commit, turn) {
             let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-            self.park_under_gateway_name(message.clone().with_via(queue, q_mgr), &detail, commit, turn)?;
+            self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, commit, turn)?;
         }
         Ok(None)
     }

@@ -108,6 +108,12 @@ impl Host {
     pub(super) async fn serve(self: Arc<Self>) -> turmoil::Result {
         match self.run_service().await {
             Err(_) if self.disk.journal.has_failed() || self.disk.is_full() => Ok(()),
+            // The disk was full for a command of the startup script, but no longer is.
+            Err(error)
+                if self.run.scenario.has(Feature::FullDisk) && error.to_string().contains("reason 2071") =>
+            {
+                Ok(())
+            }
             outcome => outcome,
         }
     }

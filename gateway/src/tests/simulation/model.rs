@@ -197,7 +197,8 @@ impl Model<'_> {
             let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
             let was_blocked = self.count(message, &stopped_exits) > 0
                 && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
-            let may_be_full = [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk];
+            let may_be_full =
+                [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk, Feature::Sharding];
             let exceeds_outbox = self.scenario.has(Feature::RemoteSource)
                 && self.scenario.has(Feature::InvalidMessages)
                 && message.data_bytes() > OUTBOX_BYTES_MAX;

@@ -14,7 +14,7 @@ use store::{Commit, Id};
 use super::Groups;
 use crate::area::common::{AreaEffect, DeviceNumber, PendingReport, keys};
 use crate::area::messages::{Entry, Messages};
-use crate::area::registry::{Recipient, Registry};
+use crate::area::registry::{Recipient, Registry, Role};
 
 /// The time after which a step that the caller has not performed is requested again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -118,11 +118,13 @@ impl Groups {
         if is_idle || !messages.tracking().is_enabled() {
             return Outstanding::default();
         }
+        // The record of a withdrawn message must count a device that leaves before the copying reaches it.
+        let is_leaving = messages.is_sharded() && device.role() != Role::Home;
         let is_skipped = |id| {
             self.early.is_served(id, device.number)
                 || !self.keeps_order(id, messages)
                 || !messages.tracking().is_in_scope(id, &device.name)
-                || messages.obsolete_outcome(device, id).is_some()
+                || (!is_leaving && messages.obsolete_outcome(device, id).is_some())
         };
         let begun = self.copying.iter().filter(|(id, progress)| {
             !is_skipped(**id) && self.owes_copy(registry, progress.group, **id, device)
