@@ -239,9 +239,9 @@ impl Core {
                 let (md, data) = to_mq_even_if_expired(message, turn.now.wall_ms);
                 let dropped = self.put_report(device.as_ref(), origin, kind, (&md, &data), commit, turn)?;
                 let is_exception = matches!(kind, ReportKind::Exception(_));
-                dropped
-                    .filter(|reason| is_exception || RefusedBy::Gateway(*reason).is_temporary())
-                    .map_or(Ok(()), Err)
+                let waits =
+                    dropped.filter(|reason| is_exception || RefusedBy::Gateway(*reason).is_temporary());
+                waits.inspect(|_| self.queue_manager.retract_dropped_report(unit)).map_or(Ok(()), Err)
             }
             Upstream::Letter { reason, explanation } => {
                 let letter = DeadLetter::of_message(

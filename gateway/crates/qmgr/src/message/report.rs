@@ -258,6 +258,12 @@ impl QueueManager {
         self.count_dropped_report(md, Some(unit), outcome.err()?)
     }
 
+    /// Does not count the report that [`Self::report_on_behalf`] has just failed to put, because the caller will try again.
+    #[doc(hidden)]
+    pub fn retract_dropped_report(&mut self, unit: UnitId) {
+        self.undelivered_counters.retract_dropped_report(unit);
+    }
+
     /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no
     /// queue accepts the report and the report may not be discarded, this writes nothing and returns the
     /// reason, and the message must be kept. The report names `reporter`, or else this queue manager.

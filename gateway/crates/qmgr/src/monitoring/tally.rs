@@ -46,6 +46,13 @@ impl UndeliveredCounters {
         self.record_dropped_reports(unit, [report]);
     }
 
+    pub(crate) fn retract_dropped_report(&mut self, unit: UnitId) {
+        self.open
+            .entry(unit)
+            .and_modify(|counts| counts.reports_dropped = counts.reports_dropped.saturating_sub(1));
+        self.dropped_reports.get_mut(&Some(unit)).and_then(Vec::pop);
+    }
+
     pub(crate) fn take_dropped_reports(&mut self) -> Vec<DroppedReport> {
         self.dropped_reports.remove(&None).unwrap_or_default()
     }

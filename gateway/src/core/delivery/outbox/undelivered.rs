@@ -167,13 +167,17 @@ impl Core {
         &mut self,
         message: DeviceMessage,
         detail: &str,
-        commit: &Commit,
+        commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let gateway_name = self.context.primary_name();
         let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
-        self.store_here(gateway_name, &message, Intake::Park, unit, turn).map_err(|error| error.reason())?;
+        let stored = self.store_here(gateway_name, &message, Intake::Park, unit, turn);
+        // The message has expired, and its sender has asked to be told.
+        if let Some((kind, md, data)) = stored.map_err(|error| error.reason())? {
+            self.put_report(None, message.origin_qmgr, kind, (&md, &data), commit, turn)?;
+        }
         self.process.last_park_reason = Some(detail.to_owned());
         Ok(LocalOutcome::Parked)
     }
