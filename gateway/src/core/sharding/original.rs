@@ -3,6 +3,7 @@
 
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
 use mqe::DeviceMessage;
 use mqe::frame::FRAME_BYTES_MAX;
 use mqe::outbox::OutboxEntry;
@@ -32,7 +33,7 @@ impl Original {
             entry.message.file = None;
         }
         let envelope = BASE64_STANDARD.encode(to_entry(None, original).envelope(&[]));
-        Some(Self { envelope, data_bytes: data.map(|data| data.len()) })
+        Some(Self { envelope, data_bytes: data.map(Bytes::len) })
     }
 }
 
