@@ -247,7 +247,7 @@ impl Core {
         let source = self.source_for(&message.origin_qmgr).or_else(|| self.source_for(&q_mgr));
         let is_undrained = self.context.names.contains(&q_mgr) && !self.context.drains_local_queue;
         let source = source.or_else(|| self.context.default_source.clone().filter(|_| is_undrained));
-        // An operator has set such a put aside once, and could not do so again while it waited here.
+        // A pending retry cannot be set aside, so a local queue that inhibits puts must not hold it.
         let is_closed =
             |core: &Self, reason| reason == Reason::PUT_INHIBITED && q_mgr == core.queue_manager.name();
         let outcome = if let (Some(source), Some(unit)) = (source, commit.unit) {

@@ -21,6 +21,7 @@ const DEVICE_KEY: &[u8] = b"gP";
 const STREAM_KEY: &[u8] = b"gQ";
 /// The states, by their stored values.
 const STORED_STATES: [State; 3] = [State::Offline, State::Online, State::Absent];
+/// The bit of a stored state for [`Announced::is_removed`].
 const REMOVED_FLAG: u8 = 0x80;
 /// The number of a device's waiting events above which two that cancel each other are dropped.
 const DEVICE_EVENTS_MAX: usize = 4;

@@ -1,5 +1,5 @@
-//! Carries a message's form before the exits to its member. A dead letter must have that form, because its retry runs the
-//! exits again.
+//! Sends a member the original of a message that the exits have changed. A dead letter must hold the original, because its
+//! retry runs the exits again.
 
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};

@@ -174,7 +174,7 @@ impl Core {
         let gateway_name = self.context.primary_name();
         let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
         let stored = self.store_here(gateway_name, &message, Intake::Park, unit, turn);
-        // The message has expired, and its sender has asked to be told.
+        // The only report that can be due is that of a message which has already expired.
         if let Some((kind, md, data)) = stored.map_err(|error| error.reason())? {
             self.put_report(None, message.origin_qmgr, kind, (&md, &data), commit, turn)?;
         }

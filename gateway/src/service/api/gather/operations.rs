@@ -21,7 +21,7 @@ use crate::service::api::operations::{as_refusal, device_mutation};
 
 /// The time for which an operation waits for moving slots.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The time in which the new owner of a slot normally learns that it is.
+/// The time for which an operation waits for a slot to open, before it goes to the new owner anyway.
 const OPENING_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The time for which a cancellation waits for the members to take the messages that are ahead of it.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
