@@ -85,8 +85,11 @@ pub(crate) fn with_files<T>(
         let before = before?.unwrap_or_default();
         if let Some(after) = read(copy.path(), name)?.filter(|after| *after != before) {
             store(&database, name, Some(&before), &after)?;
-            if is_replica(directory) {
-                download(&database, directory, &|| true)?;
+            // The change has been made, and the node also updates its copy by itself.
+            if is_replica(directory)
+                && let Err(error) = download(&database, directory, &|| true)
+            {
+                eprintln!("warning: this node's copy of {name} is not up to date yet: {error:#}");
             }
         }
     }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::Context;
@@ -110,14 +110,8 @@ pub(crate) fn rewrite<T>(
         .create(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
     let temp_path = directory.join(format!("{name}.new"));
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&temp_path);
-    let mut file = file.with_context(|| format!("cannot write {}", temp_path.display()))?;
-    // A concurrent writer waits for this lock, and then finds that the file it opened has been renamed into
-    // place.
-    file.lock()?;
-    if !is_same_file(&file, &temp_path) {
-        anyhow::bail!("{name} was changed concurrently; try again");
-    }
+    let mut file =
+        open_locked(&temp_path).with_context(|| format!("cannot write {}", temp_path.display()))?;
     let (text, result) = make()?;
     file.set_len(0)?;
     file.write_all(text.as_bytes())?;
@@ -127,10 +121,18 @@ pub(crate) fn rewrite<T>(
     Ok(result)
 }
 
-fn is_same_file(file: &File, path: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    let at_path = fs::metadata(path).map(|at_path| at_path.ino());
-    at_path.is_ok_and(|at_path| file.metadata().is_ok_and(|open| open.ino() == at_path))
+/// Opens a temporary file, and waits until no other writer has it.
+fn open_locked(path: &Path) -> io::Result<File> {
+    loop {
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        file.lock()?;
+        // The writer that held the lock may have renamed this file into place.
+        match fs::metadata(path) {
+            Ok(at_path) if at_path.ino() == file.metadata()?.ino() => return Ok(file),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]
@@ -138,6 +140,18 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn concurrent_writers_take_turns() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("tally");
+        let append = || {
+            let make = || Ok((fs::read_to_string(&file).unwrap_or_default() + "x", ()));
+            (0..10).for_each(|_| rewrite(folder.path(), "tally", make).unwrap());
+        };
+        std::thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(append)));
+        assert_eq!(fs::read_to_string(&file).unwrap().len(), 40);
+    }
 
     #[test]
     fn file_is_private_and_errors_hide_hashes() {
