@@ -34,7 +34,7 @@ use tokio::sync::oneshot;
 
 use super::event_loop::{Core, Turn};
 use crate::settings::Config;
-pub(crate) use member::{Presence, RoutedBatch, RoutedNotes};
+pub(crate) use member::{Presence, RoutedBatch, RoutedNote, RoutedNotes};
 use merge::Merges;
 pub(crate) use note::{Routed, Upstream, parse_note};
 use queues::AppliedEntries;

@@ -15,7 +15,7 @@ use super::server::PULL_WAIT_MAX;
 use super::wire::PulledEntry;
 use super::{Client, RETRY_DELAY, Shard};
 use crate::clock;
-use crate::core::sharding::{Refused, Routed, RoutedBatch, RoutedNotes};
+use crate::core::sharding::{Refused, Routed, RoutedBatch, RoutedNote, RoutedNotes};
 use crate::core::{
     BatchLimits, CoreHandle, Delivery, MessageKey, Transfer, TransferResult, to_mq_even_if_expired,
 };
@@ -84,9 +84,15 @@ impl HubQueue {
             entries.iter_mut().map(|it| it.note.take_original(&mut it.entry)).collect();
         let originals = originals
             .map_err(|error| CallError::Refused(format!("cannot read the hub's entries: {error:#}")))?;
-        let notes = entries
-            .iter()
-            .map(|it| (it.id, (it.note.clone(), it.entry.device, it.entry.message.origin_qmgr)));
+        let notes = entries.iter().zip(&originals).map(|(pulled, original)| {
+            let note = RoutedNote {
+                note: pulled.note.clone(),
+                device: pulled.entry.device,
+                origin: pulled.entry.message.origin_qmgr,
+                before_exits: original.clone().map(Box::new),
+            };
+            (pulled.id, note)
+        });
         self.notes = Arc::new(notes.collect());
         Ok(entries.into_iter().zip(originals).map(|(entry, original)| to_message(entry, original)).collect())
     }

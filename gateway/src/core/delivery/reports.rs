@@ -179,7 +179,7 @@ impl Core {
                 if let Some(unit) =
                     commit.unit.filter(|_| self.sharding.is_some() && !self.is_gateway_name(device)) =>
             {
-                self.send_reroute((*device, &message), true, unit, turn);
+                self.send_reroute((*device, &message), None, true, unit, turn);
                 return Ok(());
             }
             PendingReport::Again => return self.retry_put(device, message, md, data, commit, turn),

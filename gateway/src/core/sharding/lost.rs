@@ -38,15 +38,17 @@ impl Core {
             }));
         }
         let topology = self.topology();
-        let mut note: Routed = parse_note(note)?;
-        let entry = &mut entry.clone();
-        note.take_original(entry)?;
+        let (note, original) = match parse_note(note)? {
+            Routed::Changed { original, note } => (*note, Some(original)),
+            note => (note, None),
+        };
+        let original = original.as_ref();
         match note {
             Routed::Group { scope, .. } => {
                 let scopes = topology.scopes().into_iter();
                 let entries = scopes.map(|(destination, own)| {
                     let scope = own.without(&own.without(&scope));
-                    (destination, move |stub| Routed::Group { scope, stub })
+                    (destination, move |stub| Routed::Group { scope, stub }.with_original(original))
                 });
                 self.route_with_ticket(
                     (entry.message.descriptor.msg_id, Ticket::new(None)),
@@ -62,7 +64,7 @@ impl Core {
                     .serving()
                     .for_each(|member| _ = self.add_routed((member, false), (entry, &note), unit, turn));
             }
-            note => self.reroute(entry, note == Routed::Parked, unit, turn),
+            note => self.reroute((entry, original), note == Routed::Parked, unit, turn),
         }
         Ok(Some(true))
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use store::{Commit, Id, UnitId};
 
 use super::note::{Part, Routed, Stub, Subject, Upstream};
+use super::original::Original;
 use super::queues::AppliedEntries;
 use super::route::to_entry;
 use super::{HUB_QUEUE, Phase, Refused, Sharding, ShardingError, Topology};
@@ -39,14 +40,23 @@ pub(super) enum Mark {
 #[derive(Debug)]
 pub(crate) struct RoutedBatch {
     pub(crate) transfers: VecDeque<Transfer>,
-    /// The note, device and queue manager of origin of each entry, by its id.
     pub(crate) notes: RoutedNotes,
     /// The applied entries that the hub has deleted since the last batch.
     pub(crate) deleted: Vec<Refused>,
 }
 
-/// The note, device and origin of each entry from the hub, by id.
-pub(crate) type RoutedNotes = Arc<BTreeMap<u64, (Routed, Option<DeviceName>, QMgrName)>>;
+/// The routing details of each entry from the hub, by id.
+pub(crate) type RoutedNotes = Arc<BTreeMap<u64, RoutedNote>>;
+
+/// The details of an entry that its transfer does not have.
+#[derive(Debug)]
+pub(crate) struct RoutedNote {
+    pub(crate) note: Routed,
+    pub(crate) device: Option<DeviceName>,
+    pub(crate) origin: QMgrName,
+    /// The message as it was, if the exits have changed it.
+    pub(crate) before_exits: Option<Box<DeviceMessage>>,
+}
 
 /// Whether a member has a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,7 +145,7 @@ impl Core {
     fn apply_entry(
         &mut self,
         transfer: &Transfer,
-        (note, device, origin): &(Routed, Option<DeviceName>, QMgrName),
+        RoutedNote { note, device, origin, before_exits }: &RoutedNote,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
@@ -166,7 +176,7 @@ impl Core {
                 (Disposition::Parked, true)
             }
             (Delivery::Device { device, message }, _) if !self.area.owns(device) => {
-                self.send_reroute((*device, message), false, unit, turn);
+                self.send_reroute((*device, message), before_exits.as_deref(), false, unit, turn);
                 (Disposition::Moved, false)
             }
             (Delivery::Park { device, message, reason, detail }, _) if self.is_gateway_name(device) => {
@@ -297,17 +307,14 @@ impl Core {
     pub(in crate::core) fn send_reroute(
         &mut self,
         (device, message): (DeviceName, &DeviceMessage),
+        before_exits: Option<&DeviceMessage>,
         is_parked: bool,
         unit: UnitId,
         turn: &mut Turn,
     ) {
-        self.send_to_hub(
-            REROUTE_LANE,
-            &to_entry(Some(device), message),
-            &Upstream::Reroute { is_parked },
-            unit,
-            turn,
-        );
+        let mut entry = to_entry(Some(device), message);
+        let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
+        self.send_to_hub(REROUTE_LANE, &entry, &Upstream::Reroute { is_parked, original }, unit, turn);
     }
 
     /// Sends a dead letter for the queue manager `origin`, or for the hub's own if that is blank.

@@ -66,7 +66,11 @@ pub(crate) enum Upstream {
     /// An undelivered message to be parked under the gateway's name, or else to become a dead letter.
     Park { reason: i32, detail: String },
     /// A message for a device in another member's slot.
-    Reroute { is_parked: bool },
+    Reroute {
+        is_parked: bool,
+        #[serde(default)]
+        original: Option<Original>,
+    },
     /// The outcome of an entry with a stub. One that is refused has its message.
     Receipt { stub: Stub, is_stored: bool, refusal: Option<i32> },
     /// A part of the summary that the entry's message requests.

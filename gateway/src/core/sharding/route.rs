@@ -145,7 +145,13 @@ impl Core {
     }
 
     /// Routes a message that a member has returned, because the slot of its device is another's.
-    pub(super) fn reroute(&mut self, entry: &OutboxEntry, is_parked: bool, unit: UnitId, turn: &mut Turn) {
+    pub(super) fn reroute(
+        &mut self,
+        (entry, original): (&OutboxEntry, Option<&Original>),
+        is_parked: bool,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) {
         let topology = self.topology();
         let Some((member, is_held)) = entry.device.and_then(|device| topology.destination(Slot::of(&device)))
         else {
@@ -153,7 +159,7 @@ impl Core {
         };
         // A parked message is older than those in the held lane.
         let is_ahead = is_parked && topology.step.as_ref().is_some_and(|step| step.phase == Phase::Moving);
-        let note = if is_parked { Routed::Parked } else { Routed::Plain };
+        let note = if is_parked { Routed::Parked } else { Routed::Plain.with_original(original) };
         self.add_routed((member, is_held && !is_ahead), (entry, &note), unit, turn);
     }
 

@@ -265,8 +265,8 @@ impl Core {
                 );
                 self.dead_letter_to_origin(None, origin, letter, commit, turn)
             }
-            Upstream::Reroute { is_parked } => {
-                self.reroute(&upstream.entry, *is_parked, unit, turn);
+            Upstream::Reroute { is_parked, original } => {
+                self.reroute((&upstream.entry, original.as_ref()), *is_parked, unit, turn);
                 Ok(())
             }
             Upstream::Receipt { stub, is_stored, refusal } => {

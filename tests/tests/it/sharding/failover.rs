@@ -36,10 +36,16 @@ fn standbys_take_over_the_hub_and_a_member() {
 #[test]
 fn recovery_adds_the_queued_entries_that_the_database_lost() {
     let Some(mut cluster) = Cluster::start(0) else { return };
-    let layout = Layout { members: 1, database: Some(&cluster), has_standbys: true, ..Layout::default() };
+    let config = "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'";
+    let layout =
+        Layout { members: 1, config, database: Some(&cluster), has_standbys: true, ..Layout::default() };
     let mut shards = Shards::start(GATEWAY, layout);
     shards.add(1);
-    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    let devices = add_devices(&shards, 24);
+    let mut at_member = devices.iter().filter(|device| shards.owner(device) == 1);
+    let device = at_member.next().unwrap();
+    let disabled = at_member.next().unwrap();
+    succeeds(&shards[0], &format!("devices disable {disabled} --intake refuse"), "");
     shards.gateways.iter_mut().rev().for_each(|gateway| _ = gateway.stop());
     cluster.stop_server(0);
     let backup = cluster.backup(0);
@@ -48,6 +54,7 @@ fn recovery_adds_the_queued_entries_that_the_database_lost() {
     // Only the hub's files will have these entries for the member.
     shards.restart(0);
     put(&shards[0], &format!("NEWS%{device}"), "direct", "");
+    put(&shards[0], &format!("NEWS%{disabled}"), "refused", "");
     put(&shards[0], "NEWS%/all", "group", "");
     shards[0].wait_until_transferred();
     shards[0].stop();
@@ -69,5 +76,6 @@ fn recovery_adds_the_queued_entries_that_the_database_lost() {
     shards.restart(0);
     shards.restart(1);
     shards.members("accept").assert_success();
-    assert_eq!(pull(&shards[1], &device, 3), ["newer", "direct", "group"]);
+    assert_eq!(pull(&shards[1], device, 3), ["newer!", "direct!", "group!"]);
+    assert_eq!(crate::mqtt::dead_letters(&shards[0], 1)[0], (Reason::PUT_INHIBITED, "refused".into()));
 }
