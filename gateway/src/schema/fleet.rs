@@ -116,6 +116,18 @@ pub(crate) struct BatchReport {
 pub(crate) struct BatchResult {
     /// One sentence for each action taken.
     pub(crate) done: Vec<String>,
-    /// Why the operation was refused.
+    /// Why the operation was refused, or why its outcome is unknown.
     pub(crate) error: Option<String>,
+    /// Whether it may have been performed despite `error`, because a member of a sharded gateway did not respond.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) outcome_unknown: bool,
+}
+
+impl From<Result<Vec<String>, String>> for BatchResult {
+    fn from(outcome: Result<Vec<String>, String>) -> Self {
+        match outcome {
+            Ok(done) => Self { done, ..Self::default() },
+            Err(error) => Self { error: Some(error), ..Self::default() },
+        }
+    }
 }

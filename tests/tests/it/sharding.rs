@@ -104,7 +104,9 @@ fn operators_see_one_fleet() {
     }
     fails(hub, &format!("devices show {at_two}"), "M2");
     succeeds(hub, &format!("devices show {at_one}"), at_one);
-    fails(hub, &format!("devices resume {}", chosen.join(" ")), "1 of 3 devices failed");
+    let partial =
+        assert_shell(hub, &format!("gw devices resume {}", chosen.join(" ")), false, "1 of 3 devices failed");
+    assert!(partial.contains(&format!("outcome for {at_two} is unknown")) && !partial.contains("not done"));
     wait::until("the metric", TIMEOUT, || (hub.metric("mqe_member_up{member=\"M2\"}") == 0.0).then_some(()));
     put(&shards[0], "NEWS%/all", "meanwhile", "");
     assert_eq!(pull(hub, at_hub, 1), ["meanwhile"]);

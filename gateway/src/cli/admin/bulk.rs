@@ -131,15 +131,16 @@ impl Selection {
                 );
             let results = match &operations[..] {
                 [only] if devices.len() == 1 => {
-                    vec![BatchResult { done: self.apply(only)?.done, error: None }]
+                    vec![BatchResult::from(Ok(self.apply(only)?.done))]
                 }
                 _ => self.send_batch(operations).map_err(|error| {
                     outcome.failed.lines().for_each(|line| eprintln!("{}", user_input::escape(&line)));
                     error.context(format!("stopped after {}", progress(devices, handled)))
                 })?,
             };
-            for ((device, _), BatchResult { done, error }) in batch.iter().zip(results) {
+            for ((device, _), BatchResult { done, error, outcome_unknown }) in batch.iter().zip(results) {
                 match error {
+                    Some(error) if outcome_unknown => outcome.failed.push(error),
                     Some(error) => outcome.failed.push(format!("not done: {error}")),
                     None => outcome.succeeded.push(device.clone()),
                 }
@@ -212,11 +213,9 @@ impl Selection {
     fn send_batch(&self, operations: Vec<Operation>) -> anyhow::Result<Vec<BatchResult>> {
         let request = BatchRequest { operations, dry_run: self.dry_run };
         let apply_alone = |operation| match self.apply(operation) {
-            Ok(OperationReport { done }) => Ok(BatchResult { done, error: None }),
+            Ok(OperationReport { done }) => Ok(BatchResult::from(Ok(done))),
             Err(error) => match error.downcast::<OperationError>()? {
-                error if error.is_refusal() => {
-                    Ok(BatchResult { done: Vec::new(), error: Some(error.detail) })
-                }
+                error if error.is_refusal() => Ok(BatchResult::from(Err(error.detail))),
                 error => Err(error.into()),
             },
         };

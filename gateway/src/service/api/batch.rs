@@ -83,8 +83,7 @@ async fn apply(core: &CoreHandle, mut changes: Vec<StateMutation>) -> Result<Vec
 /// Fails if the outcome is unknown, because `error` in a result means that nothing was done.
 fn to_result(outcome: Result<Vec<String>, Problem>) -> Result<BatchResult, Problem> {
     match outcome {
-        Ok(done) => Ok(BatchResult { done, error: None }),
         Err(problem) if problem.is_unavailable() => Err(problem),
-        Err(problem) => Ok(BatchResult { done: Vec::new(), error: Some(problem.detail) }),
+        outcome => Ok(outcome.map_err(|problem| problem.detail).into()),
     }
 }

@@ -85,11 +85,12 @@ impl Members {
         };
         // A member that does not respond fails only its own devices, because the others have been changed.
         let to_result = |(device, (_, outcome)): (&&str, Outcome)| match outcome {
-            Ok(done) => BatchResult { done, error: None },
-            Err(problem) if problem.is_unavailable() => {
-                BatchResult { done: Vec::new(), error: Some(format!("repeat it for {device}: {problem}")) }
-            }
-            Err(problem) => BatchResult { done: Vec::new(), error: Some(problem.detail) },
+            Err(problem) if problem.is_unavailable() => BatchResult {
+                done: Vec::new(),
+                error: Some(format!("the outcome for {device} is unknown: {problem}")),
+                outcome_unknown: true,
+            },
+            outcome => outcome.map_err(|problem| problem.detail).into(),
         };
         let outcomes = self.by_owner(&devices, apply).await;
         Ok(Some(BatchReport { results: devices.iter().zip(outcomes).map(to_result).collect() }))
