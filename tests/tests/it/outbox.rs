@@ -7,7 +7,7 @@ use std::time::Duration;
 use device_sim::device::{DeviceOptions, FlushResult, NewPut, text_message};
 use integration_tests::device::Device;
 use integration_tests::mq::{Mq, dead_letter, persistent};
-use integration_tests::mqtt::{self, Client, QoS};
+use integration_tests::mqtt::{self, Client, Packet, QoS};
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use mq_client::GetResult;
@@ -342,6 +342,19 @@ fn put_that_can_never_succeed_is_refused_before_its_acknowledgement() {
     }
     assert_eq!(http::call(&gateway, "POST queues/DEV.QUEUE.1", &[], "valid").status, 201);
     assert_eq!(wait_for_messages(&mut app(&hq), "DEV.QUEUE.1")[0].data, "valid");
+}
+
+#[test]
+fn dead_letter_of_a_put_names_the_queue_manager_that_it_was_for() {
+    let hq = queue_manager("");
+    let gateway = start_with_protocols(&hq, "outbox_bytes_max = 10000");
+    gateway.wait_until_source("outbox", "RUNNING");
+    let too_long = mqtt::publish("devices/DEV1/out/DEV.QUEUE.1", QoS::AtMostOnce, 0, &text_of_length(12_000));
+    let mut client = Client::connect(&gateway, mqtt::connect("DEV1", true), false);
+    client.send(Packet::Publish(too_long));
+    gateway.wait_until_problem("dead letter");
+    let causes = run_tool(&gateway, &["dead-letters", "list", "--causes"]);
+    assert!(causes.contains("DEV.QUEUE.1 at HQ"), "{causes}");
 }
 
 #[test]

@@ -326,6 +326,12 @@ impl Core {
         self.targets.source_for(q_mgr).map(str::to_owned)
     }
 
+    /// Returns the queue manager that the dead letter of a device's put names, so that a retry goes where the put would have.
+    pub(in crate::core) fn q_mgr_of_put(&self, named: QMgrName) -> QMgrName {
+        let default = self.context.default_source.as_ref().and_then(|source| self.targets.0.get(source));
+        if named.is_blank() { default.copied().unwrap_or(self.queue_manager.name()) } else { named }
+    }
+
     /// Adds a device's put to an outbox. Returns the entry's id if the response must wait for the entry to
     /// complete.
     pub(in crate::core) fn put_into_outbox(

@@ -181,7 +181,11 @@ impl Core {
             return Ok(None);
         };
         let (queue, q_mgr) = upstream.destination();
-        let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
+        let q_mgr = if q_mgr.is_blank() && !upstream.is_put() {
+            self.queue_manager.name()
+        } else {
+            self.q_mgr_of_put(q_mgr)
+        };
         let (mut md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         let (reason, explanation) =
             upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));

@@ -25,7 +25,7 @@ use mq_wire::Reason;
 
 use super::feature::Feature;
 use super::history::{Entry, Event};
-use super::scenario::{CROWD, Device, OUTBOX_BYTES_MAX, Scenario, Session};
+use super::scenario::{CROWD, Device, Scenario, Session};
 use super::workload::{ExitAction, Message, Route};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -199,12 +199,9 @@ impl Model<'_> {
                 && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
             let may_be_full =
                 [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk, Feature::Sharding];
-            let exceeds_outbox = self.scenario.has(Feature::RemoteSource)
-                && self.scenario.has(Feature::InvalidMessages)
-                && message.data_bytes() > OUTBOX_BYTES_MAX;
             let has_cause = to_unknown_queue
                 || message.defect.is_some()
-                || exceeds_outbox
+                || self.exceeds_outbox(message)
                 || self.may_exceed_retry_limit(message)
                 || self.may_be_set_aside(message)
                 || self.count(message, &Event::StoppedByExit) > 0

@@ -6,7 +6,7 @@ use mqe_exits::STOPPED_BY_MSG_EXIT;
 use super::Model;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::Event;
-use crate::tests::simulation::scenario::RETRIES_MAX;
+use crate::tests::simulation::scenario::{OUTBOX_BYTES_MAX, RETRIES_MAX};
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
 /// The bytes that a copy needs besides the message's data, at most.
@@ -53,6 +53,14 @@ impl Model<'_> {
         let (messages_max, bytes_max) = self.scenario.lowest_total_limits();
         let (messages, bytes) = self.needed_capacity(message);
         messages > messages_max || bytes > bytes_max
+    }
+
+    /// Returns whether the message is a device's put that the outbox of the remote source can never hold.
+    pub(super) fn exceeds_outbox(&self, message: &Message) -> bool {
+        matches!(message.route, Route::FromDevice { .. })
+            && self.scenario.has(RemoteSource)
+            && self.scenario.has(InvalidMessages)
+            && message.data_bytes() > OUTBOX_BYTES_MAX
     }
 
     pub(super) fn may_be_set_aside(&self, message: &Message) -> bool {

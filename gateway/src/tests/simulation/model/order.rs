@@ -55,8 +55,9 @@ impl Model<'_> {
             };
             let earlier = arrived.entry(stream).or_default();
             // A message that an operator puts again is a new message.
-            let may_be_parked =
-                self.may_be_refused_at_source(message) || self.may_be_set_aside(self.original(message));
+            let may_be_parked = self.may_be_refused_at_source(message)
+                || self.may_be_set_aside(self.original(message))
+                || self.scenario.has(Feature::Sharding) && self.exceeds_outbox(message);
             if !earlier.insert(message.number) || was_put_again && may_be_parked {
                 continue;
             }
