@@ -78,6 +78,13 @@ struct Drain {
     is_for_request: bool,
 }
 
+/// The next task would not know of these reports, so they would outlast their entries.
+impl Drop for Drain {
+    fn drop(&mut self) {
+        self.control.blocking.remove(std::mem::take(&mut self.blocked));
+    }
+}
+
 impl Drain {
     fn new(shard: &Arc<Shard>, member: MemberName, control: &Arc<SourceControl>) -> Self {
         Self {

@@ -89,3 +89,23 @@ fn retry_finds_a_members_device_despite_a_default_source() {
     succeeds(hub, &format!("dead-letters retry --device {receiver} --yes"), "1 dead letter queued");
     assert_eq!(pull(&shards[1], &receiver, 1), ["between"]);
 }
+
+#[test]
+fn put_stops_being_reported_after_a_pause_of_the_sources() {
+    let shards = start(0, "");
+    let hub = &shards[0];
+    let device = &add_devices(&shards, 1)[0];
+    hub.mqsc("ALTER QLOCAL(DEV.QUEUE.2) PUT(DISABLED)");
+    assert_eq!(
+        http::call(hub, &format!("POST /v1/devices/{device}/queues/DEV.QUEUE.2"), &[], "up").status,
+        201
+    );
+    hub.wait_until_problem("blocks device");
+    succeeds(hub, "sources pause", "");
+    hub.mqsc("ALTER QLOCAL(DEV.QUEUE.2) PUT(ENABLED)");
+    succeeds(hub, "sources resume", "");
+    assert_eq!(get_texts(&mut app(hub), "DEV.QUEUE.2", 1), ["up"]);
+    wait::until("the end of the report", Duration::from_secs(20), || {
+        (!hub.status()["problems"].to_string().contains("blocks device")).then_some(())
+    });
+}
