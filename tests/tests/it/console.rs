@@ -97,13 +97,13 @@ fn fleet_with_faults() -> Service {
 }
 
 /// A console session without a browser.
-struct Operator {
+pub(crate) struct Operator {
     address: SocketAddr,
     cookie: String,
 }
 
 impl Operator {
-    fn new(service: &Service, role: &str) -> Self {
+    pub(crate) fn new(service: &Service, role: &str) -> Self {
         Self {
             address: service.admin(),
             cookie: log_in(service.admin(), &add_operator(service, "ann", role)),
@@ -120,13 +120,13 @@ impl Operator {
     }
 
     /// Counts the rows of a list for an action, and returns the id of the job.
-    fn count(&self, action: &str, list: &str) -> String {
+    pub(crate) fn count(&self, action: &str, list: &str) -> String {
         between(&self.submit(&format!("do={action}&scope=all&list={list}")), "location: job?id=", '\r')
             .to_owned()
     }
 
     /// Confirms a job, and returns its page when it has finished.
-    fn finish(&self, job: &str, options: &str) -> String {
+    pub(crate) fn finish(&self, job: &str, options: &str) -> String {
         self.submit(&format!("do=start-job&id={job}&{options}"));
         let page = || Some(self.open(&format!("job?id={job}"))).filter(|page| page.contains("id=\"result\""));
         wait::until("the result", TIMEOUT, page)

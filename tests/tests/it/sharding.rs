@@ -14,6 +14,7 @@ use integration_tests::{console, wait};
 use mq_wire::Reason;
 use serde_json::Value;
 
+use crate::console::Operator;
 use crate::delivery::put;
 use crate::groups::{fails, succeeds, wait_for_copies};
 use crate::inputs::assert_shell;
@@ -94,9 +95,13 @@ fn operators_see_one_fleet() {
     let page = console::request(hub.admin(), "/console/devices", &[&cookie], "");
     assert!(devices.iter().all(|device| page.contains(&format!(">{device}<"))), "{page}");
     assert_eq!(hub.depth("DEV.DEAD.LETTER.QUEUE"), 0);
+    let operator = Operator::new(hub, "admin");
+    let job = operator.count("resume-device", "devices");
 
     shards[2].kill();
     let hub = &shards[0];
+    let result = operator.finish(&job, "");
+    assert!(result.contains("is unknown.</strong>") && !result.contains("could not be changed"), "{result}");
     for command in
         ["members list", "status", "devices list", "groups list", "deliveries list", &format!("trace {id}")]
     {

@@ -51,6 +51,8 @@ struct Progress {
     forwarded: u64,
     withdrawn: u64,
     failed: u64,
+    /// How many of the failures may have taken effect.
+    unknown: u64,
     failures: Vec<Value>,
     /// The error that stopped the job.
     error: Option<String>,
@@ -198,9 +200,13 @@ impl Job {
         let failures =
             Vec::from_iter(failed.map(|(name, result)| json!({ "device": name, "error": result["error"] })));
         let next = (end < names.len()).then_some(end);
-        Ok(
-            json!({ "succeeded": batch.len() - failures.len(), "failed": failures.len(), "failures": failures, "next": next }),
-        )
+        Ok(json!({
+            "succeeded": batch.len() - failures.len(),
+            "failed": failures.len(),
+            "unknown": items(&response["results"]).iter().filter(|result| result["outcome_unknown"] == true).count(),
+            "failures": failures,
+            "next": next,
+        }))
     }
 }
 
@@ -214,6 +220,7 @@ impl Progress {
                 self.forwarded += count("forwarded");
                 self.withdrawn += count("withdrawn");
                 self.failed += count("failed");
+                self.unknown += count("unknown");
                 self.failures.extend_from_slice(items(&batch["failures"]));
                 self.failures.truncate(LISTED_FAILURES_MAX);
                 self.cursor = batch["next"].take();
