@@ -342,11 +342,7 @@ impl Core {
             self.add_sender_property(device, &mut message)?;
         }
         let explanation = forbidden_action.map(|action| format!("device {device} may not {action}"));
-        let q_mgr = if queue.is_blank() && q_mgr.is_blank() {
-            self.queue_manager.name()
-        } else {
-            self.q_mgr_of_put(q_mgr)
-        };
+        let q_mgr = self.q_mgr_for_letter(q_mgr, !queue.is_blank());
         let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         Ok(DeadLetter {
             reason,

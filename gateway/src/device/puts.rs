@@ -219,6 +219,10 @@ fn original_body(
 ) -> Result<DevicePutBody, Reason> {
     let (mut body, wrapped) = wrap_for_exits(device, &submission.put, names, now_ms)?;
     unwrap_from_exits(&mut body, wrapped)?;
+    // Only the core knows which queue manager a blank name means.
+    if submission.put.queue_manager.is_blank() && body.q_mgr == names.q_mgr {
+        body.q_mgr = QMgrName::BLANK;
+    }
     if submission.refusal.is_some() {
         body.queue = QName::BLANK;
     }

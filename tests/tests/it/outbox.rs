@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use device_sim::device::{DeviceOptions, FlushResult, NewPut, text_message};
 use integration_tests::device::Device;
+use integration_tests::linked::get_texts;
 use integration_tests::mq::{Mq, dead_letter, persistent};
 use integration_tests::mqtt::{self, Client, Packet, QoS};
 use integration_tests::service::Service;
@@ -345,16 +346,30 @@ fn put_that_can_never_succeed_is_refused_before_its_acknowledgement() {
 }
 
 #[test]
-fn dead_letter_of_a_put_names_the_queue_manager_that_it_was_for() {
-    let hq = queue_manager("");
-    let gateway = start_with_protocols(&hq, "outbox_bytes_max = 10000");
-    gateway.wait_until_source("outbox", "RUNNING");
-    let too_long = mqtt::publish("devices/DEV1/out/DEV.QUEUE.1", QoS::AtMostOnce, 0, &text_of_length(12_000));
+fn retried_put_goes_to_the_default_source() {
+    let mut hq = queue_manager("");
+    hq.stop();
+    let config = "[[exit]]
+kind = 'size-limit'
+data = 'max=1'";
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", config).with_protocols();
+    gateway.restart();
     let mut client = Client::connect(&gateway, mqtt::connect("DEV1", true), false);
-    client.send(Packet::Publish(too_long));
-    gateway.wait_until_problem("dead letter");
+    let mut put_refused = |text, letters| {
+        client.send(Packet::Publish(mqtt::publish("devices/DEV1/out/DEV.QUEUE.1", QoS::AtMostOnce, 0, text)));
+        wait::until("the dead letter", TIMEOUT, || (gateway.depth(DEAD) == letters).then_some(()));
+    };
+    // The gateway learns the name of the queue manager when it first connects.
+    put_refused("before", 1);
+    hq.restart();
+    gateway.wait_until_source("outbox", "RUNNING");
+    put_refused("after", 2);
     let causes = run_tool(&gateway, &["dead-letters", "list", "--causes"]);
     assert!(causes.contains("DEV.QUEUE.1 at HQ"), "{causes}");
+
+    run_tool(&gateway, &["dead-letters", "retry", "--all", "--yes", "--skip-exits"]);
+    assert_eq!(gateway.depth("DEV.QUEUE.1"), 0);
+    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 2), ["before", "after"]);
 }
 
 #[test]

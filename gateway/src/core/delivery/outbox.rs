@@ -25,6 +25,16 @@ pub(crate) use undelivered::LocalOutcome;
 
 const NAME: &[u8] = b"gN";
 
+/// Returns the name that stands for the default source's queue manager in a dead letter, while its own is not known.
+fn default_source_alias() -> QMgrName {
+    QMgrName(Chars::truncated("SYSTEM.MQE.DEFAULT.SOURCE"))
+}
+
+/// Returns the queue manager name with which a source puts a message that is addressed to `q_mgr`.
+pub(super) fn without_alias(q_mgr: QMgrName) -> QMgrName {
+    if q_mgr == default_source_alias() { QMgrName::BLANK } else { q_mgr }
+}
+
 /// The state shared between the core and an outbox task.
 #[derive(Debug, Default)]
 pub(crate) struct OutboxShared {
@@ -323,13 +333,22 @@ impl Core {
         if q_mgr.is_blank() || self.context.drains_local_queue && *q_mgr == self.queue_manager.name() {
             return None;
         }
+        if *q_mgr == default_source_alias() {
+            return self.context.default_source.clone();
+        }
         self.targets.source_for(q_mgr).map(str::to_owned)
     }
 
-    /// Returns the queue manager that the dead letter of a device's put names, so that a retry goes where the put would have.
-    pub(in crate::core) fn q_mgr_of_put(&self, named: QMgrName) -> QMgrName {
-        let default = self.context.default_source.as_ref().and_then(|source| self.targets.0.get(source));
-        if named.is_blank() { default.copied().unwrap_or(self.queue_manager.name()) } else { named }
+    /// Returns the queue manager for a dead letter's header, so that a retry goes where the message would have. Only a
+    /// device's put without a name goes to the default source.
+    pub(in crate::core) fn q_mgr_for_letter(&self, named: QMgrName, is_put: bool) -> QMgrName {
+        match &self.context.default_source {
+            _ if !named.is_blank() => named,
+            Some(source) if is_put => {
+                self.targets.0.get(source).copied().unwrap_or_else(default_source_alias)
+            }
+            _ => self.queue_manager.name(),
+        }
     }
 
     /// Adds a device's put to an outbox. Returns the entry's id if the response must wait for the entry to

@@ -13,6 +13,7 @@ use store::{BodyRef, Commit, Id, ShareableRecord, StoreError};
 use tokio::sync::oneshot;
 
 use super::dead_letter::keep_shared;
+use super::outbox::without_alias;
 use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
 use crate::core::command::{Command, DeadLetter};
@@ -252,7 +253,8 @@ impl Core {
             |core: &Self, reason| reason == Reason::PUT_INHIBITED && q_mgr == core.queue_manager.name();
         let outcome = if let (Some(source), Some(unit)) = (source, commit.unit) {
             let message = DeviceMessage { queue, ..message.clone() };
-            let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
+            let entry =
+                OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
             self.add_outbox_entry(&source, None, &entry, unit, turn).map(drop)
         } else {
             let put = TransactionalPut { queue, q_mgr, md: md.clone(), body: body.clone() };

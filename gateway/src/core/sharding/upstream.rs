@@ -181,11 +181,7 @@ impl Core {
             return Ok(None);
         };
         let (queue, q_mgr) = upstream.destination();
-        let q_mgr = if q_mgr.is_blank() && !upstream.is_put() {
-            self.queue_manager.name()
-        } else {
-            self.q_mgr_of_put(q_mgr)
-        };
+        let q_mgr = self.q_mgr_for_letter(q_mgr, upstream.is_put());
         let (mut md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
         let (reason, explanation) =
             upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));
