@@ -32,6 +32,7 @@ use mqe::outbox::{Outbox, TargetSettings};
 use store::{Batch, Commit, Recovered};
 use tokio::sync::oneshot;
 
+use super::delivery::outbox::without_alias;
 use super::event_loop::{Core, Turn};
 use crate::settings::Config;
 pub(crate) use member::{Presence, RoutedBatch, RoutedNote, RoutedNotes};
@@ -240,7 +241,7 @@ impl Core {
     pub(in crate::core) fn source_name_for(&self, q_mgr: &QMgrName) -> Option<String> {
         match &self.sharding {
             Some(sharding) if !sharding.is_hub => sharding.topology.sources.get(&q_mgr.to_string()).cloned(),
-            _ => self.source_for(q_mgr),
+            _ => self.source_for(&without_alias(*q_mgr)),
         }
     }
 

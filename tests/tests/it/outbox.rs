@@ -349,9 +349,7 @@ fn put_that_can_never_succeed_is_refused_before_its_acknowledgement() {
 fn retried_put_goes_to_the_default_source() {
     let mut hq = queue_manager("");
     hq.stop();
-    let config = "[[exit]]
-kind = 'size-limit'
-data = 'max=1'";
+    let config = "[[exit]]\nkind = 'size-limit'\ndata = 'max=1'";
     let mut gateway = remote::gateway(GATEWAY, &hq, "", config).with_protocols();
     gateway.restart();
     let mut client = Client::connect(&gateway, mqtt::connect("DEV1", true), false);

@@ -25,13 +25,13 @@ pub(crate) use undelivered::LocalOutcome;
 
 const NAME: &[u8] = b"gN";
 
-/// Returns the name that stands for the default source's queue manager in a dead letter, while its own is not known.
+/// Returns the name that stands for the default source's queue manager in a dead letter, where its own is not known.
 fn default_source_alias() -> QMgrName {
     QMgrName(Chars::truncated("SYSTEM.MQE.DEFAULT.SOURCE"))
 }
 
 /// Returns the queue manager name with which a source puts a message that is addressed to `q_mgr`.
-pub(super) fn without_alias(q_mgr: QMgrName) -> QMgrName {
+pub(in crate::core) fn without_alias(q_mgr: QMgrName) -> QMgrName {
     if q_mgr == default_source_alias() { QMgrName::BLANK } else { q_mgr }
 }
 
@@ -342,9 +342,12 @@ impl Core {
     /// Returns the queue manager for a dead letter's header, so that a retry goes where the message would have. Only a
     /// device's put without a name goes to the default source.
     pub(in crate::core) fn q_mgr_for_letter(&self, named: QMgrName, is_put: bool) -> QMgrName {
+        let is_for_default = named == default_source_alias() || (is_put && named.is_blank());
         match &self.context.default_source {
-            _ if !named.is_blank() => named,
-            Some(source) if is_put => {
+            _ if !is_for_default && !named.is_blank() => named,
+            // Only the hub knows whether there is a default source.
+            _ if is_for_default && self.is_remote_member() => default_source_alias(),
+            Some(source) if is_for_default => {
                 self.targets.0.get(source).copied().unwrap_or_else(default_source_alias)
             }
             _ => self.queue_manager.name(),

@@ -246,7 +246,7 @@ impl Core {
             Upstream::Letter { reason, explanation } => {
                 let letter = DeadLetter::of_message(
                     message,
-                    (message.via_queue, message.via_qmgr),
+                    (message.via_queue, self.q_mgr_for_letter(message.via_qmgr, false)),
                     Reason(*reason),
                     turn.now.wall_ms,
                 );

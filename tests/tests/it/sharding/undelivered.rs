@@ -1,8 +1,10 @@
 //! Messages that a member cannot deliver.
 
+use integration_tests::mqtt::{self, Client, Packet, QoS};
 use integration_tests::remote;
 
 use super::*;
+use crate::exits::set_aside::wait_for_blocking;
 
 /// Waits until the hub has this many dead letters.
 fn wait_for_letters(shards: &Shards, count: usize) {
@@ -88,6 +90,41 @@ fn retry_finds_a_members_device_despite_a_default_source() {
     succeeds(hub, &format!("devices enable {receiver}"), "");
     succeeds(hub, &format!("dead-letters retry --device {receiver} --yes"), "1 dead letter queued");
     assert_eq!(pull(&shards[1], &receiver, 1), ["between"]);
+}
+
+#[test]
+fn put_that_a_member_refused_goes_to_the_default_source() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    let connect = format!("DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})", hq.mq().port());
+    let hub_config = &format!("[[source]]\nname = 'hq'\nconnect = '{connect}'");
+    let config = "[[exit]]\nkind = 'size-limit'\ndata = 'max=1'";
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config, hub_config, ..Layout::default() });
+    shards.add(1);
+    let hub = &shards[0];
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    let mut client = Client::connect(&shards[1], mqtt::connect(&device, true), false);
+    let topic = format!("devices/{device}/out/DEV.QUEUE.1");
+    let mut publish = |text| client.send(Packet::Publish(mqtt::publish(&topic, QoS::AtMostOnce, 0, text)));
+
+    // The hub learns the name of the queue manager when it first connects.
+    hub.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)");
+    publish("parked");
+    succeeds(hub, &format!("messages set-aside {}", wait_for_blocking(hub, "outbox")), "");
+    wait::until("the parked put", TIMEOUT, || (list(&shards, "park list").len() == 1).then_some(()));
+    hub.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(ENABLED)");
+    publish("before");
+    wait_for_letters(&shards, 1);
+    hq.restart();
+    hub.wait_until_source("outbox", "RUNNING");
+    publish("after");
+    wait_for_letters(&shards, 2);
+    succeeds(hub, "dead-letters list --causes", "DEV.QUEUE.1 at HQ");
+
+    succeeds(hub, "park release GATE1", "");
+    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 1), ["parked"]);
+    succeeds(hub, "dead-letters retry --all --yes --skip-exits", "");
+    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 2), ["before", "after"]);
+    assert_eq!(hub.depth("DEV.QUEUE.1"), 0);
 }
 
 #[test]
