@@ -150,6 +150,18 @@ tests:
               runbook: guide/troubleshooting.md#mqecertificateexpiring
   - interval: 1m
     input_series:
+      - {series: 'mqe_rollouts_paused', values: 0x5 1x5}
+    alert_rule_test:
+      - {alertname: MqeRolloutPaused, eval_time: 5m}
+      - alertname: MqeRolloutPaused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A rollout is paused. See `mqe-gateway status`.
+              runbook: guide/troubleshooting.md#mqerolloutpaused
+  - interval: 1m
+    input_series:
       - {series: 'mqe_clock_jump_seconds', values: 0x5 3600x5}
     alert_rule_test:
       - {alertname: MqeClockJumped, eval_time: 5m}

@@ -90,6 +90,12 @@ groups:
         annotations:
           summary: No backup has succeeded for hours. See `systemctl status mqe-gateway-backup`.
           runbook: guide/troubleshooting.md#mqebackupoverdue
+      - alert: MqeRolloutPaused
+        expr: mqe_rollouts_paused > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A rollout is paused. See `mqe-gateway status`.
+          runbook: guide/troubleshooting.md#mqerolloutpaused
       - alert: MqeClockJumped
         expr: mqe_clock_jump_seconds > 0
         labels: {severity: critical}

@@ -42,7 +42,7 @@ pub(crate) use command::{
 };
 pub(crate) use command::{Candidate, ExitEffects};
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
-pub(crate) use delivery::control::is_cancel_queue;
+pub(crate) use delivery::control::{is_cancel_queue, is_control_queue};
 pub(crate) use delivery::copies::copy_for_exits;
 pub(crate) use delivery::dead_letter::{application_data, data_for_file, dead_letter, split_xqh};
 pub(crate) use delivery::explanation::{EXPLANATION_PROPERTY, without_explanation};

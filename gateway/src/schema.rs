@@ -26,6 +26,7 @@ pub(crate) mod problem;
 mod queues;
 mod registry;
 mod remedy;
+mod rollout;
 mod send;
 mod store;
 
@@ -41,7 +42,8 @@ pub(crate) use dead_letters::{
 };
 pub(crate) use definitions::{definition_filter, full_type_name};
 pub(crate) use delivery::{
-    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, TrackingReport, parse_msg_id,
+    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryKind, DeliveryQuery, DeliveryReport,
+    InvalidMsgId, TrackingReport, parse_msg_id,
 };
 pub(crate) use exits::{
     ExitCall, ExitHistogram, ExitMetric, ExitReport, MessageDirection, MessageSample, ROUTE_DATA_MIB_MAX,
@@ -79,6 +81,7 @@ pub(crate) use registry::DevicePassword;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use registry::{long_name_warning, mq_spelling_advice};
 pub(crate) use remedy::{Advice, Remedy};
+pub(crate) use rollout::WaveReport;
 pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, HistogramReport, SegmentReport};

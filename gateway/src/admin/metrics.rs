@@ -157,6 +157,14 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_delivery_requests", Gauge, "Summaries and cancellations that are not complete.", |h| {
         h.deliveries.requests
     }),
+    ("mqe_messages_scheduled", Gauge, "Messages without waves that wait for their time.", |h| {
+        h.deliveries.scheduled
+    }),
+    ("mqe_messages_current", Gauge, "Messages that new members of their groups get.", |h| {
+        h.deliveries.current
+    }),
+    ("mqe_rollouts", Gauge, "Rollouts that have not ended.", |h| h.deliveries.rollouts),
+    ("mqe_rollouts_paused", Gauge, "Rollouts that are paused.", |h| h.deliveries.paused_rollouts),
     ("mqe_copies_replaced", Counter, "Copies that a newer message replaced.", |h| h.deliveries.replaced),
     ("mqe_copies_cancelled", Counter, "Copies that were cancelled.", |h| h.deliveries.cancelled),
     ("mqe_copies_uncollected", Gauge, "Replaced and cancelled copies that still use disk space.", |h| {

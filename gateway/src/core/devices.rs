@@ -9,9 +9,10 @@ pub(super) mod permissions;
 pub(super) mod registry;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions, UserId};
-use mqe::area::{Counter, DisconnectReason, EnqueueError, Intake, PutConflict};
+use mqe::area::{Counter, DisconnectReason, EnqueueError, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
+use mqe::result::{DeviceResult, is_result_queue};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{BodyRef, Commit, Deletion, Id, Record, UnitId};
@@ -381,6 +382,15 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
+        if is_result_queue(&body.queue) {
+            let result = DeviceResult::parse(&body.message.payload).map_err(|_| Reason::FORMAT_ERROR)?;
+            let subject = MsgId(body.message.descriptor.correl_id.0);
+            return self
+                .area
+                .accept_result(&device, (subject, result), unit)
+                .map(|()| None)
+                .map_err(|error| error.reason());
+        }
         let user = self.authorise_put(device, body)?;
         if self.sharding.is_some() {
             return self.send_put(device, body, unit, turn);
@@ -471,11 +481,7 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let stored = match self.sharding {
-            Some(_) => self.route((*target, message), None, Sender::Device(sender), unit, turn),
-            None => self.store_here(*target, message, Intake::Deliver, unit, turn),
-        };
-        match stored {
+        match self.accept((*target, message), None, Sender::Device(sender), unit, turn) {
             Ok(None) => Ok(()),
             Ok(Some((kind, md, data))) => {
                 self.put_report(Some(target), message.origin_qmgr, kind, (&md, &data), commit, turn).map(drop)

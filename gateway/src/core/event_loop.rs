@@ -114,6 +114,7 @@ pub(crate) struct Core {
     /// Closes when the last message to be dead-lettered or retried has been read and queued for the core.
     pub(super) last_returned_read: Option<oneshot::Receiver<()>>,
     pub(super) copy_exits: super::delivery::copies::CopyExits,
+    pub(super) releases: super::delivery::releases::Releases,
     pub(super) summary_scan: Option<super::delivery::control::SummaryScan>,
     /// The last summary that could not be put, and the reason.
     pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
@@ -265,6 +266,7 @@ impl Core {
             cached_original: None,
             last_returned_read: None,
             copy_exits: Default::default(),
+            releases: Default::default(),
             summary_scan: None,
             last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),
@@ -331,6 +333,7 @@ impl Core {
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
             self.step_presence(&mut current);
+            self.step_releases(&mut current);
             self.step_summaries(&mut current);
             self.step_sharding(&mut current);
             self.dispatch_to_waiting_channels(&mut current);
@@ -475,10 +478,16 @@ impl Core {
 
     fn next_timeout(&self) -> Option<Instant> {
         let maintain = Some(self.last_maintenance + MAINTENANCE_INTERVAL);
-        [self.queue_manager.poll_timeout(), self.area.poll_timeout(), self.presence.poll_timeout(), maintain]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.queue_manager.poll_timeout(),
+            self.area.poll_timeout(),
+            self.presence.poll_timeout(),
+            self.releases.poll_timeout(),
+            maintain,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Runs the timers that are due. Returns whether store maintenance ran.

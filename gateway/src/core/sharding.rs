@@ -16,6 +16,7 @@ mod merge;
 mod note;
 mod original;
 mod queues;
+mod releases;
 mod resize;
 mod route;
 mod topology;
@@ -35,6 +36,7 @@ use tokio::sync::oneshot;
 use super::delivery::outbox::without_alias;
 use super::event_loop::{Core, Turn};
 use crate::settings::Config;
+pub(in crate::core) use member::empty_message;
 pub(crate) use member::{Presence, RoutedBatch, RoutedNote, RoutedNotes};
 use merge::Merges;
 pub(crate) use note::{Routed, Upstream, parse_note};
@@ -68,6 +70,8 @@ pub(crate) struct Sharding {
     waiting_pulls: BTreeMap<String, oneshot::Sender<()>>,
     /// The result of the hub's last call to each member.
     contacts: BTreeMap<MemberName, Contact>,
+    /// The last current message that the hub has sent to each member that lacks them. A restart repeats them.
+    supplied: BTreeMap<MemberName, store::Id>,
     /// The marks that this member has sent for the current step. A repeated one has no effect, so they are not stored.
     sent_marks: BTreeSet<member::Mark>,
     /// The devices in the step's slots whose presence this member announces when the step has ended.
@@ -114,6 +118,7 @@ impl Sharding {
             merges: Merges::recover(recovered).context("cannot read the parts of a summary")?,
             waiting_pulls: BTreeMap::new(),
             contacts: BTreeMap::new(),
+            supplied: BTreeMap::new(),
             sent_marks: BTreeSet::new(),
             unannounced: BTreeSet::new(),
             refuses_applications: false,

@@ -175,6 +175,23 @@ pub(super) fn device_payload(message: &DeviceMessage) -> Bytes {
     utf8_payload(message).unwrap_or_else(|| message.payload.clone())
 }
 
+/// The reason why a device's result cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ResultError {
+    #[error(transparent)]
+    MsgId(#[from] crate::schema::InvalidMsgId),
+    #[error(transparent)]
+    Result(#[from] mqe::result::InvalidResult),
+    #[error(transparent)]
+    Put(#[from] MetadataError),
+}
+
+/// Returns the put that reports a result for the message with a MsgId.
+pub(super) fn result_put(msg_id: &str, data: &[u8]) -> Result<Put, ResultError> {
+    let message = mqe::result::DeviceResult::parse(data)?.to_message(crate::schema::parse_msg_id(msg_id)?);
+    Ok(to_put(QueueAddress { queue: message.queue, q_mgr: mq_wire::QMgrName::BLANK }, message)?)
+}
+
 /// Builds a put for `message`, without a sequence number.
 pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, MetadataError> {
     let envelope = message.envelope();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mq_wire::{Chars, DataDescription, Mqmd, Mqxqh, QMgrName, QName, Reason};
 use mqe::area::{PutCheck, PutDigest, Repeat};
 use mqe::frame::Put;
+use mqe::result::is_result_queue;
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId};
 use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, jms_safe_address};
 use store::BODY_FILE_BYTES;
@@ -126,7 +127,8 @@ pub(super) async fn prepare(
         let body = match refusal.or(*remote_refusal) {
             Some(reason) => Err(reason),
             None => wrap_for_exits(device, put, names, now_ms).map(|(body, wrapped)| {
-                messages.push(wrapped);
+                // A result is for the gateway itself, so the exits do not see it.
+                messages.extend((!is_result_queue(&put.queue)).then_some(wrapped));
                 body
             }),
         };
@@ -137,7 +139,9 @@ pub(super) async fn prepare(
     let mut is_behind_held = false;
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
     for (put, (device, submission)) in puts.iter_mut().zip(&submissions) {
-        if let Ok(body) = &mut put.body {
+        if let Ok(body) = &mut put.body
+            && !is_result_queue(&body.queue)
+        {
             let effects = &mut put.options.exits;
             let mut outcome = apply_outcome(body, effects, outcomes.next(), device, &submission.put, names);
             effects.is_behind_held = is_behind_held;

@@ -3,14 +3,18 @@
 use std::str::FromStr;
 
 use mq_wire::MsgId;
-use mqe::area::{CopyCounts, CopyState, DeliveryView};
+use mqe::area::{CopyCounts, CopyState, DeliveryView, ResultState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::pattern;
+use super::rollout::{ResultsReport, RolloutReport, WaveReport};
 
 /// The maximum number of addresses that a report names.
 const ADDRESSES_MAX: usize = 10;
+/// The states before `finished`. Where the members differ, the earliest applies.
+const UNFINISHED_STATES: [&str; 6] =
+    ["scheduled", "paused", "rolling-out", "copying", "cancelling", "pending"];
 
 /// The progress of a message.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -23,7 +27,8 @@ pub(crate) struct DeliveryReport {
     pub(crate) user: String,
     /// Value of the property `mqe_replace`.
     pub(crate) replace_key: Option<String>,
-    /// `copying` or `cancelling` while the counts are incomplete, `pending` while a copy has no outcome, or `finished`.
+    /// `scheduled`, `paused` or `rolling-out` while copies are yet to be released; `copying` or `cancelling` while the counts
+    /// are incomplete; `pending` while a copy has no outcome or result; or `finished`.
     pub(crate) state: String,
     /// Whether the message was cancelled.
     pub(crate) is_cancelled: bool,
@@ -37,6 +42,24 @@ pub(crate) struct DeliveryReport {
     pub(crate) counts: DeliveryCounts,
     /// Whether the message has no record, so that this is from the message history, which a crash can leave incomplete.
     pub(crate) from_history: bool,
+    /// Whether copies are being made.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_copying: bool,
+    /// Whether it is its group's current message, which new members get.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_current: bool,
+    /// Value of the property `mqe_not_before`, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) not_before_ms: Option<u64>,
+    /// The devices' results, if the message has the property `mqe_result`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) results: Option<ResultsReport>,
+    /// Its rollout, if it has the property `mqe_waves`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rollout: Option<RolloutReport>,
+    /// The waves of that rollout.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) waves: Vec<WaveReport>,
 }
 
 /// The number of copies in each state.
@@ -83,6 +106,9 @@ impl DeliveryCounts {
 impl DeliveryReport {
     pub(crate) fn new(view: &DeliveryView, counts: CopyCounts) -> Self {
         let state = match view {
+            DeliveryView { is_scheduled: true, .. } => "scheduled",
+            DeliveryView { rollout: Some(rollout), .. } if rollout.pause().is_some() => "paused",
+            DeliveryView { rollout: Some(rollout), .. } if rollout.ending().is_none() => "rolling-out",
             DeliveryView { is_copying: true, .. } => "copying",
             DeliveryView { is_cancelling: true, .. } => "cancelling",
             DeliveryView { finished_ms: None, .. } => "pending",
@@ -98,6 +124,12 @@ impl DeliveryReport {
             is_cancelled: view.is_cancelled,
             arrived_ms: view.arrived_ms,
             finished_ms: view.finished_ms,
+            is_copying: view.is_copying,
+            is_current: view.is_current,
+            not_before_ms: view.not_before_ms,
+            results: view.results.as_ref().map(ResultsReport::new),
+            rollout: view.rollout.as_ref().map(RolloutReport::new),
+            waves: WaveReport::all(view.rollout.as_ref(), &view.waves),
             ..Self::from_counts(counts)
         }
     }
@@ -108,8 +140,7 @@ impl DeliveryReport {
 
     /// Adds another member's copies of the same message.
     pub(crate) fn add(&mut self, other: Self) {
-        let progress =
-            |state: &str| ["copying", "cancelling", "pending"].iter().position(|known| *known == state);
+        let progress = |state: &str| UNFINISHED_STATES.iter().position(|known| *known == state);
         if progress(&other.state).is_some_and(|theirs| progress(&self.state).is_none_or(|ours| theirs < ours))
         {
             self.state = other.state;
@@ -120,10 +151,26 @@ impl DeliveryReport {
         self.address = addresses[..addresses.len().min(ADDRESSES_MAX)].join(", ");
         self.is_cancelled |= other.is_cancelled;
         self.from_history |= other.from_history;
+        self.is_copying |= other.is_copying;
+        self.is_current |= other.is_current;
+        self.not_before_ms = self.not_before_ms.or(other.not_before_ms);
+        self.rollout = self.rollout.take().or(other.rollout);
+        other.results.into_iter().for_each(|results| self.results.get_or_insert_default().add(results));
+        self.waves.resize(self.waves.len().max(other.waves.len()), WaveReport::default());
+        self.waves.iter_mut().zip(other.waves).for_each(|(sum, wave)| sum.add(wave));
         self.arrived_ms = self.arrived_ms.min(other.arrived_ms);
         self.finished_ms = self.finished_ms.zip(other.finished_ms).map(|(ours, theirs)| ours.max(theirs));
         let [ours, theirs] = [self.counts, other.counts].map(DeliveryCounts::to_array);
         *self = std::mem::take(self).with_counts(std::array::from_fn(|at| ours[at] + theirs[at]));
+    }
+
+    pub(crate) fn pause_reason(&self) -> Option<&str> {
+        self.rollout.as_ref()?.pause_reason.as_deref()
+    }
+
+    /// Returns whether copies of it may yet be released.
+    pub(crate) fn is_held(&self) -> bool {
+        UNFINISHED_STATES[..3].contains(&&*self.state)
     }
 
     /// Leaves out the copies that have moved between members, because their new members count them.
@@ -157,12 +204,49 @@ pub(crate) struct CopyReport {
     pub(crate) name: Option<String>,
     /// One of the keys of `counts`.
     pub(crate) state: String,
+    /// `awaited`, `applied`, `failed` or `no_result`, once the device has a message that requests a result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) result: Option<String>,
+    /// The text of its failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) text: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeliveryQuery {
+    /// Lists only the `current` messages, or only the `scheduled` ones.
+    pub(crate) only: Option<DeliveryKind>,
+    /// The `next` value of the previous page.
+    #[schemars(regex(pattern = pattern::PAGE_CURSOR))]
+    pub(crate) after: Option<String>,
+    /// Maximum number of items, up to the default of 1,000.
+    pub(crate) limit: Option<usize>,
+}
+
+/// A kind of message to list.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum DeliveryKind {
+    /// Those that new members of their groups get.
+    Current,
+    /// Those that wait for their time.
+    Scheduled,
+}
+
+impl DeliveryKind {
+    pub(crate) fn matches(self, report: &DeliveryReport) -> bool {
+        match self {
+            Self::Current => report.is_current,
+            Self::Scheduled => report.state == "scheduled",
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CopyQuery {
-    /// One of the keys of `counts`; `missing` for all but `delivered`; or `too_late` for the copies that a device has or can still get.
+    /// One of the keys of `counts` or a result; `missing` for the copies that were not delivered or have failed; or `too_late` for the copies that a device has or can still get.
     pub(crate) state: Option<String>,
     /// The `next` value of the previous page.
     #[schemars(regex(pattern = pattern::COPY_CURSOR))]
@@ -178,17 +262,19 @@ pub(crate) enum CopyFilter {
     Missing,
     TooLate,
     Only(CopyState),
+    Result(ResultState),
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the state must be missing, too_late, {}", CopyState::ALL.map(|(_, name)| name).join(", "))]
+#[error("the state must be missing, too_late, {}, {}", CopyState::ALL.map(|(_, name)| name).join(", "), ResultState::ALL.map(|(_, name)| name).join(", "))]
 pub(crate) struct UnknownState;
 
 impl CopyFilter {
-    pub(crate) fn matches(self, state: CopyState) -> bool {
+    pub(crate) fn matches(self, state: CopyState, result: Option<ResultState>) -> bool {
         match self {
             Self::All => true,
-            Self::Missing => state != CopyState::Delivered,
+            Self::Missing => state != CopyState::Delivered || result.is_some_and(ResultState::is_failure),
+            Self::Result(only) => result == Some(only),
             Self::TooLate => state.is_pending() || matches!(state, CopyState::Delivered | CopyState::Moved),
             Self::Only(only) => state == only,
         }
@@ -202,6 +288,9 @@ impl FromStr for CopyFilter {
         match &*text.replace(['-', ' '], "_") {
             "missing" => Ok(Self::Missing),
             "too_late" => Ok(Self::TooLate),
+            text if let Some((result, _)) = ResultState::ALL.iter().find(|(_, name)| *name == text) => {
+                Ok(Self::Result(*result))
+            }
             text => CopyState::ALL
                 .iter()
                 .find(|(_, name)| *name == text)
@@ -236,4 +325,16 @@ pub(crate) struct TrackingReport {
     pub(crate) cancelled: u64,
     /// Replaced and cancelled copies that still use disk space.
     pub(crate) uncollected: u64,
+    /// Messages without waves that wait for their time.
+    #[serde(default)]
+    pub(crate) scheduled: u64,
+    /// Current messages.
+    #[serde(default)]
+    pub(crate) current: u64,
+    /// Rollouts that have not ended.
+    #[serde(default)]
+    pub(crate) rollouts: u64,
+    /// Those of them that are paused.
+    #[serde(default)]
+    pub(crate) paused_rollouts: u64,
 }

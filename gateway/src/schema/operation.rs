@@ -4,6 +4,7 @@
 //! `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references`. A field that holds a secret must have `token`,
 //! `password`, `secret` or `credential` in its name, which keeps it out of the audit trail.
 
+use mqe::area::RolloutRequest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -190,6 +191,33 @@ pub(crate) enum Operation {
         #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
         message_id: String,
     },
+    /// Stops a rollout from releasing further waves.
+    PauseRollout {
+        /// MsgId, in hexadecimal.
+        #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
+        message_id: String,
+    },
+    /// Continues a paused rollout. If it has paused itself, its waves so far count as passed.
+    ResumeRollout {
+        /// MsgId, in hexadecimal.
+        #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
+        message_id: String,
+    },
+    /// Sends a rollout's message again to the devices that have failed, or given no result in time.
+    RetryRollout {
+        /// MsgId, in hexadecimal.
+        #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
+        message_id: String,
+    },
+    /// Sends a device the current messages of its groups again.
+    ResendCurrent {
+        /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
+        device: String,
+        /// MsgId of one current message, in hexadecimal. Defaults to all.
+        #[serde(default)]
+        message_id: Option<String>,
+    },
     /// Atomically sets the passwords of devices, adding any that are unknown. A token is never replaced.
     ImportPasswords {
         /// The devices and their password hashes.
@@ -207,6 +235,16 @@ impl Operation {
         if is_member { Self::AddToGroup { group, devices } } else { Self::RemoveFromGroup { group, devices } }
     }
 
+    /// Returns the MsgId and the request, if the operation is about a rollout.
+    pub(crate) fn rollout_request(&self) -> Option<(&str, RolloutRequest)> {
+        match self {
+            Self::PauseRollout { message_id } => Some((message_id, RolloutRequest::Pause)),
+            Self::ResumeRollout { message_id } => Some((message_id, RolloutRequest::Resume)),
+            Self::RetryRollout { message_id } => Some((message_id, RolloutRequest::Retry)),
+            _ => None,
+        }
+    }
+
     /// Returns the devices that the operation names.
     pub(crate) fn devices(&self) -> Vec<&str> {
         match (self, self.replay()) {
@@ -214,6 +252,7 @@ impl Operation {
             (
                 Self::PurgeDevice { device }
                 | Self::RemoveMessage { device, .. }
+                | Self::ResendCurrent { device, .. }
                 | Self::ResetDevice { device },
                 _,
             )
@@ -261,7 +300,11 @@ impl Operation {
                 ReplayAction::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
             }
             Self::SetAside { id } => ReplayAction::NotRepeated(vec![id]),
-            Self::CancelMessage { message_id } => ReplayAction::NotRepeated(vec![message_id]),
+            Self::ResendCurrent { device, .. } => ReplayAction::NotRepeated(vec![device]),
+            Self::CancelMessage { message_id }
+            | Self::PauseRollout { message_id }
+            | Self::ResumeRollout { message_id }
+            | Self::RetryRollout { message_id } => ReplayAction::NotRepeated(vec![message_id]),
             Self::PurgeDevice { device } => ReplayAction::NotRepeated(vec![device]),
             Self::RemoveMessage { device, id, .. } => ReplayAction::NotRepeated(vec![device, id]),
             Self::AddToGroup { group, devices } | Self::RemoveFromGroup { group, devices } => {

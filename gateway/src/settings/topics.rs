@@ -57,7 +57,7 @@ pub enum RuleError {
     #[error("expected a queue name before the arrow, using A-Z a-z 0-9 . / _ and *")]
     DeviceQueue,
     #[error(
-        "the placeholders are {{id}}, {{id[FROM:TO]}}, {{queue}}, {{property:NAME}}, {{encoded:NAME}} and \
+        "the placeholders are {{id}}, {{id[FROM:TO]}}, {{queue}}, {{message_id}}, {{property:NAME}}, {{encoded:NAME}} and \
          {{properties}}; write NAME=DEFAULT for an optional property"
     )]
     Placeholder,
@@ -107,6 +107,7 @@ pub(crate) enum TemplatePart {
     Text(String),
     Id(IdSlice),
     Queue,
+    MessageId,
     Property(PropertyPart),
     /// All properties, as a query string.
     Properties,
@@ -154,6 +155,7 @@ fn parse_template(template: &str, has_message: bool) -> Result<Vec<TemplatePart>
             ("id", ..) => Some(TemplatePart::Id(IdSlice::WHOLE)),
             (_, Some(slice), _) => Some(TemplatePart::Id(IdSlice::parse(slice).ok_or(RuleError::Slice)?)),
             ("queue", ..) if has_message => Some(TemplatePart::Queue),
+            ("message_id", ..) if has_message => Some(TemplatePart::MessageId),
             ("properties", ..) if has_message => Some(TemplatePart::Properties),
             (.., Some(property)) if has_message => {
                 if property.default.as_ref().is_some_and(|value| !property.accepts(value)) {
@@ -188,7 +190,10 @@ impl Route {
         let pieces = self.parts.iter().map(|part| match part {
             TemplatePart::Text(text) => Some(text.as_str()),
             TemplatePart::Id(slice) => slice.of(id),
-            TemplatePart::Queue | TemplatePart::Property(_) | TemplatePart::Properties => None,
+            TemplatePart::Queue
+            | TemplatePart::MessageId
+            | TemplatePart::Property(_)
+            | TemplatePart::Properties => None,
         });
         pieces.collect()
     }
@@ -232,7 +237,7 @@ impl DeliveryRule {
             TemplatePart::Id(slice) => slice.of(id),
             // A queue's name can span several levels.
             TemplatePart::Queue => Some(if self.queues.0.contains('*') { "#" } else { &self.queues.0 }),
-            TemplatePart::Property(_) | TemplatePart::Properties => Some("+"),
+            TemplatePart::MessageId | TemplatePart::Property(_) | TemplatePart::Properties => Some("+"),
         });
         let (topic, mut levels) = (pieces.collect::<Option<String>>()?, Vec::new());
         for level in topic.split('/') {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Client, RETRY_DELAY, Shard};
-use crate::core::sharding::{MemberName, Topology};
+use crate::core::sharding::{MemberName, MemberStatus, Topology};
 use crate::core::{CoreHandle, Stopped};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +33,9 @@ async fn poll(
             continue;
         };
         let offered = (its_version != Some(topology.version)).then(|| Topology::clone(&topology));
+        let asked_at = Some(crate::clock::instant());
         let contact = client.status(offered).await.map_err(|error| error.to_string());
+        let contact = contact.map(|status| MemberStatus { asked_at, ..status });
         its_version = contact.as_ref().ok().map(|status| status.version);
         let error = contact.as_ref().err().cloned();
         match (&last_error, &error) {

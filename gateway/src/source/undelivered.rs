@@ -19,7 +19,7 @@ use mqe_exits::{Rule, UndeliveredAction, UndeliveredMessage};
 use super::address;
 use super::listener::Interruption;
 use crate::clock;
-use crate::core::{Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, is_cancel_queue};
+use crate::core::{Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, is_control_queue};
 
 /// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
 /// each attempt, up to `RETRY_DELAY_MAX`.
@@ -143,8 +143,8 @@ impl UndeliveredHandler {
             message: transfer.original.clone(),
         };
         let action = match &transfer.delivery {
-            // A cancellation that comes too late can never succeed, and must not block the source.
-            Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
+            // A request that comes too late can never succeed, and must not block the source.
+            Delivery::Queue { message } if is_control_queue(&message.queue) => {
                 UndeliveredAction::ReportOptions
             }
             _ => self.rule.decide(undelivered).await,

@@ -77,6 +77,7 @@ mod remote;
 mod requests;
 mod resources;
 mod restoring;
+mod rollouts;
 mod routing;
 mod runmqsc;
 mod scale_out;

@@ -107,6 +107,14 @@ fn fleet_messaging_examples_run() {
 }
 
 #[test]
+fn rollout_example_runs() {
+    let Some(_) = tools::program("curl") else { return };
+    let outcomes =
+        ["1 of the 1 devices in wave 1 failed", "not released", "finished, current", "SHOP5   applied"];
+    assert_in_order(&run(&examples("gateway/docs/guide/rollouts.md")), &outcomes);
+}
+
+#[test]
 fn quick_start_runs() {
     let output = run(&examples("gateway/docs/guide/quick-start.md"));
     assert_in_order(&output, &["first order", "second order", "\ndone\n", "third order"]);

@@ -71,6 +71,22 @@ impl Received {
         message.descriptor.msg_type = mq_wire::MsgType::REPLY;
         Some(NewPut { queue, queue_manager: request.reply_to_q_mgr, message })
     }
+
+    /// Builds the result that the message was applied, for [`Device::answer`] or a later [`Device::put`]. The gateway
+    /// refuses it unless the message has the property `mqe_result`.
+    pub fn applied(&self) -> NewPut {
+        self.result(&mqe::result::DeviceResult::Applied)
+    }
+
+    /// Like [`Self::applied`], for a failure. The gateway keeps the first 200 bytes of the text.
+    pub fn failed(&self, text: impl Into<String>) -> NewPut {
+        self.result(&mqe::result::DeviceResult::Failed(text.into()))
+    }
+
+    fn result(&self, result: &mqe::result::DeviceResult) -> NewPut {
+        let message = result.to_message(self.message.descriptor.msg_id);
+        NewPut { queue: message.queue, queue_manager: QMgrName::BLANK, message }
+    }
 }
 
 /// A message to put.

@@ -35,7 +35,10 @@ use store::{Batch, Commit};
 
 pub use crate::released::area::*;
 #[doc(hidden)]
-pub use common::{ALL_DEVICES, GroupError, SenderMistake, TrackingError};
+pub use common::{
+    ALL_DEVICES, Audience, Deferral, Ending, GroupError, Pause, Release, Rollout, RolloutRequest,
+    RolloutStep, SenderMistake, TrackingError, Version, Wave, WaveCounts,
+};
 pub use common::{
     AdoptError, AreaEffect, AreaSettings, Class, Classes, EnqueueError, FleetRules, LoginSettings, MoveError,
     NonPersistent, Notice, NoticeKind, OWNERS, OnboardError, Onboarding, ParkLimits, PendingReport, Policy,
@@ -45,8 +48,9 @@ pub use common::{
 pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 #[doc(hidden)]
 pub use messages::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, RecountError, SuspectView,
-    TotalLimits, TrackingRules, TrackingStats, UncheckedMessage,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, KeptMessage, KeptStats, RecountError,
+    ResultCounts, ResultState, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment,
+    UncheckedMessage,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, NewEvents, OffloadIndexError,
@@ -55,7 +59,7 @@ pub use messages::{
 };
 pub use moves::MoveView;
 #[doc(hidden)]
-pub use operations::{Admission, Intake};
+pub use operations::{Admission, Intake, Resend};
 pub use operations::{DeviceView, EnqueueOutcome, MessageState, MessageView, RemovalMode, unsettled_owners};
 pub use registry::{Access, AccessState, Credential, LoginClientInfo, Role};
 #[doc(hidden)]

@@ -39,6 +39,8 @@ pub mod parts;
 pub mod peer;
 mod released;
 #[doc(hidden)]
+pub mod result;
+#[doc(hidden)]
 pub mod slots;
 mod wire;
 

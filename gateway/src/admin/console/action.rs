@@ -117,7 +117,9 @@ fn plan(form: &Fields) -> Result<Plan, Problem> {
             operate(json!({ "do": action, "device": form.required("device")?, "id": form.required("id")? }))
         }
         "set-aside" => operate(json!({ "do": action, "id": form.required("id")? })),
-        "cancel-message" => operate(json!({ "do": action, "message_id": form.required("message_id")? })),
+        "cancel-message" | "pause-rollout" | "resume-rollout" | "retry-rollout" => {
+            operate(json!({ "do": action, "message_id": form.required("message_id")? }))
+        }
         "source" => {
             operate(json!({ "do": action, "name": form.required("name")?, "act": form.required("act")? }))
         }

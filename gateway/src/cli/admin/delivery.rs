@@ -1,4 +1,4 @@
-//! `deliveries list|show|cancel`: shows what became of a message at each device, and withdraws its copies.
+//! `deliveries`: shows what became of a message at each device, withdraws its copies, and steers its rollout.
 
 use std::io::{self, Write};
 
@@ -13,15 +13,22 @@ use crate::cli::response::{self, ListFormat, ListingArgs};
 use crate::cli::table::{format_pairs, time_and_age};
 use crate::clock;
 use crate::schema::{
-    CopyFilter, CopyQuery, CopyReport, DeliveryReport, Operation, PageQuery, human, parse_msg_id,
+    CopyFilter, CopyQuery, CopyReport, DeliveryKind, DeliveryQuery, DeliveryReport, Operation, human,
+    parse_msg_id,
 };
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  mqe-gateway deliveries list")]
 pub(in crate::cli) enum DeliveriesCommand {
-    /// List the messages to groups, newest first
+    /// List the messages to groups and the scheduled ones, newest first
     #[command(after_help = "Example:\n  mqe-gateway deliveries list --limit 10")]
     List {
+        /// List only the current messages, which new members of their groups get
+        #[arg(long)]
+        current: bool,
+        /// List only the messages that wait for their time
+        #[arg(long, conflicts_with = "current")]
+        scheduled: bool,
         /// Maximum number of messages to list [default: all]
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
@@ -33,6 +40,42 @@ pub(in crate::cli) enum DeliveriesCommand {
     Show(DeliveryArgs),
     /// Withdraw all waiting copies of a message, and list the devices for which it is too late
     Cancel(CancelArgs),
+    /// Stop a rollout from releasing further waves
+    #[command(
+        after_help = "Example:\n  mqe-gateway deliveries pause 414D5120514D312020202020202020200000010000000002"
+    )]
+    Pause(RolloutArgs),
+    /// Continue a paused rollout; if it has paused itself, its waves so far count as passed
+    #[command(
+        after_help = "Example:\n  mqe-gateway deliveries resume 414D5120514D312020202020202020200000010000000002"
+    )]
+    Resume(RolloutArgs),
+    /// Send a rollout's message again to the devices that have failed, or given no result in time
+    #[command(
+        after_help = "Example:\n  mqe-gateway deliveries retry 414D5120514D312020202020202020200000010000000002"
+    )]
+    Retry(RolloutArgs),
+    /// Send a device the current messages of its groups again
+    #[command(after_help = "Example:\n  mqe-gateway deliveries resend SHOP7")]
+    Resend {
+        /// Device name
+        #[arg(value_name = "DEVICE")]
+        device: String,
+        /// Send only this current message [default: all]
+        #[arg(value_name = "MSGID", value_parser = parse_msg_id)]
+        msg_id: Option<MsgId>,
+        #[command(flatten)]
+        output: DryRunArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct RolloutArgs {
+    /// Hexadecimal MsgId or JMSMessageID
+    #[arg(value_name = "MSGID", value_parser = |text: &str| parse_msg_id(text).map(|id| id.to_string()))]
+    msg_id: String,
+    #[command(flatten)]
+    output: DryRunArgs,
 }
 
 #[derive(Debug, Args)]
@@ -43,10 +86,10 @@ pub(in crate::cli) struct DeliveryArgs {
     /// Hexadecimal MsgId or JMSMessageID
     #[arg(value_name = "MSGID", value_parser = parse_msg_id)]
     msg_id: Option<MsgId>,
-    /// List only the devices that have not confirmed it
+    /// List only the devices that have not confirmed it, have failed, or gave no result in time
     #[arg(long, requires = "msg_id")]
     missing: bool,
-    /// List only the devices whose copy has this state, such as waiting or dead_lettered, or too_late after `cancel`
+    /// List only the devices whose copy has this state, such as waiting, dead_lettered or failed, or too_late after `cancel`
     #[arg(long, requires = "msg_id", conflicts_with = "missing", value_parser = |text: &str| text.parse::<CopyFilter>().map(|_| text.to_owned()))]
     state: Option<String>,
     /// Maximum number of devices to list [default: all]
@@ -80,7 +123,24 @@ struct DeviceList<'a> {
 
 pub(in crate::cli) fn run(command: &DeliveriesCommand) -> anyhow::Result<()> {
     match command {
-        DeliveriesCommand::List { limit, output } => list_messages(*limit, output),
+        DeliveriesCommand::List { current, scheduled, limit, output } => {
+            let only =
+                current.then_some(DeliveryKind::Current).or(scheduled.then_some(DeliveryKind::Scheduled));
+            list_messages(only, *limit, output)
+        }
+        DeliveriesCommand::Pause(RolloutArgs { msg_id, output }) => {
+            output.operate(&Operation::PauseRollout { message_id: msg_id.clone() })
+        }
+        DeliveriesCommand::Resume(RolloutArgs { msg_id, output }) => {
+            output.operate(&Operation::ResumeRollout { message_id: msg_id.clone() })
+        }
+        DeliveriesCommand::Retry(RolloutArgs { msg_id, output }) => {
+            output.operate(&Operation::RetryRollout { message_id: msg_id.clone() })
+        }
+        DeliveriesCommand::Resend { device, msg_id, output } => output.operate(&Operation::ResendCurrent {
+            device: device.clone(),
+            message_id: msg_id.map(|id| id.to_string()),
+        }),
         DeliveriesCommand::Show(args) => show(args),
         DeliveriesCommand::Cancel(args) => cancel(args),
     }
@@ -89,7 +149,7 @@ pub(in crate::cli) fn run(command: &DeliveriesCommand) -> anyhow::Result<()> {
 pub(in crate::cli) fn show(
     DeliveryArgs { msg_id, missing, state, limit, output }: &DeliveryArgs,
 ) -> anyhow::Result<()> {
-    let Some(msg_id) = *msg_id else { return list_messages(*limit, output) };
+    let Some(msg_id) = *msg_id else { return list_messages(None, *limit, output) };
     let state = if *missing { Some("missing") } else { state.as_deref() };
     let devices = DeviceList { service: &output.service, msg_id, state, limit: *limit };
     if output.format.json {
@@ -107,7 +167,7 @@ pub(in crate::cli) fn cancel(CancelArgs { msg_id, confirm, output }: &CancelArgs
     let too_late = DeviceList { service, msg_id: *msg_id, state: Some("too_late"), limit: None };
     if !output.dry_run && confirm.is_required_by(service)? {
         let report: DeliveryReport = response::parse(&service.get_json(&too_late.report_path())?)?;
-        if report.copies > 1 || report.state == "copying" {
+        if report.copies > 1 || report.state == "copying" || report.is_current || report.rollout.is_some() {
             confirm.confirm(service, &operation)?;
         }
     }
@@ -134,7 +194,10 @@ impl DeviceList<'_> {
 
     fn print(&self, format: ListFormat) -> anyhow::Result<()> {
         let row = |copy: &CopyReport, _| {
-            vec![copy.name.as_deref().unwrap_or("(removed)").to_owned(), copy.state.replace('_', " ")]
+            let result = copy.result.as_ref().filter(|result| *result != "awaited");
+            let mut state = result.unwrap_or(&copy.state).replace('_', " ");
+            state.extend(copy.text.iter().filter(|text| !text.is_empty()).map(|text| format!(": {text}")));
+            vec![copy.name.as_deref().unwrap_or("(removed)").to_owned(), state]
         };
         let query =
             |after, limit| CopyQuery { state: self.state.map(str::to_owned), after, limit: Some(limit) };
@@ -153,7 +216,11 @@ impl DeviceList<'_> {
     }
 }
 
-fn list_messages(limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<()> {
+fn list_messages(
+    only: Option<DeliveryKind>,
+    limit: Option<usize>,
+    output: &ListingArgs,
+) -> anyhow::Result<()> {
     let row = |report: &DeliveryReport, now_ms| {
         let mut counts = report.counts;
         counts.waiting += std::mem::take(&mut counts.in_doubt);
@@ -174,11 +241,18 @@ fn list_messages(limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<(
     let counts = CopyState::ALL.map(|(_, name)| format!(" counts.{name}")).concat();
     let columns = &format!("message_id address arrived_ms state is_cancelled copies{counts}");
     PagedList { service: &output.service, format: output.format, columns, limit, heading, row }
-        .print("/deliveries", |after, limit| PageQuery { after, limit: Some(limit) })
+        .print("/deliveries", |after, limit| DeliveryQuery { only, after, limit: Some(limit) })
 }
 
 fn state(report: &DeliveryReport) -> String {
-    format!("{}{}", report.state, if report.is_cancelled { ", cancelled" } else { "" })
+    let ending = report
+        .rollout
+        .as_ref()
+        .map(|rollout| &*rollout.state)
+        .filter(|state| ["replaced", "expired"].contains(state));
+    let remarks =
+        [report.is_cancelled.then_some("cancelled"), ending, report.is_current.then_some("current")];
+    Vec::from_iter([&*report.state].into_iter().chain(remarks.into_iter().flatten())).join(", ")
 }
 
 fn format_report(report: &DeliveryReport) -> String {
@@ -189,14 +263,48 @@ fn format_report(report: &DeliveryReport) -> String {
         ("sender", report.user.clone()),
         ("replace key", report.replace_key.clone().unwrap_or_default()),
         ("arrived", time(report.arrived_ms)),
+        ("not before", report.not_before_ms.map(timestamp).unwrap_or_default()),
         ("finished", report.finished_ms.map(time).unwrap_or_default()),
         ("state", state(report)),
+        ("paused because", report.pause_reason().unwrap_or_default().to_owned()),
+        (
+            "wave ends",
+            report.rollout.as_ref().and_then(|it| it.deadline_ms).map(timestamp).unwrap_or_default(),
+        ),
         ("source", source.unwrap_or_default().to_owned()),
         ("copies", report.copies.to_string()),
     ];
     let names = CopyState::ALL.map(|(_, name)| format!("  {}", name.replace('_', " ")));
     let counts =
         names.iter().map(String::as_str).zip(report.counts.to_array().map(|count| count.to_string()));
-    format_pairs(&Vec::from_iter(facts.into_iter().filter(|(_, value)| !value.is_empty()).chain(counts)))
-        + "\n"
+    let mut pairs = Vec::from_iter(facts.into_iter().filter(|(_, value)| !value.is_empty()).chain(counts));
+    if let Some(results) = &report.results {
+        let counts = [
+            ("  applied", results.applied),
+            ("  awaited", results.awaited),
+            ("  no result", results.no_result),
+            ("  failed", results.failed),
+        ];
+        pairs.push(("results", counts.iter().map(|(_, count)| count).sum::<u64>().to_string()));
+        pairs.extend(counts.map(|(name, count)| (name, count.to_string())));
+        let failures = results.failures.iter();
+        pairs.extend(
+            failures.map(|failure| ("    with text", format!("{} x {:?}", failure.count, failure.text))),
+        );
+    }
+    let names = Vec::from_iter(
+        (1..).zip(&report.waves).map(|(number, wave)| format!("wave {number}: {}", wave.name)),
+    );
+    let released = report.rollout.as_ref().map_or(usize::MAX, |rollout| rollout.released.into());
+    for (index, (name, wave)) in names.iter().zip(&report.waves).enumerate() {
+        let progress = format!("{} of {} succeeded, {} failed", wave.succeeded, wave.copies, wave.failed);
+        pairs.push((name, if index < released { progress } else { "not released".to_owned() }));
+    }
+    format_pairs(&pairs) + "\n"
+}
+
+fn timestamp(wall_ms: u64) -> String {
+    jiff::Timestamp::from_second((wall_ms / 1_000).cast_signed())
+        .map(|time| time.to_string())
+        .unwrap_or_default()
 }

@@ -9,6 +9,7 @@ use clap::Args;
 
 use super::devices::parse_seconds;
 use crate::cli::response::ResultArgs;
+use crate::clock;
 use crate::schema::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 
 #[derive(Debug, Args)]
@@ -39,6 +40,12 @@ pub(in crate::cli) struct SendArgs {
     /// Let the message expire after this time, such as 90s, 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     expiry: Option<u64>,
+    /// Hold the message until this time, such as 2027-01-04T02:00+01:00
+    #[arg(long, value_name = "TIME", conflicts_with = "delay")]
+    at: Option<jiff::Timestamp>,
+    /// Hold the message for this time, such as 90s, 12h or 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
+    delay: Option<u64>,
     /// Source whose exits process the message [default: the first source]
     #[arg(long, value_name = "SOURCE")]
     from: Option<String>,
@@ -47,6 +54,11 @@ pub(in crate::cli) struct SendArgs {
 }
 
 pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
+    let delayed = args
+        .delay
+        .map(|seconds| clock::now().wall_ms.saturating_add(seconds.saturating_mul(1_000)).to_string());
+    let not_before =
+        args.at.map(|time| time.to_string()).or(delayed).map(|time| format!("mqe_not_before={time}"));
     let request = SendRequest {
         to: args.to.clone(),
         queue: args.queue.clone(),
@@ -55,7 +67,7 @@ pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
         } else {
             BASE64_STANDARD.encode(read_data(args.file.as_deref())?)
         },
-        properties: args.properties.clone(),
+        properties: args.properties.iter().cloned().chain(not_before).collect(),
         priority: args.priority,
         expiry_s: args.expiry,
         from: args.from.clone(),

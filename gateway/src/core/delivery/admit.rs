@@ -5,12 +5,12 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use mq_wire::{Mqmd, QMgrName, Reason};
-use mqe::area::{EnqueueError, EnqueueOutcome, Intake};
+use mqe::area::{EnqueueError, EnqueueOutcome, Intake, Treatment};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, RouteOutcome, TransactionalPut, report_message};
 use store::{Commit, UnitId};
 
-use super::control::is_cancel_queue;
+use super::control::is_control_queue;
 use super::reports::{reporter, to_mq_even_if_expired};
 use super::transfer::{Disposition, Refusal, gateway_put_identity};
 use crate::core::command::{Delivery, RefusalSource, Transfer};
@@ -45,12 +45,12 @@ impl Core {
             turn.batch.share_body(body.clone());
         }
         if let Some(Offer { device, message, intake }) = self.offer_in(&transfer.delivery, intake) {
-            let report = if self.sharding.is_none() || intake == Intake::Park {
+            let report = if intake == Intake::Park {
                 self.store_here(device, &message, intake, unit, turn)
             } else {
                 let sender =
                     if intake == Intake::Retry { Sender::DeadLetterQueue } else { Sender::Application };
-                self.route((device, &message), transfer.before_exits.as_deref(), sender, unit, turn)
+                self.accept((device, &message), transfer.before_exits.as_deref(), sender, unit, turn)
             };
             let report = report.map_err(|error| self.refusal_by_store(&error, device, intake))?;
             self.send_reports(report, reporter(&device), &message, &mut puts, turn);
@@ -61,8 +61,8 @@ impl Core {
             return Ok(Disposition::Parked);
         }
         match (&transfer.delivery, puts) {
-            (Delivery::Queue { message }, mut puts) if is_cancel_queue(&message.queue) => {
-                let reports = self.accept_cancellation(message, unit, turn)?;
+            (Delivery::Queue { message }, mut puts) if is_control_queue(&message.queue) => {
+                let reports = self.accept_control(message, unit, turn)?;
                 self.send_reports(reports, None, message, &mut puts, turn);
                 Ok(Disposition::Moved)
             }
@@ -103,11 +103,15 @@ impl Core {
                 }
                 None => self.area.plan(turn.mqe_now(), device, &message, intake, None).map(drop),
             };
+            let planned = match self.area.treatment(turn.mqe_now(), device, &message) {
+                Ok(Treatment::Ordinary) => planned,
+                kept => kept.map(drop),
+            };
             return planned.map_err(|error| self.refusal_by_store(&error, device, intake));
         }
         match delivery {
-            Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
-                self.check_cancellation(message, None).map(drop)
+            Delivery::Queue { message } if is_control_queue(&message.queue) => {
+                self.check_control(message, None).map(drop)
             }
             Delivery::Queue { message } => match self.plan_gateway_put(message, turn)? {
                 Some(put) => self.predict_put(put.queue, put.q_mgr, put.body.len()),

@@ -1,4 +1,4 @@
-//! The messages that applications exchange with the gateway about a delivery: requests to cancel it, and summaries
+//! The messages that applications exchange with the gateway about a delivery: requests to cancel it or steer its rollout, and summaries
 //! (delivery.md).
 
 use bytes::Bytes;
@@ -12,13 +12,14 @@ use serde_json::json;
 use store::{Commit, DiskSpace, UnitId};
 
 use super::admit::{RequestedReport, requested_report};
+use super::rollouts::rollout_request;
 use super::transfer::Refusal;
 use crate::audit::{Actor, Entry};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{CopyScan, RefusalSource};
 use crate::message_dump::as_text;
 use crate::refusal::RefusedBy;
-use crate::schema::{CopyFilter, CopyReport, DeliveryCounts, DeliveryReport, parse_msg_id};
+use crate::schema::{CopyFilter, CopyReport, DeliveryReport, parse_msg_id};
 
 /// The queue at the gateway to which applications put cancellations. Devices cannot use SYSTEM queues.
 const CANCEL_QUEUE: &str = "SYSTEM.MQE.CANCEL";
@@ -51,7 +52,12 @@ pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
     queue.trimmed() == CANCEL_QUEUE.as_bytes()
 }
 
-/// Returns the text of a cancellation, which should be a MsgId.
+/// Returns whether a message to this queue is a request about another message.
+pub(crate) fn is_control_queue(queue: &QName) -> bool {
+    is_cancel_queue(queue) || rollout_request(queue).is_some()
+}
+
+/// Returns the text of a request, which should be a MsgId.
 fn cancellation_text(request: &DeviceMessage) -> String {
     let description =
         DataDescription { format: FormatName::STRING, ..DataDescription::from_md(&request.descriptor) };
@@ -62,7 +68,7 @@ fn cancelled_msg_id(request: &DeviceMessage) -> Result<MsgId, Refusal> {
     parse_msg_id(&cancellation_text(request)).map_err(|error| {
         Refusal::undeliverable(
             Reason::MSG_ID_ERROR,
-            &format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}"),
+            &format!("a message to {} must hold a MsgId: {error}", request.queue),
         )
     })
 }
@@ -78,8 +84,8 @@ impl Core {
             .is_ok_and(|msg_id| self.area.check_cancellation(msg_id, request, None).is_ok())
     }
 
-    /// Checks a message to the cancel queue as the next one of `unit`, and returns the MsgId that it cancels.
-    pub(super) fn check_cancellation(
+    /// Checks a message to a control queue as the next one of `unit`, and returns the MsgId that it is about.
+    pub(super) fn check_control(
         &self,
         request: &DeviceMessage,
         unit: Option<UnitId>,
@@ -88,27 +94,41 @@ impl Core {
         if self.sharding.is_some() {
             return Ok(msg_id);
         }
-        self.area.check_cancellation(msg_id, request, unit).map(|()| msg_id).map_err(tracking_refusal)
+        let checked = match rollout_request(&request.queue) {
+            Some((asked, _)) => self.area.check_rollout_request((msg_id, asked), Some(request), unit),
+            None => self.area.check_cancellation(msg_id, request, unit),
+        };
+        checked.map(|()| msg_id).map_err(tracking_refusal)
     }
 
-    /// Accepts a message to the cancel queue as part of a unit. Returns the reports that it requests.
-    pub(super) fn accept_cancellation(
+    /// Accepts a message to a control queue as part of a unit. Returns the reports that it requests.
+    pub(super) fn accept_control(
         &mut self,
         request: &DeviceMessage,
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<Vec<RequestedReport>, Refusal> {
         let message_id = parse_msg_id(&cancellation_text(request)).ok().map(|id| id.to_string());
-        let checked = self.check_cancellation(request, Some(unit));
-        let accepted = checked.and_then(|msg_id| match self.sharding {
-            Some(_) => self
-                .route_cancellation(msg_id, request, unit, turn)
-                .map_err(|error| Refusal::from_undelivered(&error, RefusalSource::Destination)),
-            None => self.area.accept_cancellation(msg_id, request, unit).map_err(tracking_refusal),
+        let (asked, action) = rollout_request(&request.queue).unzip();
+        let unrouted = |error| Refusal::from_undelivered(&error, RefusalSource::Destination);
+        let accepted = self.check_control(request, Some(unit)).and_then(|msg_id| {
+            match (self.sharding.is_some(), asked) {
+                (true, None) => self.route_cancellation(msg_id, request, unit, turn).map_err(unrouted),
+                (true, Some(asked)) => {
+                    self.route_rollout_request((msg_id, asked), request, unit, turn).map_err(unrouted)
+                }
+                (false, None) => {
+                    self.area.accept_cancellation(msg_id, request, unit).map_err(tracking_refusal)
+                }
+                (false, Some(asked)) => self
+                    .area
+                    .accept_rollout_request((msg_id, asked), Some(request), unit)
+                    .map_err(tracking_refusal),
+            }
         });
         let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
         let details = json!({ "message_id": message_id, "queue_manager": request.origin_qmgr.to_string() });
-        let entry = Entry::new(actor, "cancel-message", details);
+        let entry = Entry::new(actor, action.unwrap_or("cancel-message"), details);
         // Audit it now, because a prepared unit may be committed by another process after a crash.
         self.context.audit.record_access(&match &accepted {
             Ok(()) => entry,
@@ -163,7 +183,10 @@ impl Core {
                 || DeliveryReport::from_counts(now.counts).copies
                     != DeliveryReport::from_counts(counts).copies
         } else {
-            now.is_copying || now.counts != counts || counts[CopyState::Waiting] > 0
+            now.finished_ms.is_none()
+                || now.is_copying
+                || now.counts != counts
+                || counts[CopyState::Waiting] > 0
         }
     }
 
@@ -238,9 +261,6 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        if self.store.room() == DiskSpace::Short {
-            return Err(Reason::STORAGE_MEDIUM_FULL);
-        }
         let Ok(request) = DeviceMessage::from_envelope(envelope, Bytes::new()) else {
             tracing::warn!(
                 message = summary.report.message_id,
@@ -248,9 +268,24 @@ impl Core {
             );
             return Ok(());
         };
-        let body = self.summary_body(&summary);
+        let feedback = if summary.is_cancellation { CANCELLED } else { FINISHED };
+        self.put_reply(feedback, self.summary_body(&summary), &request, commit, turn)
+    }
+
+    /// Puts a report with a JSON body to the reply-to queue of a message.
+    pub(super) fn put_reply(
+        &mut self,
+        feedback: Feedback,
+        body: Bytes,
+        request: &DeviceMessage,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        if self.store.room() == DiskSpace::Short {
+            return Err(Reason::STORAGE_MEDIUM_FULL);
+        }
         // An exception report with full data carries any feedback and body, and is routed like the other reports.
-        let asked = request.descriptor;
+        let asked = request.descriptor.clone();
         let md = Mqmd {
             report: ReportOptions::EXCEPTION_WITH_FULL_DATA
                 | asked.report & (ReportOptions::PASS_MSG_ID | ReportOptions::PASS_CORREL_ID),
@@ -263,7 +298,7 @@ impl Core {
             msg_flags: Default::default(),
             ..asked
         };
-        let kind = ReportKind::Exception(if summary.is_cancellation { CANCELLED } else { FINISHED });
+        let kind = ReportKind::Exception(feedback);
         let dropped = self.put_report(None, request.origin_qmgr, kind, (&md, &body), commit, turn)?;
         dropped.filter(|reason| RefusedBy::Gateway(*reason).is_temporary()).map_or(Ok(()), Err)
     }
@@ -274,8 +309,7 @@ impl Core {
         let mut body = json!(report);
         body["gateway"] = self.context.primary_name().to_string().into();
         body[key] = json!(listed);
-        body["devices_omitted"] =
-            count_copies(report.counts, filter).saturating_sub(listed.len() as u64).into();
+        body["devices_omitted"] = count_copies(report, filter).saturating_sub(listed.len() as u64).into();
         body.to_string().into()
     }
 }
@@ -285,7 +319,9 @@ fn listed_copies(is_cancellation: bool) -> (&'static str, CopyFilter) {
     if is_cancellation { ("too_late", CopyFilter::TooLate) } else { ("missing", CopyFilter::Missing) }
 }
 
-fn count_copies(counts: DeliveryCounts, filter: CopyFilter) -> u64 {
-    let by_state = CopyState::ALL.into_iter().zip(counts.to_array());
-    by_state.filter(|((state, _), _)| filter.matches(*state)).map(|(_, count)| count).sum()
+fn count_copies(report: &DeliveryReport, filter: CopyFilter) -> u64 {
+    let by_state = CopyState::ALL.into_iter().zip(report.counts.to_array());
+    let failures = report.results.as_ref().filter(|_| matches!(filter, CopyFilter::Missing));
+    by_state.filter(|((state, _), _)| filter.matches(*state, None)).map(|(_, count)| count).sum::<u64>()
+        + failures.map_or(0, |results| results.failed + results.no_result)
 }

@@ -31,7 +31,13 @@ pub(in crate::core) struct StoreCopy {
 /// The destination of a message, by name, because owner ids can differ between the histories.
 #[derive(Debug)]
 pub(in crate::core) enum Owner {
-    Device { name: DeviceName, is_parked: bool, pending: Option<PendingReport> },
+    Device {
+        name: DeviceName,
+        is_parked: bool,
+        pending: Option<PendingReport>,
+    },
+    /// A message that was held, or current, for this device or group.
+    Kept(DeviceName),
     Queue(QueueOrigin),
     Outbox(String),
 }
@@ -94,6 +100,10 @@ impl StoreCopy {
                     pending,
                     Some(PendingReport::Delivered | PendingReport::Expired | PendingReport::Displaced)
                 );
+            let kept = self.area.kept_message(message.id).filter(|_| !is_removed);
+            if let Some(kept) = kept {
+                return Ok(Owner::Kept(kept.address));
+            }
             let name = if is_removed { None } else { self.area.name_of(number) };
             name.map(|name| Owner::Device { name, is_parked: self.area.device(&name).is_none(), pending })
         } else {
@@ -118,7 +128,7 @@ impl Owner {
         match self {
             Self::Device { pending: Some(PendingReport::DeadLetter(_)), .. } => Outcome::DeadLetter,
             Self::Device { is_parked: true, .. } => Outcome::Parked,
-            Self::Device { .. } => Outcome::Device,
+            Self::Device { .. } | Self::Kept(_) => Outcome::Device,
             Self::Queue(_) => Outcome::Queue,
             Self::Outbox(_) => Outcome::Outbox,
         }

@@ -13,6 +13,7 @@ use super::MergeUnit;
 use super::copy::{LostMessage, Owner};
 use super::report::Outcome;
 use crate::core::event_loop::{Core, Turn};
+use crate::core::sharding::Sender;
 use crate::core::{DeadLetter, dead_letter_message, to_mq_even_if_expired};
 
 impl Core {
@@ -67,6 +68,14 @@ impl Core {
                 };
                 let address = message.address(&name);
                 (message, reason, address)
+            }
+            Owner::Kept(to) => {
+                let message = DeviceMessage::from_envelope(&envelope, body)?.with_file(file);
+                let Err(error) = self.accept((to, &message), None, Sender::Application, unit, turn) else {
+                    return Ok(Outcome::Device);
+                };
+                let address = message.address(&to);
+                (message, error.reason(), address)
             }
             Owner::Outbox(source) => {
                 let mut entry = OutboxEntry::from_record(&envelope, body)?;

@@ -1,12 +1,16 @@
 //! Describes and cancels the delivery of a message. Each function does a bounded amount of work.
 
 use mq_wire::MsgId;
-use mqe::area::{CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, TrackingError, TrackingStats};
+use mqe::DeviceName;
+use mqe::area::{
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, KeptStats, Resend, TrackingError, TrackingStats,
+};
 use store::Id;
 
+use super::operate::OperationError;
 use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn};
-use crate::schema::{CopyFilter, CopyReport, TrackingReport};
+use crate::schema::{CopyFilter, CopyReport, DeliveryKind, DeliveryReport, TrackingReport};
 
 /// The maximum number of copies that one query examines.
 const STEP_COPIES_MAX: usize = 4_096;
@@ -59,8 +63,34 @@ impl Core {
         self.area.delivery(msg_id)
     }
 
-    pub(crate) fn group_deliveries(&self, before: Option<Id>, max: usize) -> Vec<(Id, DeliveryView)> {
-        self.area.group_deliveries(before).take(max).collect()
+    pub(crate) fn group_deliveries(
+        &self,
+        before: Option<Id>,
+        only: Option<DeliveryKind>,
+        max: usize,
+    ) -> Vec<(Id, DeliveryReport)> {
+        let views = self
+            .area
+            .group_deliveries(before)
+            .filter(|(_, view)| only.is_none() || view.is_current || view.is_scheduled);
+        let reports = views.map(|(id, view)| (id, DeliveryReport::new(&view, view.counts)));
+        reports.filter(|(_, report)| only.is_none_or(|only| only.matches(report))).take(max).collect()
+    }
+
+    /// Sends a device the current messages of its groups again.
+    pub(crate) fn resend_current(
+        &mut self,
+        device: &str,
+        only: Option<MsgId>,
+        turn: &mut Turn,
+    ) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        describe_resend(device, only, &self.area.resend_current(&device, only, &mut turn.batch)?, "is")
+    }
+
+    pub(crate) fn predict_resend(&self, device: &str, only: Option<MsgId>) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        describe_resend(device, only, &self.area.plan_resend(&device, only)?, "would be")
     }
 
     /// Advances a scan by one step.
@@ -75,17 +105,21 @@ impl Core {
             scan.imported += u64::from(copy.is_imported);
             // The member that has the copy now lists it.
             let is_elsewhere = copy.state == CopyState::Moved && self.sharding.is_some();
-            if !is_elsewhere && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state)) {
+            if !is_elsewhere
+                && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state, copy.result))
+            {
                 scan.listed.push(self.copy_report(copy));
             }
         }
         scan
     }
 
-    fn copy_report(&self, CopyView { number, state, .. }: CopyView) -> CopyReport {
+    fn copy_report(&self, CopyView { at, number, state, result, .. }: CopyView) -> CopyReport {
         CopyReport {
             name: self.area.name_of(number).map(|name| name.to_string()),
             state: state.name().to_owned(),
+            result: result.map(|result| result.name().to_owned()),
+            text: self.area.failure_text(at).map(str::to_owned),
         }
     }
 
@@ -98,7 +132,19 @@ impl Core {
         let TrackingStats { records, open: pending, requests, uncollected, withdrawn, .. } =
             self.area.tracking_stats();
         let (replaced, cancelled) = (withdrawn[CopyState::Replaced], withdrawn[CopyState::Cancelled]);
-        TrackingReport { records, pending, requests, replaced, cancelled, uncollected }
+        let KeptStats { scheduled, current, rollouts, paused: paused_rollouts, .. } = self.area.kept_stats();
+        TrackingReport {
+            records,
+            pending,
+            requests,
+            replaced,
+            cancelled,
+            uncollected,
+            scheduled,
+            current,
+            rollouts,
+            paused_rollouts,
+        }
     }
 
     pub(super) fn tracking_problems(&self) -> impl Iterator<Item = String> {
@@ -108,6 +154,27 @@ impl Core {
         let refused = self.last_summary_refusal.map(|(msg_id, reason)| {
             format!("the summary of message {msg_id} waits, because its put fails with {reason}: check the sender's reply-to queue")
         });
-        suspended.into_iter().chain(refused)
+        suspended.into_iter().chain(refused).chain(self.release_problem()).chain(self.paused_rollouts())
+    }
+}
+
+fn describe_resend(
+    device: DeviceName,
+    only: Option<MsgId>,
+    resends: &[Resend],
+    verb: &str,
+) -> OperationResult {
+    let describe = |Resend { message, is_waiting, .. }: &Resend| {
+        let subject = format!("message {} to {}", message.msg_id, message.address);
+        if *is_waiting {
+            format!("{subject}, or a newer version, is already waiting for device {device}")
+        } else {
+            format!("{subject} {verb} sent to device {device} again")
+        }
+    };
+    match only {
+        _ if !resends.is_empty() => Ok(resends.iter().map(describe).collect()),
+        Some(msg_id) => Err(OperationError::NotCurrent { msg_id, device }),
+        None => Ok(vec![format!("the groups of device {device} have no current message")]),
     }
 }

@@ -55,6 +55,10 @@ pub(crate) enum OperationError {
     ListedTwice(String),
     #[error("device {0}: token_sha256 is not 64 or 32 hexadecimal digits")]
     InvalidDigest(String),
+    #[error(
+        "message {msg_id} is not current for a group of device {device}; see `deliveries list --current`"
+    )]
+    NotCurrent { msg_id: mq_wire::MsgId, device: DeviceName },
     #[error("nothing is parked for device {0}")]
     NothingParked(DeviceName),
     #[error("the outbox for {outbox} has no entry {id}")]

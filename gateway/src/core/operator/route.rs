@@ -43,6 +43,9 @@ impl Core {
         if is_cancel_queue(queue) {
             return "the gateway cancels the message whose MsgId is in the data".to_owned();
         }
+        if let Some((_, action)) = crate::core::delivery::rollouts::rollout_request(queue) {
+            return format!("the gateway applies {action} to the message whose MsgId is in the data");
+        }
         if let Some((device, queue)) = self.tokens.find(queue) {
             return format!("the address is a reply token for queue {queue} of device {device}");
         }

@@ -58,6 +58,16 @@ impl Core {
                     turn,
                 );
             }
+            Routed::Hold { .. } => {
+                entry.device.into_iter().for_each(|to| self.route_hold((to, &entry.message), unit, turn));
+            }
+            // The marks keep a device from getting it twice.
+            Routed::Release { release, .. } if release.wave.is_none() => {
+                let Some(to) = entry.device else { return Ok(Some(false)) };
+                self.route_release((to, &entry.message), None, *release, unit, turn)?;
+            }
+            // The rollout that remains releases its own waves.
+            Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
             Routed::Cancel { subject, is_operators, .. } => {
                 let note = Routed::Cancel { subject, is_operators, stub: None };
                 topology

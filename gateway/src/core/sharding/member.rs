@@ -68,7 +68,7 @@ pub(crate) enum Presence {
 }
 
 /// Returns the message of an entry that has only a note.
-pub(super) fn empty_message() -> DeviceMessage {
+pub(in crate::core) fn empty_message() -> DeviceMessage {
     DeviceMessage::new(QName(Chars::truncated("SYSTEM.MQE.SHARDING")), Bytes::new())
 }
 
@@ -161,12 +161,37 @@ impl Core {
                 turn.batch.deduplicate(message.payload.clone());
                 let stored =
                     self.area.accept_scoped(turn.mqe_now(), (*device, scope), message, unit, &mut turn.batch);
-                let empty = (!stored.map_err(refusal)?).then(|| {
-                    let letter =
-                        crate::core::dead_letter(&transfer.original, None, Reason::UNKNOWN_OBJECT_Q_MGR);
-                    (letter.reason, letter_entry(Some(*device), *origin, &letter, turn))
-                });
+                let empty =
+                    (!stored.map_err(refusal)?).then(|| unknown_group(transfer, *device, *origin, turn));
                 self.send_receipt(stub, empty.is_none(), empty, unit, turn);
+                return Ok(Disposition::Moved);
+            }
+            (Delivery::Queue { message }, &Routed::Request { request, stub }) => {
+                let outcome =
+                    self.area.accept_rollout_request((stub.subject.0, request), Some(message), unit);
+                let refused = outcome.err().map(|error| (error.reason(), to_entry(None, message)));
+                self.send_receipt(stub, refused.is_none(), refused, unit, turn);
+                return Ok(Disposition::Moved);
+            }
+            (Delivery::Device { device, message }, Routed::Hold { .. }) => {
+                self.area.hold(turn.mqe_now(), (*device, message), unit, &mut turn.batch).map_err(refusal)?;
+                (Disposition::Moved, true)
+            }
+            (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
+                turn.batch.deduplicate(message.payload.clone());
+                let stored = self.area.accept_release(
+                    turn.mqe_now(),
+                    (*device, *scope),
+                    (message, release),
+                    unit,
+                    &mut turn.batch,
+                );
+                let is_stored = stored.map_err(refusal)?;
+                // Only a new message can be refused, and only if no member has its group.
+                let is_unknown =
+                    release.is_summarized && release.wave.is_none() && self.area.group(device).is_none();
+                let refused = is_unknown.then(|| unknown_group(transfer, *device, *origin, turn));
+                self.send_receipt(*stub, is_stored && !is_unknown, refused, unit, turn);
                 return Ok(Disposition::Moved);
             }
             (Delivery::Device { device, message }, Routed::Parked) => {
@@ -466,6 +491,17 @@ impl Sharding {
     pub(in crate::core) fn wake_pull(&mut self, queue: &str) {
         self.waiting_pulls.remove(queue);
     }
+}
+
+/// Returns the refusal of a message whose group has no members here.
+fn unknown_group(
+    transfer: &Transfer,
+    group: DeviceName,
+    origin: QMgrName,
+    turn: &Turn,
+) -> (Reason, OutboxEntry) {
+    let letter = crate::core::dead_letter(&transfer.original, None, Reason::UNKNOWN_OBJECT_Q_MGR);
+    (letter.reason, letter_entry(Some(group), origin, &letter, turn))
 }
 
 /// Returns the entry from which the hub makes a dead letter.

@@ -45,6 +45,12 @@ pub(super) struct Ticket {
     is_stored: bool,
     /// The reason for the dead letter if none does.
     refusal: Option<i32>,
+    /// A digest of the message's address, queue and replacement key, if it has a key.
+    #[serde(default)]
+    pub(super) key: Option<u64>,
+    /// Whether the message is to be held, or to become current.
+    #[serde(default)]
+    pub(super) is_kept: bool,
 }
 
 /// The parts of one answer so far.
@@ -73,7 +79,15 @@ pub(super) struct Merges {
 
 impl Ticket {
     pub(super) fn new(answer: Option<Answer>) -> Self {
-        Self { awaited: Vec::new(), answer, is_cancellation: false, is_stored: false, refusal: None }
+        Self {
+            awaited: Vec::new(),
+            answer,
+            is_cancellation: false,
+            is_stored: false,
+            refusal: None,
+            key: None,
+            is_kept: false,
+        }
     }
 
     pub(super) fn of_cancellation(answer: Option<Answer>) -> Self {
@@ -194,6 +208,16 @@ impl Merges {
     pub(super) fn awaits(&self, member: MemberName) -> bool {
         self.tickets.values().flat_map(|ticket| &ticket.awaited).flatten().any(|(other, _)| *other == member)
             || self.tallies.values().any(|tally| tally.awaited.contains(&member))
+    }
+
+    /// Iterates over the tickets for which a member's receipt is awaited.
+    pub(super) fn awaiting(&self, member: MemberName) -> impl Iterator<Item = (Subject, &Ticket)> {
+        let tickets = self.tickets.iter().map(|((subject, _), ticket)| (*subject, ticket));
+        tickets.filter(move |(_, ticket)| ticket.awaited.iter().flatten().any(|(other, _)| *other == member))
+    }
+
+    pub(super) fn is_kept(&self, stub: Stub) -> bool {
+        self.tickets.get(&(stub.subject, stub.ticket)).is_some_and(|ticket| ticket.is_kept)
     }
 
     pub(super) fn await_summary(&mut self, msg_id: MsgId, member: MemberName, commit: &mut Commit) {

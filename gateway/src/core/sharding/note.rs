@@ -2,6 +2,7 @@
 //! common one in each direction, which is empty.
 
 use mq_wire::MsgId;
+use mqe::area::{Release, RolloutRequest};
 use mqe::slots::SlotSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,17 @@ pub(crate) enum Routed {
         scope: SlotSet,
         stub: Stub,
     },
+    /// The same, for a retained message or a step of a rollout.
+    Release {
+        #[serde(with = "slot_set")]
+        scope: SlotSet,
+        stub: Stub,
+        release: Box<Release>,
+    },
+    /// A message that the hub's own store holds for its time or its waves.
+    Hold { stub: Stub },
+    /// An application's request about the rollout that is the stub's subject.
+    Request { request: RolloutRequest, stub: Stub },
     /// A cancellation. Without a stub it gets no answer.
     Cancel { subject: Subject, is_operators: bool, stub: Option<Stub> },
     /// A message that the exits have changed, with its own note.
@@ -101,7 +113,10 @@ impl Routed {
     pub(super) fn stub(&self) -> Option<Stub> {
         match self {
             Self::Direct { stub, .. } | Self::Cancel { stub, .. } => *stub,
-            Self::Group { stub, .. } => Some(*stub),
+            Self::Group { stub, .. }
+            | Self::Release { stub, .. }
+            | Self::Hold { stub }
+            | Self::Request { stub, .. } => Some(*stub),
             Self::Changed { note, .. } => note.stub(),
             Self::Plain | Self::Parked => None,
         }

@@ -1,7 +1,9 @@
 //! The hub changes the members, and moves slots until each has its share (sharding.md#moving-slots).
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
+use mqe::area::Version;
 use mqe::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 use store::{Commit, DiskSpace};
@@ -13,6 +15,7 @@ use super::{
     Endpoints, HUB_QUEUE, Member, MemberName, Phase, Queue, Sharding, StoreTag, TOPOLOGY, Topology, to_json,
 };
 use crate::core::event_loop::{Core, Turn};
+use crate::schema::DeliveryReport;
 
 const MEMBERS_MAX: usize = 64;
 /// The limits of one step, estimated from the old owner's averages. A step moves at least one slot.
@@ -76,6 +79,11 @@ pub(crate) struct MemberStatus {
     pub(crate) endpoints: Endpoints,
     /// A digest of each section of the configuration that all members should share.
     pub(crate) digests: BTreeMap<String, String>,
+    /// Its counts for each rollout that continues.
+    pub(crate) rollouts: Vec<(Version, DeliveryReport)>,
+    /// When the hub asked for this status.
+    #[serde(skip)]
+    pub(crate) asked_at: Option<Instant>,
 }
 
 /// The result of the hub's last call to a member.
@@ -83,7 +91,7 @@ pub(crate) type Contact = Result<MemberStatus, String>;
 
 impl Sharding {
     /// Returns the status of a member that responds, has its store and has at least this version of the topology.
-    fn status_since(&self, name: MemberName, version: u64) -> Option<&MemberStatus> {
+    pub(super) fn status_since(&self, name: MemberName, version: u64) -> Option<&MemberStatus> {
         let status = self.contacts.get(&name)?.as_ref().ok()?;
         (status.version >= version && self.topology.member(name)?.store == status.store).then_some(status)
     }
@@ -95,6 +103,7 @@ impl Sharding {
 
     fn is_ready(&self, name: MemberName) -> bool {
         self.status_since(name, 0).is_some_and(|status| status.obstacle.is_none())
+            && self.topology.member(name).is_some_and(|member| !member.lacks_current)
     }
 }
 
@@ -105,6 +114,9 @@ impl Core {
         let devices = self.area.device_count() as u64;
         let queued = self.outbox.depth(HUB_QUEUE).messages as u64;
         let pending = self.area.pending_report_count() as u64 + self.area.tracking_stats().requests;
+        // Its counts are part of the rollouts.
+        let rollouts = self.running_reports();
+        let pending = pending + rollouts.len() as u64;
         Ok(MemberStatus {
             store: sharding.store,
             version: sharding.topology.version,
@@ -114,6 +126,7 @@ impl Core {
             queued,
             obstacle: (self.store.room() == DiskSpace::Short).then(|| "its disk is full".to_owned()),
             is_empty: devices + usage.messages + self.area.parked_totals().0 + queued + pending == 0,
+            rollouts,
             ..MemberStatus::default()
         })
     }
@@ -168,12 +181,15 @@ impl Core {
             return Err(ShardingError::UnknownOwner(owner));
         }
         let count = topology.members.len();
+        let hub = topology.hub().map_or(name, |hub| hub.name);
+        self.sharding.iter_mut().for_each(|sharding| _ = sharding.supplied.remove(&name));
         match (topology.member_mut(name), found) {
             (Some(member), Some((_, status))) if status.store != member.store => {
                 return Err(ShardingError::OtherStore(name));
             }
             (Some(member), found) => {
-                member.is_draining = false;
+                member.lacks_current |=
+                    std::mem::take(&mut member.is_draining) && self.keeps_messages() && name != hub;
                 found.into_iter().for_each(|(address, _)| member.address = address);
             }
             (None, None) => return Err(ShardingError::NotAdded(name)),
@@ -181,7 +197,10 @@ impl Core {
             (None, Some(_)) if count >= MEMBERS_MAX => return Err(ShardingError::TooMany),
             (None, Some((address, status))) => {
                 topology.version = topology.version.max(status.version);
-                topology.members.push(Member::new(name, address, status.store));
+                topology.members.push(Member {
+                    lacks_current: self.keeps_messages(),
+                    ..Member::new(name, address, status.store)
+                });
                 self.forget_store_of(name, turn);
             }
         }
@@ -222,6 +241,9 @@ impl Core {
             addresses.remove(&member.name).into_iter().for_each(|address| member.address = address);
             let store = stores.get(&member.name).copied().unwrap_or(member.store);
             changed.extend((std::mem::replace(&mut member.store, store) != store).then_some(member.name));
+        }
+        for member in topology.members.iter_mut().skip(1).filter(|member| changed.contains(&member.name)) {
+            member.lacks_current = self.keeps_messages();
         }
         let is_hub_new = topology.hub().is_some_and(|hub| changed.contains(&hub.name));
         for member in topology.members.iter().filter(|member| is_hub_new || changed.contains(&member.name)) {
@@ -338,7 +360,7 @@ impl Core {
     }
 
     /// Makes a changed topology the next version.
-    fn publish(&mut self, topology: Topology, turn: &mut Turn) {
+    pub(super) fn publish(&mut self, topology: Topology, turn: &mut Turn) {
         let current = self.topology();
         if topology != *current {
             if let Some(step) = topology.step.as_ref().filter(|step| step.since > current.version) {
@@ -351,6 +373,7 @@ impl Core {
 
     fn forget_store_of(&mut self, member: MemberName, turn: &mut Turn) {
         let Some(sharding) = &mut self.sharding else { return };
+        sharding.supplied.remove(&member);
         let mut commit = Commit::default();
         sharding.applied.clear(|key| key == AppliedEntries::key(Some(member)), &mut commit);
         if sharding.topology.member(member).is_some() {

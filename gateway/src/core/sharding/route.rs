@@ -88,11 +88,13 @@ impl Core {
             self.area.note_undelivered(&msg_id, TraceEventKind::Ended(Counter::Expired, None));
             return Ok(requested_report(ReportKind::Expiration, message, turn));
         }
-        let scopes = sharding.topology.scopes().into_iter();
-        let entries = scopes.map(|(destination, scope)| {
+        let ticket = self.ticket_for((to, message), true, false);
+        let may_replace = ticket.key.is_some() && self.keeps_messages();
+        let scopes = if may_replace { sharding.topology.scopes_of_all() } else { sharding.topology.scopes() };
+        let entries = scopes.into_iter().map(|(destination, scope)| {
             (destination, move |stub| Routed::Group { scope, stub }.with_original(original))
         });
-        self.route_with_ticket((msg_id, Ticket::new(answer)), entries, &entry, unit, turn);
+        self.route_with_ticket((msg_id, ticket), entries, &entry, unit, turn);
         Ok(requested_report(ReportKind::Arrival, message, turn))
     }
 
@@ -113,7 +115,8 @@ impl Core {
         let topology = self.topology();
         let entry = to_entry(None, request);
         let note = |stub| Routed::Cancel { subject: Subject(msg_id), is_operators: false, stub };
-        let members = topology.serving().map(|member| (member, topology.is_in_step(member)));
+        let members =
+            self.concerned_members().into_iter().map(|member| (member, topology.is_in_step(member)));
         for (member, _) in members.clone().filter(|(_, is_held)| *is_held) {
             self.add_routed((member, false), (&entry, &note(None)), unit, turn);
         }
@@ -126,15 +129,20 @@ impl Core {
 
     /// Routes an operator's cancellation, for the copies that are still on their way to a member.
     pub(crate) fn route_operators_cancellation(&mut self, msg_id: MsgId, turn: &mut Turn) {
-        let topology = self.topology();
         let unit = turn.batch.new_unit();
+        self.route_withdrawal(msg_id, unit, turn);
+        self.commit_sealed_unit(unit, Commit { unit: Some(unit), ..Commit::default() }, turn);
+    }
+
+    /// Routes a cancellation that needs no authority, and gets no answer.
+    pub(super) fn route_withdrawal(&mut self, msg_id: MsgId, unit: UnitId, turn: &mut Turn) {
+        let topology = self.topology();
         let entry = to_entry(None, &super::member::empty_message());
         let note = Routed::Cancel { subject: Subject(msg_id), is_operators: true, stub: None };
         let held = topology.step.iter().map(|step| (step.to, true));
-        for destination in topology.serving().map(|member| (member, false)).chain(held) {
+        for destination in self.concerned_members().into_iter().map(|member| (member, false)).chain(held) {
             self.add_routed(destination, (&entry, &note), unit, turn);
         }
-        self.commit_sealed_unit(unit, Commit { unit: Some(unit), ..Commit::default() }, turn);
     }
 
     /// Returns whether a member has yet to apply a cancellation.

@@ -50,6 +50,9 @@ pub(crate) struct Member {
     pub(crate) slots: SlotSet,
     pub(crate) is_draining: bool,
     pub(crate) endpoints: Endpoints,
+    /// Whether its store has yet to be sent the current messages. It takes no slots until then.
+    #[serde(default)]
+    pub(super) lacks_current: bool,
 }
 
 /// Where devices reach a member's active node.
@@ -145,10 +148,15 @@ impl Topology {
 
     /// Returns where a message to a group goes, with the slots for which each entry is.
     pub(super) fn scopes(&self) -> Vec<(Destination, SlotSet)> {
+        self.scopes_of_all().into_iter().filter(|(_, scope)| !scope.is_empty()).collect()
+    }
+
+    /// Like [`Self::scopes`], with the members that have no slots.
+    pub(super) fn scopes_of_all(&self) -> Vec<(Destination, SlotSet)> {
         let moving = self.step.as_ref().map(|step| step.slots).unwrap_or_default();
         let staying = self.members.iter().map(|member| ((member.name, false), member.slots.without(&moving)));
         let held = self.step.iter().map(|step| ((step.to, true), step.slots));
-        staying.chain(held).filter(|(_, scope)| !scope.is_empty()).collect()
+        staying.chain(held).collect()
     }
 
     /// Iterates over the members that may have copies. One that is about to be removed gets no more entries.
@@ -168,6 +176,7 @@ impl Topology {
 
     pub(super) fn slot_rules(&self, name: MemberName) -> SlotRules {
         let mut rules = SlotRules::default();
+        rules.epoch = self.epoch;
         rules.owned = self.member(name).map(|member| member.slots).unwrap_or_default();
         match &self.step {
             Some(step) if step.to == name => rules.incoming = step.slots,
@@ -230,6 +239,7 @@ impl Member {
             slots: SlotSet::NONE,
             is_draining: false,
             endpoints: Endpoints::default(),
+            lacks_current: false,
         }
     }
 }

@@ -275,6 +275,7 @@ impl Core {
                 if let Some(reason) =
                     merges.and_then(|merges| merges.refusal_after(*stub, *is_stored, refusal))
                 {
+                    let is_kept = merges.is_some_and(|merges| merges.is_kept(*stub));
                     let address =
                         device.map_or_else(|| upstream.destination(), |group| message.address(&group));
                     self.dead_letter_to_origin(
@@ -284,6 +285,10 @@ impl Core {
                         commit,
                         turn,
                     )?;
+                    // Each member has retained it, in case another had its group.
+                    if is_kept {
+                        self.route_withdrawal(stub.subject.0, unit, turn);
+                    }
                 }
                 let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
                 merges.for_each(|merges| merges.add_receipt(member, *stub, (*is_stored, refusal), commit));

@@ -59,6 +59,7 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
         .route("/v1/devices/{device}/messages/{uid}/reject", post(reject))
         .route("/v1/devices/{device}/messages/{uid}/release", post(release))
         .route("/v1/devices/{device}/queues/{*queue}", post(put))
+        .route("/v1/devices/{device}/results/{message_id}", post(report_result))
         .route("/v1/devices/{device}/incarnations", post(reserve))
         .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
         .method_not_allowed_fallback(move || async move { wrong_method() })
@@ -161,7 +162,7 @@ impl IntoResponse for Problem {
 #[derive(Deserialize)]
 struct Target {
     device: String,
-    #[serde(default, alias = "queue")]
+    #[serde(default, alias = "queue", alias = "message_id")]
     uid: String,
 }
 
@@ -171,7 +172,7 @@ struct Device {
     id: DeviceId,
     token: Vec<u8>,
     caller: LoginClientInfo,
-    /// The uid or the queue in the path.
+    /// The uid, the MsgId or the queue in the path.
     uid_or_queue: String,
 }
 
@@ -333,6 +334,29 @@ async fn release(
         device.complete_delivery(packet, Some(deferred.unwrap_or(frame::Refusal::Released))).await?;
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Handles a result. It is a put without a number, because a repeat changes nothing.
+async fn report_result(device: Device, body: Body) -> Result<StatusCode, Problem> {
+    let (data, _charge) = read_body(&device.sessions.server, body).await?;
+    let put = metadata::result_put(&device.uid_or_queue, &data).map_err(Problem::malformed)?;
+    let Reply::Put(outcome, _) = device.call(Call::Put(Box::new(put), None)).await? else {
+        return Err(unavailable().into());
+    };
+    let (status, text) = match outcome {
+        PutOutcome::Taken => return Ok(StatusCode::NO_CONTENT),
+        PutOutcome::Busy(ms) => {
+            return Err(Refusal::new(ErrorCode::LATER, ms, "the result cannot be stored now").into());
+        }
+        PutOutcome::Refused(Reason::FEEDBACK_ERROR) => {
+            (StatusCode::CONFLICT, "the device has already reported the message as applied")
+        }
+        PutOutcome::Refused(_) => (
+            StatusCode::NOT_FOUND,
+            "the device has not received a message with this MsgId and mqe_result, or its record is gone",
+        ),
+    };
+    Err(Problem::new(status, text))
 }
 
 async fn reserve(device: Device) -> Result<Response, Problem> {

@@ -48,6 +48,11 @@ impl From<MetadataError> for MqttError {
 /// Returns the put for a publication.
 pub(super) fn to_put(topics: &TopicMapper, publish: Publish, now_ms: u64) -> Result<Publication, MqttError> {
     let invalid = |text| MqttError::new(reason::IMPLEMENTATION_SPECIFIC, text);
+    if let Some(subject) = topics.result_subject(&publish.topic) {
+        let put =
+            metadata::result_put(subject, &publish.payload).map_err(|error| invalid(error.to_string()))?;
+        return Ok(Publication { put, correlation: None, refusal: None });
+    }
     let to = topics.destination(&publish.topic)?;
     let properties = publish.properties.unwrap_or_default();
     if properties.is_utf8_payload && std::str::from_utf8(&publish.payload).is_err() {

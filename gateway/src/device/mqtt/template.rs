@@ -36,6 +36,7 @@ pub(super) fn render(
             TemplatePart::Text(text) => topic.push_str(text),
             TemplatePart::Id(slice) => topic.push_str(slice.of(id.as_str()).ok_or(TopicError::ShortId)?),
             TemplatePart::Queue => topic.push_str(&field_text(message.queue.trimmed())),
+            TemplatePart::MessageId => topic.push_str(&message.descriptor.msg_id.to_string()),
             TemplatePart::Property(property) => {
                 let name = &property.name;
                 let value =

@@ -12,6 +12,7 @@ use super::replies::{ReplyTopics, is_reply_queue, reply_queue};
 use super::subscriptions::Subscriptions;
 use super::template::{self, TopicError};
 use crate::core::TopicRules;
+use crate::schema::parse_msg_id;
 use crate::settings::{DeliveryRule, QueueAddress, TOPIC_BYTES_MAX, TopicStyle};
 
 /// The replacement in topics for the `/` of an MQ name, so that a queue name is always one topic level.
@@ -68,6 +69,13 @@ impl TopicMapper {
     /// Returns the topic on which the device publishes to a queue.
     pub(super) fn put_topic(&self, to: QueueAddress) -> String {
         format!("devices/{}/out/{}", self.id, replaced(&to.to_string(), '/', SLASH))
+    }
+
+    /// Returns the MsgId in the topic of a result. A topic without a valid one may match a route instead.
+    pub(super) fn result_subject<'t>(&self, topic: &'t str) -> Option<&'t str> {
+        let subject = self.strip_device_prefix(topic).ok()??.strip_prefix("result/")?;
+        let is_routed = || self.rules.routes.iter().any(|route| route.matches(topic, self.id.as_str()));
+        (parse_msg_id(subject).is_ok() || !is_routed()).then_some(subject)
     }
 
     /// Returns the queue that a publication on `topic` is put to.

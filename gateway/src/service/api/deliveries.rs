@@ -16,7 +16,7 @@ use crate::admin::params::{DeliveryPath, NoParams};
 use crate::clock;
 use crate::core::{CopyScan, CoreHandle, StateMutation};
 use crate::schema::{
-    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, Page, PageQuery, Problem, human,
+    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryQuery, DeliveryReport, Page, Problem, human,
     parse_msg_id,
 };
 use untracked::Untracked;
@@ -36,7 +36,7 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get(
         "/deliveries",
         "deliveries",
-        "List the messages to groups, newest first; copies in flight count as waiting",
+        "List the messages to groups and the scheduled ones, newest first; copies in flight count as waiting",
         list,
     );
     api.get("/deliveries/{message_id}", "delivery", "Count a message's copies by their state", delivery);
@@ -68,6 +68,18 @@ pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<St
     Ok(describe_cancellation(&report(core, msg_id).await?, false))
 }
 
+/// Parses a MsgId, and gives a hub's own store a moment to take a message that has only just been routed.
+pub(super) async fn routed_msg_id(core: &CoreHandle, message_id: &str) -> Result<MsgId, Problem> {
+    let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
+    let deadline = clock::instant() + CANCEL_WAIT_MAX;
+    while core.query(move |core| core.is_routing(msg_id) && core.delivery(msg_id).is_err()).await?
+        && clock::instant() < deadline
+    {
+        clock::sleep_until(Some(clock::instant() + CANCEL_POLL_INTERVAL)).await;
+    }
+    Ok(msg_id)
+}
+
 pub(super) async fn predict_cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<String>, Problem> {
     let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
     let report = report(&core.live_connection().await?, msg_id).await.map_err(operations::as_refusal)?;
@@ -87,6 +99,12 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
         "{count} of the {} of message {message_id} {verb} cancelled",
         human::count(copies, "copy")
     )];
+    if *copies == 0 && (report.not_before_ms.is_some() || report.rollout.is_some()) {
+        let verb = if is_dry_run { "would be" } else { "is" };
+        lines = vec![format!("message {message_id} {verb} cancelled before any copy was made")];
+    } else if is_dry_run && (report.is_held() || report.is_current) {
+        lines.push("no further device would get it".to_owned());
+    }
     let held = if is_dry_run || is_running { 0 } else { waiting };
     let remarks = [
         (delivered, "too late", "delivered"),
@@ -111,17 +129,14 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
     lines
 }
 
-async fn list(context: Context, _: NoParams, query: PageQuery) -> Result<Page<DeliveryReport>, Problem> {
+async fn list(context: Context, _: NoParams, query: DeliveryQuery) -> Result<Page<DeliveryReport>, Problem> {
     let before = query.after.as_deref().map(str::parse).transpose().map_err(|_| invalid_cursor())?;
     let limit = query.limit.unwrap_or(PAGE_ITEMS_MAX).clamp(1, PAGE_ITEMS_MAX);
     let core = context.backend.core.live_connection().await?;
-    let found = core.query(move |core| core.group_deliveries(before, limit + 1)).await?;
+    let found = core.query(move |core| core.group_deliveries(before, query.only, limit + 1)).await?;
     messages::wait_until_durable(&core).await?;
     let next = (found.len() > limit).then(|| found[limit - 1].0.to_string());
-    Ok(Page {
-        items: found.iter().take(limit).map(|(_, view)| DeliveryReport::new(view, view.counts)).collect(),
-        next,
-    })
+    Ok(Page { items: found.into_iter().take(limit).map(|(_, report)| report).collect(), next })
 }
 
 async fn delivery(context: Context, path: DeliveryPath, _: NoParams) -> Result<DeliveryReport, Problem> {

@@ -13,6 +13,7 @@ use crate::core::{
 };
 use crate::schema::{
     ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct, human,
+    parse_msg_id,
 };
 use crate::source::{DesiredState, SourceControl, SourceKind};
 
@@ -79,6 +80,10 @@ pub(in crate::service) async fn apply_to(
         Operation::CancelMessage { message_id } => {
             return finished(deliveries::cancel(core, &message_id).await);
         }
+        _ if let Some((message_id, request)) = operation.rollout_request() => {
+            let msg_id = deliveries::routed_msg_id(core, message_id).await?;
+            StateMutation::new(move |core, turn| core.request_rollout(msg_id, request, turn))
+        }
         Operation::SetAside { id } => return finished(blocking::set_aside(backend()?, &id).await),
         Operation::DropEntry { source, entry } => {
             StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
@@ -109,6 +114,10 @@ pub(super) fn device_mutation(operation: Operation) -> Result<StateMutation, Pro
     Ok(match operation {
         Operation::PurgeDevice { device } => {
             StateMutation::new(move |core, turn| core.purge_device(&device, turn))
+        }
+        Operation::ResendCurrent { device, message_id } => {
+            let only = message_id.as_deref().map(parse_msg_id).transpose().map_err(Problem::refused)?;
+            StateMutation::new(move |core, turn| core.resend_current(&device, only, turn))
         }
         Operation::AddDevice { device } => {
             StateMutation::new(move |core, turn| core.add_device(&device, turn))
@@ -193,6 +202,16 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         }
         Operation::CancelMessage { message_id } => {
             return deliveries::predict_cancel(&backend.core, &message_id).await;
+        }
+        Operation::PauseRollout { .. } | Operation::ResumeRollout { .. } | Operation::RetryRollout { .. } => {
+            let (message_id, request) =
+                operation.rollout_request().ok_or_else(|| Problem::malformed("not a rollout's operation"))?;
+            let msg_id = deliveries::routed_msg_id(&backend.core, message_id).await?;
+            Arc::new(move |core| core.describe_rollout_request(msg_id, request, "would be"))
+        }
+        Operation::ResendCurrent { device, message_id } => {
+            let only = message_id.as_deref().map(parse_msg_id).transpose().map_err(Problem::refused)?;
+            Arc::new(move |core| core.predict_resend(&device, only))
         }
         Operation::SetAside { id } => return blocking::predict_set_aside(backend, &id).await,
         Operation::DropEntry { source, entry } => Arc::new(move |core| core.predict_drop(&source, &entry)),

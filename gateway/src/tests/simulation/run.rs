@@ -126,7 +126,7 @@ impl Run {
             counters.crowd_copies += crowd_copies(report);
             let records = self.scenario.messages.iter().zip(records);
             for (message, copies) in records.filter(|(message, _)| !message.recipients().is_empty()) {
-                for CopyReport { name, state } in copies {
+                for CopyReport { name, state, .. } in copies {
                     // A removed device has no name, and is in no group.
                     let device = message
                         .recipients()

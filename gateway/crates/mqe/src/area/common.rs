@@ -6,6 +6,8 @@ mod error;
 pub(crate) mod keys;
 mod notices;
 mod number;
+mod release;
+mod rollout;
 mod settings;
 mod table;
 mod token;
@@ -16,11 +18,16 @@ pub(crate) use effect::{jitter_ms, refuse, refuse_after_durable, refuse_temporar
 pub use error::{
     ALL_DEVICES, AdoptError, EnqueueError, GroupError, MoveError, OnboardError, RecoverError, TrackingError,
 };
-pub(crate) use error::{GROUPS_MAX, KEY_BYTES_MAX, REPLACE, SUMMARY, TRACK};
+pub(crate) use error::{
+    GROUPS_MAX, KEY_BYTES_MAX, NOT_BEFORE, REPLACE, RESULT, RETAIN, SUMMARY, TRACK, WAVES,
+};
 pub(crate) use notices::Notices;
 pub use notices::{Notice, NoticeKind, SenderMistake};
 pub(crate) use number::DeviceNumber;
 pub use number::{OWNERS, device_of_owner, owner_of};
+pub use release::{Audience, Deferral, Release, Version};
+pub(crate) use rollout::Waves;
+pub use rollout::{Ending, Pause, Rollout, RolloutRequest, RolloutStep, Wave, WaveCounts};
 pub use settings::{AreaSettings, FleetRules, LoginSettings, NonPersistent, Onboarding, ParkLimits};
 pub(crate) use table::Table;
 pub use token::{TOKEN_BYTES_MIN, TokenDigest};

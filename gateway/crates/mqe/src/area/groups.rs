@@ -5,6 +5,7 @@
 
 mod copying;
 mod early;
+mod joins;
 mod members;
 mod schedule;
 mod select;
@@ -23,6 +24,7 @@ use crate::area::registry::{Recipient, Registry};
 pub use copying::CopyDecision;
 pub(crate) use copying::CopyStep;
 use early::EarlyCopies;
+use joins::Joins;
 use members::AddedMembers;
 use schedule::Progress;
 pub use select::{GroupView, MemberPage};
@@ -77,6 +79,7 @@ pub(crate) struct Groups {
     /// The messages whose copying has begun.
     copying: BTreeMap<Id, Progress>,
     early: EarlyCopies,
+    joins: Joins,
 }
 
 impl Groups {
@@ -89,15 +92,18 @@ impl Groups {
             active: BTreeSet::new(),
             copying: BTreeMap::new(),
             early: EarlyCopies::default(),
+            joins: Joins::default(),
         }
     }
 
     pub(crate) fn set_settings(&mut self, settings: Arc<AreaSettings>) {
         self.settings = settings;
+        self.joins.has_new_rules = true;
     }
 
     pub(crate) fn set_rules(&mut self, rules: GroupRules) {
         self.rules = rules;
+        self.joins.has_new_rules = true;
     }
 
     /// Restores the members under one key. Returns `None` if it is malformed.
@@ -186,6 +192,9 @@ impl Groups {
             registry.find(&group).into_iter().flat_map(|found| self.being_copied(found.number)),
         );
         self.change(group, |added| added.set(&group, numbers, is_member, &copying, commit));
+        if is_member {
+            self.check_for_joins(numbers);
+        }
     }
 
     pub(crate) fn leave_all(&mut self, registry: &Registry, number: DeviceNumber, commit: &mut Commit) {

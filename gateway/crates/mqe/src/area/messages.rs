@@ -71,8 +71,10 @@ use totals::Totals;
 pub use totals::Usage;
 use tracking::Tracking;
 pub use tracking::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, KeptMessage, KeptStats, ResultCounts,
+    ResultState, TrackingRules, TrackingStats, Treatment,
 };
+pub(crate) use tracking::{ImportedDeliveries, Mark, Selection};
 use transaction::Changes;
 pub(crate) use transaction::Transaction;
 use units::OpenUnit;

@@ -37,6 +37,8 @@ pub use presence::{DevicePresence, DisconnectReason};
 pub use recipient::Role;
 pub(crate) use recipient::{Device, Kind, Recipient};
 
+const NEWCOMERS_MAX: usize = 16_384;
+
 /// The recipients. Each method that changes stored state adds the change to the commit that it is given.
 #[derive(Debug)]
 pub(crate) struct Registry {
@@ -54,6 +56,8 @@ pub(crate) struct Registry {
     /// The address of each device's last login. Not stored.
     addresses: BTreeMap<DeviceNumber, IpAddr>,
     pub(crate) presence_changes: PresenceChanges,
+    /// The devices that may have become members of groups since the last check, up to a limit.
+    newcomers: Vec<DeviceNumber>,
     pub(crate) last_seen: LastSeen,
     /// A position at or after the last change to any device's access state, or `None` if it has not been
     /// determined yet.
@@ -125,6 +129,7 @@ impl Registry {
             bound_ids: BTreeMap::new(),
             addresses: BTreeMap::new(),
             presence_changes: PresenceChanges::default(),
+            newcomers: Vec::new(),
             last_seen: LastSeen::default(),
             last_access_change: None,
         }
@@ -203,7 +208,23 @@ impl Registry {
     pub(crate) fn create(&mut self, recipient: Recipient, commit: &mut Commit) {
         recipient.save(commit);
         self.presence_changes.push(recipient.number, None);
+        self.add_newcomer(recipient.number);
         self.insert(recipient);
+    }
+
+    pub(crate) fn has_newcomers(&self) -> bool {
+        !self.newcomers.is_empty()
+    }
+
+    /// Returns the devices that may have become members of groups since the last call, or `None` if there were too many.
+    pub(crate) fn take_newcomers(&mut self) -> Option<Vec<DeviceNumber>> {
+        Some(std::mem::take(&mut self.newcomers)).filter(|newcomers| newcomers.len() < NEWCOMERS_MAX)
+    }
+
+    fn add_newcomer(&mut self, number: DeviceNumber) {
+        if self.newcomers.len() < NEWCOMERS_MAX {
+            self.newcomers.push(number);
+        }
     }
 
     /// Deletes a recipient with its credentials.
@@ -258,12 +279,17 @@ impl Registry {
 
     fn change_device(&mut self, number: DeviceNumber, change: impl FnOnce(&mut Device)) {
         let recipient = self.directory.get_mut(number);
+        let is_served = |recipient: &Recipient| recipient.belongs_here() && !recipient.is_retiring();
+        let was_served = is_served(recipient);
         self.census.count(recipient, false);
         match &mut recipient.kind {
             Kind::Device(device) => change(device),
             kind => unreachable!("{number:?} is not a device, but {kind:?}"),
         }
         self.census.count(recipient, true);
+        if !was_served && is_served(recipient) {
+            self.add_newcomer(number);
+        }
     }
 }
 

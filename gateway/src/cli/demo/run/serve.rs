@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use device_sim::device::{Device, DeviceOptions, StateLocation};
+use device_sim::device::{Device, DeviceOptions, StateLocation, text_message};
 use mq_client::Connection;
 use mq_wire::{FormatName, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Persistence};
+use mqe::fields::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -35,6 +36,7 @@ pattern = "SHOP00*"
 "#;
 const REPLY_QUEUE: &str = "DEV.QUEUE.1";
 const EVENTS_QUEUE: &str = "DEV.QUEUE.3";
+const UPDATE_QUEUE: &str = "SOFTWARE";
 const WATCHED_DEVICE: &str = "SHOP0002";
 const PUT_INTERVAL: Duration = Duration::from_millis(25);
 /// A price list follows this many orders.
@@ -54,6 +56,7 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     service
         .operate(Operation::AddToGroup { group: "pilot".to_owned(), devices: [2, 6].map(device_name).into() })
         .await?;
+    start_rollout(&mut application).await?;
 
     let mut tasks = JoinSet::new();
     tasks.spawn(put_orders(application, devices));
@@ -67,6 +70,7 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     println!(
         "{devices} simulated devices connect from time to time, take their orders and reply.\n\
          The northern shops get price lists, each of which replaces the last: follow or cancel one under Deliveries.\n\
+         A software update is rolling out to the shops in waves, and some of them fail to apply it.\n\
          An application reads the presence events, and prints those of {WATCHED_DEVICE} here.\n\
          One device is stuck, and there are dead letters and parked messages to find.\n\
          MQ clients can connect to {}, and commands take --data {}\n\n\
@@ -106,6 +110,28 @@ async fn inject_faults(service: &Service, application: &mut Connection) -> anyho
     put(application, "ORDERS", "an order without a device".to_owned()).await?;
     service.wait_for_dead_letters(3).await?;
     service.operate(Operation::EnableDevice { device: refusing }).await
+}
+
+/// Starts a rollout that lasts for a while. One of its two pilot shops is paused.
+async fn start_rollout(application: &mut Connection) -> anyhow::Result<()> {
+    let mut message = text_message(UPDATE_QUEUE.parse()?, "version 2.4");
+    message.descriptor.persistence = Persistence::PERSISTENT;
+    for (name, value) in [
+        ("mqe_replace", "software"),
+        ("mqe_retain", "true"),
+        ("mqe_result", "true"),
+        ("mqe_waves", "pilot,25%,50%,100%"),
+        ("mqe_wave_failures", "25"),
+        ("mqe_wave_success", "75"),
+        ("mqe_wave_timeout", "90"),
+    ] {
+        message.properties.set(name, Value::Unicode(value.to_owned()))?;
+    }
+    let (md, body) = message.to_mq_with_descriptor(message.descriptor.clone());
+    let object_name = format!("{UPDATE_QUEUE}%/shops").parse()?;
+    let od = Mqod { object_name, object_q_mgr_name: GATEWAY.parse()?, ..Mqod::default() };
+    application.put1(od, md, Mqpmo::default(), body).await?;
+    Ok(())
 }
 
 async fn put_order(application: &mut Connection, device: &str, order: u32) -> anyhow::Result<()> {
@@ -174,19 +200,24 @@ async fn connect_periodically(gateway: String, number: u32, state: PathBuf) -> a
     loop {
         let defaults = DeviceOptions::new(gateway.clone(), device_name(number).parse()?);
         // An operator may have locked the device out, in which case it tries again later.
-        let _ =
-            run_device_session(DeviceOptions { place: StateLocation::Directory(state.clone()), ..defaults })
-                .await;
+        let _ = run_device_session(
+            DeviceOptions { place: StateLocation::Directory(state.clone()), ..defaults },
+            number,
+        )
+        .await;
         sleep(offline).await;
     }
 }
 
-async fn run_device_session(options: DeviceOptions) -> anyhow::Result<()> {
+async fn run_device_session(options: DeviceOptions, number: u32) -> anyhow::Result<()> {
     let mut device = Device::open(options).await?;
     while let Some(order) = device.next(IDLE_TIMEOUT).await? {
         // Only some orders get a reply, so that the lines of the chart differ.
         let reply = order.reply("done").filter(|_| order.uid.id.as_u64().is_multiple_of(3));
-        device.answer(&[order.uid], reply.into_iter().collect()).await?;
+        let result =
+            || if number % 11 == 10 { order.failed("not enough disk space") } else { order.applied() };
+        let result = (order.message.queue.trimmed() == UPDATE_QUEUE.as_bytes()).then(result);
+        device.answer(&[order.uid], reply.into_iter().chain(result).collect()).await?;
     }
     device.close(IDLE_TIMEOUT).await?;
     Ok(())

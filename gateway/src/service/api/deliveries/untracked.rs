@@ -71,9 +71,15 @@ impl Untracked {
     }
 
     pub(super) fn page(&self, filter: CopyFilter, from: usize, limit: usize) -> Page<CopyReport> {
-        let mut selected =
-            self.copies.values().enumerate().skip(from).filter(|(_, (_, state))| filter.matches(*state));
+        let mut selected = self
+            .copies
+            .values()
+            .enumerate()
+            .skip(from)
+            .filter(|(_, (_, state))| filter.matches(*state, None));
         let items = selected.by_ref().take(limit).map(|(_, (device, state))| CopyReport {
+            result: None,
+            text: None,
             name: device.map(|name| name.to_string()),
             state: state.name().to_owned(),
         });

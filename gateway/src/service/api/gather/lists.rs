@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Members, with_query};
 use crate::schema::{
-    CopyQuery, CopyReport, DeliveryReport, DeviceOrder, DevicePage, DeviceQuery, DeviceReport, GroupMember,
-    GroupReport, Page, PageQuery, ParkedReport, Problem, SelectedDevice, parse_msg_id,
+    CopyQuery, CopyReport, DeliveryQuery, DeliveryReport, DeviceOrder, DevicePage, DeviceQuery, DeviceReport,
+    GroupMember, GroupReport, Page, PageQuery, ParkedReport, Problem, SelectedDevice, parse_msg_id,
 };
 
 const PAGE_ITEMS: usize = 1_000;
@@ -89,7 +89,7 @@ impl Members {
     }
 
     /// Reads all records of every member, because a moved copy's record is newer than the others of its message.
-    pub(super) async fn deliveries(&self, query: PageQuery) -> Result<Page<DeliveryReport>, Problem> {
+    pub(super) async fn deliveries(&self, query: DeliveryQuery) -> Result<Page<DeliveryReport>, Problem> {
         let parse = |text: &str| {
             text.split_once('-').and_then(|(ms, tail)| Some((ms.parse().ok()?, tail.parse().ok()?)))
         };
@@ -113,7 +113,9 @@ impl Members {
         };
         let mut all =
             merge_by(records, |it| (it.message_id.clone(), it.address.clone()), DeliveryReport::add);
-        all.retain(|it| before.is_none_or(|before| key(it) < before));
+        all.retain(|it| {
+            before.is_none_or(|before| key(it) < before) && query.only.is_none_or(|only| only.matches(it))
+        });
         all.sort_by_key(|it| std::cmp::Reverse(key(it)));
         let page =
             first_page(all, page_limit(query.limit), false, |it| format!("{}-{}", key(it).0, key(it).1));
@@ -184,7 +186,9 @@ impl Members {
 
 /// Shows that a member has yet to get the message, or its cancellation.
 fn mark_incomplete(report: &mut DeliveryReport) {
-    "copying".clone_into(&mut report.state);
+    if !report.is_held() {
+        "copying".clone_into(&mut report.state);
+    }
     report.finished_ms = None;
 }
 

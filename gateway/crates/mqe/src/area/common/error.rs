@@ -15,6 +15,11 @@ pub(crate) const GROUPS_MAX: usize = 10_000;
 pub(crate) const REPLACE: &str = "mqe_replace";
 pub(crate) const SUMMARY: &str = "mqe_summary";
 pub(crate) const TRACK: &str = "mqe_track";
+pub(crate) const RETAIN: &str = "mqe_retain";
+pub(crate) const NOT_BEFORE: &str = "mqe_not_before";
+pub(crate) const RESULT: &str = "mqe_result";
+pub(crate) const WAVES: &str = "mqe_waves";
+pub(crate) const WAVES_MAX: usize = 20;
 pub(crate) const KEY_BYTES_MAX: usize = 128;
 
 /// The reason why a message was refused. The undelivered rule decides what happens to the message.
@@ -219,6 +224,60 @@ pub enum TrackingError {
     /// This user may not cancel the message.
     #[error("user {0:?} did not send that message, and is not in [devices] cancel_users")]
     NotSender(UserId),
+    /// A property has an invalid value.
+    #[error("the property {name} must be {expected}")]
+    InvalidValue {
+        /// The property.
+        name: &'static str,
+        /// What it must be.
+        expected: &'static str,
+    },
+    /// A property has no meaning for this message.
+    #[error("the property {name} needs {needed}")]
+    Needs {
+        /// The property.
+        name: &'static str,
+        /// What the message lacks.
+        needed: &'static str,
+    },
+    /// A wave names this group, which does not exist.
+    #[error("the property {WAVES} names {0}, which is not a group or class")]
+    UnknownWave(DeviceName),
+    /// Too many messages of this kind are kept.
+    #[error(
+        "the gateway keeps {max} messages with the property {name}, which is its limit; cancel one first"
+    )]
+    TooManyKept {
+        /// The property that asks to keep the message.
+        name: &'static str,
+        /// The limit.
+        max: usize,
+    },
+    /// The kept messages would be too large together.
+    #[error(
+        "with this {name}, the scheduled and current messages and the rollouts would exceed {max} bytes; cancel one first"
+    )]
+    KeptTooLarge {
+        /// The property that asks to keep the message.
+        name: &'static str,
+        /// The limit.
+        max: u64,
+    },
+    /// The message with this MsgId has no waves.
+    #[error("message {0} is not a rollout: it has no property {WAVES}")]
+    NoRollout(MsgId),
+    /// The rollout has ended in this way.
+    #[error("the rollout has ended ({0})")]
+    RolloutEnded(&'static str),
+    /// The message of a completed rollout is gone.
+    #[error("message {0} is no longer kept: it was replaced or cancelled, has expired, or is too old")]
+    NoLongerKept(MsgId),
+    /// A device has reported a result for this MsgId, but has no such copy.
+    #[error("the device has not received a message {0} with the property {RESULT}, or its record is gone")]
+    NoCopy(MsgId),
+    /// A device has reported a failure after a success.
+    #[error("the device has already reported message {0} as applied")]
+    AlreadyApplied(MsgId),
 }
 
 impl TrackingError {
@@ -230,7 +289,16 @@ impl TrackingError {
             Self::Partial => Reason::MSG_FLAGS_ERROR,
             Self::NoReplyQueue => Reason::MISSING_REPLY_TO_Q,
             Self::StoreNotUpgraded => Reason::FUNCTION_NOT_SUPPORTED,
-            Self::NoRecord(_) => Reason::NO_MSG_AVAILABLE,
+            Self::NoRecord(_)
+            | Self::NoCopy(_)
+            | Self::NoRollout(_)
+            | Self::RolloutEnded(_)
+            | Self::NoLongerKept(_) => Reason::NO_MSG_AVAILABLE,
+            Self::InvalidValue { .. } | Self::Needs { .. } | Self::UnknownWave(_) => {
+                Reason::PROPERTY_TYPE_ERROR
+            }
+            Self::TooManyKept { .. } | Self::KeptTooLarge { .. } => Reason::Q_FULL,
+            Self::AlreadyApplied(_) => Reason::FEEDBACK_ERROR,
             Self::NotSender(_) => Reason::NOT_AUTHORIZED,
         }
     }

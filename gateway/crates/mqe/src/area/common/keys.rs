@@ -28,8 +28,11 @@
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
 //! | `dZ` number serial | correlation data of one of the device's requests, or a tagged entry with its Response Topic or the further subscriptions |
 //! | `dY` number session | will: a PUT frame without its length prefix, with the delay as its request id |
-//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key; while it is being copied, the priority and any scope |
-//! | `dJ` id position | up to 16 of its copies: the first message id, then each copy's device number, length, and state with flags |
+//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key; with a flag, the length and MessagePack of its `Extras`; while it is being copied, the priority and any scope |
+//! | `dJ` id position | up to 16 of its copies: the first message id, then each copy's device number, length, and state with flags; if it has a result, the state 15, and then its real state and that result |
+//! | `dw` version | a retained message or rollout: MsgId, time of the last change, flags |
+//! | `dw` version chunk | two bits for each of 512 devices: whether it has had the version, or has failed |
+//! | `dr` | empty; present once a delivery record has had `Extras`, so that older programs refuse the store |
 //! | `dj` MsgId | request for a summary or, with the control message's MsgId appended, a cancellation: the first record that a summary covers or the last that a cancellation does, envelope to reply to |
 //! | `di` | records and cancellations of a prepared unit, whose commit removes the key |
 //! | `ds` | empty; present in the store of a member of a sharded gateway, so that older programs refuse it |
@@ -73,6 +76,8 @@ pub(crate) const CORRELATION: &[u8] = b"dZ";
 pub(crate) const WILL: &[u8] = b"dY";
 pub(crate) const DELIVERY: &[u8] = b"dJ";
 pub(crate) const REQUEST: &[u8] = b"dj";
+pub(crate) const MARKS: &[u8] = b"dw";
+pub(crate) const HAS_EXTRAS: &[u8] = b"dr";
 pub(crate) const STAGED: &[u8] = b"di";
 pub(crate) const SHARDED: &[u8] = b"ds";
 pub(crate) const FORMER_NAME: &[u8] = b"dn";

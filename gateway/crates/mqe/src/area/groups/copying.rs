@@ -136,14 +136,13 @@ impl Groups {
         let mut delay = Duration::ZERO;
         for number in Vec::from_iter(self.early.requested(original).take(STEP_COPIES_MAX)) {
             if is_pending
-                && !self.early.is_served(original, number)
                 && let Some(member) = registry.get(number)
-                && self.owes_copy(registry, group, original, member)
-                && step.messages.tracking().is_in_scope(original, &member.name)
+                && self.owes_early_copy(group, member, step)
             {
                 let before = step.batch.bytes();
+                let is_early = self.early.is_blocked(original, number);
                 let served = if self.early.reserve_bytes < RESERVE_BYTES_MAX {
-                    step.serve(member, true)
+                    step.serve(member, is_early)
                 } else {
                     Err(Pause::ForSpace)
                 };
@@ -152,12 +151,24 @@ impl Groups {
                     continue;
                 }
                 self.early.reserve_bytes += if is_low_on_disk { step.batch.bytes() - before } else { 0 };
-                self.early.set_served(original, number, step.tx);
+                // A release has marks of its own.
+                if step.messages.tracking().selection(original).is_none() {
+                    self.early.set_served(original, number, step.tx);
+                }
             }
             done.push(number);
         }
         self.early.end_step(original, &done, now.instant + delay);
         done
+    }
+
+    fn owes_early_copy(&self, group: DeviceNumber, member: &Recipient, step: &CopyStep<'_>) -> bool {
+        let CopyStep { original, address, registry, .. } = *step;
+        self.owes_current((original, address), member, registry, step.messages)
+            || (!step.messages.reports().is_kept(original)
+                && !self.early.is_served(original, member.number)
+                && self.owes_copy(registry, group, original, member)
+                && self.is_for(original, member, step.messages))
     }
 
     fn copy_in_turn(&mut self, mut step: CopyStep<'_>) {
@@ -176,7 +187,7 @@ impl Groups {
                 progress.copies += 1;
             } else if member.number < progress.first_excluded
                 && !member.is_retiring()
-                && step.messages.tracking().is_in_scope(original, &name)
+                && self.is_for(original, member, step.messages)
             {
                 step.serve(member, false)?;
                 progress.copies += 1;
@@ -224,13 +235,20 @@ impl CopyStep<'_> {
         Pause::For(if self.is_busy { SHORT_STEP_INTERVAL } else { Duration::ZERO })
     }
 
-    /// Decides about the copy for one member, and writes it.
+    /// Gives a member its turn.
     fn serve(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
+        self.decide_and_write(member, is_early)?;
+        self.messages.mark_served(self.original, member.number);
+        Ok(())
+    }
+
+    fn decide_and_write(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
-        if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
+        let overtaken = || self.messages.is_overtaken(member, self.original).then_some(Outcome::Replaced);
+        if let Some(outcome) = self.messages.obsolete_outcome(member, self.original).or_else(overtaken) {
             self.messages.skip_copy(member.number, self.original, outcome, self.tx);
             return Ok(());
         }

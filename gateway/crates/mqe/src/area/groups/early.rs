@@ -24,8 +24,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Outstanding(Vec<(u8, Id)>);
 
 impl Outstanding {
-    pub(crate) fn first(&self) -> Option<Id> {
-        self.0.first().map(|(_, id)| *id)
+    pub(crate) fn find(&self, is_wanted: impl Fn(Id) -> bool) -> Option<Id> {
+        self.0.iter().map(|(_, id)| *id).find(|id| is_wanted(*id))
     }
 
     /// Returns a group message that must reach the device before this one.
@@ -51,6 +51,8 @@ pub(super) struct EarlyCopies {
 #[derive(Debug)]
 struct Wanted {
     devices: BTreeSet<DeviceNumber>,
+    /// Those of them that have a later message to get. The others have only joined the group.
+    blocked: BTreeSet<DeviceNumber>,
     /// When the next step is requested.
     due: Instant,
     /// Whether a step is on its way.
@@ -73,7 +75,28 @@ impl EarlyCopies {
     /// Returns the devices that the step on its way should serve.
     pub(super) fn requested(&self, original: Id) -> impl Iterator<Item = DeviceNumber> {
         let wanted = self.wanted.get(&original).filter(|wanted| wanted.is_requested);
-        wanted.into_iter().flat_map(|wanted| &wanted.devices).copied()
+        wanted
+            .into_iter()
+            .flat_map(|wanted| wanted.blocked.iter().chain(wanted.devices.difference(&wanted.blocked)))
+            .copied()
+    }
+
+    pub(super) fn is_blocked(&self, original: Id, number: DeviceNumber) -> bool {
+        self.wanted.get(&original).is_some_and(|wanted| wanted.blocked.contains(&number))
+    }
+
+    pub(super) fn request(&mut self, original: Id, number: DeviceNumber, is_blocked: bool, now: Instant) {
+        let wanted = self.wanted.entry(original).or_insert(Wanted {
+            devices: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            due: now,
+            is_requested: false,
+        });
+        if (wanted.devices.insert(number) | (is_blocked && wanted.blocked.insert(number)))
+            && !wanted.is_requested
+        {
+            wanted.due = now;
+        }
     }
 
     pub(super) fn set_served(&mut self, original: Id, number: DeviceNumber, commit: &mut Commit) {
@@ -98,7 +121,10 @@ impl EarlyCopies {
         if let Some(wanted) = self.wanted.get_mut(&original)
             && wanted.is_requested
         {
-            done.iter().for_each(|number| _ = wanted.devices.remove(number));
+            for number in done {
+                wanted.devices.remove(number);
+                wanted.blocked.remove(number);
+            }
             wanted.is_requested = false;
             wanted.due = next;
         }
@@ -114,7 +140,10 @@ impl Groups {
         registry: &Registry,
         messages: &Messages,
     ) -> Outstanding {
-        let is_idle = self.copying.is_empty() && self.active.is_empty();
+        let is_idle = self.copying.is_empty()
+            && self.active.is_empty()
+            && self.early.wanted.is_empty()
+            && !self.has_unchecked_joins(registry, messages);
         if is_idle || !messages.tracking().is_enabled() {
             return Outstanding::default();
         }
@@ -123,7 +152,7 @@ impl Groups {
         let is_skipped = |id| {
             self.early.is_served(id, device.number)
                 || !self.keeps_order(id, messages)
-                || !messages.tracking().is_in_scope(id, &device.name)
+                || !self.is_for(id, device, messages)
                 || (!is_leaving && messages.obsolete_outcome(device, id).is_some())
         };
         let begun = self.copying.iter().filter(|(id, progress)| {
@@ -133,6 +162,11 @@ impl Groups {
         for group in self.active.iter().filter(|group| self.has_member(registry, **group, device, None)) {
             originals.extend(messages.mailbox(*group).queue.heads(is_skipped));
         }
+        for current @ (id, _) in messages.tracking().current() {
+            if self.owes_current(current, device, registry, messages) && self.keeps_order(id, messages) {
+                originals.push((messages.tracking().priority(id), id));
+            }
+        }
         let policy = device.policy(&self.settings.classes);
         originals.iter_mut().for_each(|(priority, _)| *priority = policy.priority_of(*priority));
         originals.sort_unstable_by_key(|(priority, id)| (Reverse(*priority), *id));
@@ -141,14 +175,7 @@ impl Groups {
 
     /// Requests a device's copy of a message out of turn.
     pub(crate) fn request_copy(&mut self, original: Id, number: DeviceNumber, now: Instant) {
-        let wanted = self.early.wanted.entry(original).or_insert(Wanted {
-            devices: BTreeSet::new(),
-            due: now,
-            is_requested: false,
-        });
-        if wanted.devices.insert(number) && !wanted.is_requested {
-            wanted.due = now;
-        }
+        self.early.request(original, number, true, now);
     }
 
     /// Handles the caller's failure to read a message, if that is an original.
@@ -180,13 +207,13 @@ impl Groups {
                 wanted.is_requested = true;
                 wanted.due = now + REQUEST_TIMEOUT;
             });
-            match self.find_queued(id, messages) {
-                Some((group, entry)) => out.push(AreaEffect::Owes {
-                    id,
-                    place: entry.location,
-                    device: registry[group].name,
-                    owed: PendingReport::Copies,
-                }),
+            let queued =
+                self.find_queued(id, messages).map(|(group, entry)| (registry[group].name, entry.location));
+            let kept = messages.kept_message(id).filter(|_| messages.reports().is_kept(id));
+            match queued.or(kept.map(|kept| (kept.address, kept.location))) {
+                Some((device, place)) => {
+                    out.push(AreaEffect::Owes { id, place, device, owed: PendingReport::Copies });
+                }
                 None => self.request_step(id, messages),
             }
         }
@@ -196,9 +223,13 @@ impl Groups {
         {
             self.early.forget_served(id, DeviceNumber::ALL, commit);
         }
-        for id in Vec::from_iter(
-            self.early.unreadable.iter().copied().filter(|id| self.find_queued(*id, messages).is_none()),
-        ) {
+        for id in
+            Vec::from_iter(
+                self.early.unreadable.iter().copied().filter(|id| {
+                    self.find_queued(*id, messages).is_none() && !messages.reports().is_kept(*id)
+                }),
+            )
+        {
             self.early.unreadable.remove(&id);
         }
         released
@@ -218,9 +249,11 @@ impl Groups {
         }
     }
 
-    /// Returns whether a message's copying has yet to end.
+    /// Returns whether a message's copying has yet to end. That of a current message never does.
     pub(super) fn is_pending(&self, original: Id, messages: &Messages) -> bool {
-        self.copying.contains_key(&original) || self.find_queued(original, messages).is_some()
+        self.copying.contains_key(&original)
+            || self.find_queued(original, messages).is_some()
+            || messages.tracking().is_current(original)
     }
 
     /// Returns whether the copying of a message has yet to reach a member, apart from any early copy.

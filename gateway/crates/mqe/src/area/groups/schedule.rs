@@ -103,13 +103,13 @@ impl Groups {
     }
 
     /// Returns when [`Self::advance`] has work to do.
-    pub(crate) fn next_timeout(&self, messages: &Messages) -> Option<Instant> {
+    pub(crate) fn next_timeout(&self, registry: &Registry, messages: &Messages) -> Option<Instant> {
         let resumes =
             self.current(messages).is_some_and(|(_, progress)| progress.state == CopyingState::Interrupted);
         if resumes || self.next_to_begin(messages).is_some() {
             Some(messages.now().instant)
         } else {
-            self.early.next_due()
+            self.early.next_due().into_iter().chain(self.next_join_check(registry, messages)).min()
         }
     }
 

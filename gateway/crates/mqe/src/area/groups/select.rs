@@ -62,8 +62,12 @@ impl GroupView<'_> {
 
     /// Returns whether a device is a member, or with `copying`, whether it was one when the copying of that message began.
     pub(crate) fn contains(&self, device: &Recipient, copying: Option<Id>) -> bool {
-        let is_added = || self.added.is_some_and(|added| added.contains(device.number, copying));
-        device.belongs_here() && (is_added() || self.matches(&device.name))
+        device.belongs_here() && self.lists(device, copying)
+    }
+
+    /// Like [`Self::contains`], whichever gateway serves the device.
+    pub(super) fn lists(&self, device: &Recipient, copying: Option<Id>) -> bool {
+        self.added.is_some_and(|added| added.contains(device.number, copying)) || self.matches(&device.name)
     }
 
     /// Returns the number of members, if that needs no scan.

@@ -63,6 +63,10 @@ impl Plan<'_> {
         Self { refusal, ..self }
     }
 
+    pub(crate) fn set_record(&mut self, record: Box<NewRecord>) {
+        self.record = Some(record);
+    }
+
     /// Limits a message to a group to the members in these slots. Only its copies can then expire.
     pub(crate) fn with_scope(mut self, scope: SlotSet) -> Self {
         self.record.iter_mut().for_each(|record| record.set_scope(scope));

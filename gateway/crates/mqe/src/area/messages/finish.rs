@@ -47,7 +47,7 @@ impl Messages {
             self.history.record(number, id, event);
         }
         if let Some(state) = outcome.copy_state() {
-            self.tracking.on_finished(number, id, state, is_offloaded);
+            self.tracking.on_finished(number, id, state, is_offloaded, self.now.wall_ms);
         }
         self.remove_attempts(number, id, tx);
         if owner.is_parked() {

@@ -135,6 +135,7 @@ impl Messages {
             self.tracking.recover_staged(prepared)?;
         }
         self.reports.discard_missing(&mut tx);
+        self.recover_kept(&mut tx);
         self.record_identity(batch.start(), &mut tx);
         self.commit(tx, batch);
         Ok(())

@@ -67,6 +67,8 @@ pub(crate) struct PendingReports {
     /// The due times of the reports that the caller is not currently processing.
     due: BTreeSet<(Instant, Id)>,
     by_device: BTreeSet<(DeviceName, Id)>,
+    /// The messages that are only kept for later releases or copies. They are never due.
+    kept: BTreeSet<Id>,
 }
 
 impl PendingReports {
@@ -128,6 +130,7 @@ impl PendingReports {
     fn remove(&mut self, id: Id) -> Option<ReportEntry> {
         let entry = self.all.remove(&id)?;
         self.by_device.remove(&(entry.device, id));
+        self.kept.remove(&id);
         if let Some(at) = entry.due {
             self.due.remove(&(at, id));
         }
@@ -145,7 +148,24 @@ impl PendingReports {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.all.len() - self.kept.len()
+    }
+
+    /// Keeps a message without any action, until it is deleted. Returns whether it is here.
+    pub(super) fn keep(&mut self, id: Id) -> bool {
+        let Some(entry) = self.all.get_mut(&id) else { return false };
+        entry.due.take().into_iter().for_each(|at| _ = self.due.remove(&(at, id)));
+        entry.tries = 0;
+        self.kept.insert(id);
+        true
+    }
+
+    pub(crate) fn is_kept(&self, id: Id) -> bool {
+        self.kept.contains(&id)
+    }
+
+    pub(super) fn location(&self, id: Id) -> Option<Location> {
+        self.all.get(&id)?.location
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<PendingReport> {
@@ -174,7 +194,7 @@ impl PendingReports {
     }
 
     pub(crate) fn next_due(&self) -> Option<Instant> {
-        let in_progress = self.all.len() - self.due.len();
+        let in_progress = self.len() - self.due.len();
         if in_progress < IN_PROGRESS_MAX { self.due.first().map(|(at, _)| *at) } else { None }
     }
 }
@@ -194,6 +214,7 @@ impl Messages {
     pub(crate) fn report_failed(&mut self, id: Id, now: Instant) {
         if let Some(entry) = self.reports.all.get_mut(&id)
             && entry.due.is_none()
+            && !self.reports.kept.contains(&id)
         {
             let wait = RETRY_DELAY_MIN.saturating_mul(1 << entry.tries.min(10)).min(RETRY_DELAY_MAX);
             entry.tries += 1;

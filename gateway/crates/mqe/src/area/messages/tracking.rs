@@ -2,14 +2,20 @@
 //! (devices.md#delivery-records).
 
 mod credit;
+mod extras;
+mod handover;
 mod intake;
+mod kept;
 mod moved;
 mod options;
 mod record;
 mod records;
+mod releases;
 mod replace;
 mod requests;
+mod results;
 mod retention;
+mod versions;
 mod view;
 mod withdraw;
 
@@ -25,16 +31,26 @@ use crate::Now;
 use crate::area::common::{DeviceNumber, keys};
 use crate::area::registry::Registry;
 pub(crate) use credit::Freed;
+pub(crate) use extras::Selection;
+pub(crate) use handover::ImportedDeliveries;
 use intake::StagedUnit;
 pub(crate) use intake::{CopyRules, NewRecord};
+use kept::KeptIndex;
+pub use kept::{KeptMessage, KeptStats};
 pub(crate) use options::ignored_request;
 pub(super) use record::LAST_ID;
+use record::Record;
 pub use record::{CopyCounts, CopyRef, CopyState};
 use records::Records;
+pub use releases::Treatment;
 pub use requests::DueSummary;
 use requests::Requests;
+pub use results::ResultState;
+use results::StoredResult;
 use retention::Retention;
-pub use view::{CopyView, DeliveryView, TrackingStats};
+pub(crate) use versions::Mark;
+use versions::Versions;
+pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
 /// The interval between checks for old records, withdrawn messages and summaries to retry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,6 +81,8 @@ pub(crate) struct Tracking {
     records: Records,
     requests: Requests,
     retention: Retention,
+    kept: KeptIndex,
+    versions: Versions,
     staged: BTreeMap<UnitId, StagedUnit>,
     next_check: Option<Instant>,
     /// When the offloaded queues that hold withdrawn messages are loaded.
@@ -76,9 +94,11 @@ pub(crate) struct Tracking {
 impl Tracking {
     /// Restores one stored key. Returns `None` if it is malformed. A record must come before its copies.
     pub(crate) fn recover(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        match key.strip_prefix(keys::DELIVERY) {
-            Some(key) => self.records.recover(key, value),
-            None => self.requests.recover(key.strip_prefix(keys::REQUEST)?, value),
+        match key.split_at_checked(2)? {
+            (keys::DELIVERY, key) => self.records.recover(key, value),
+            (keys::REQUEST, key) => self.requests.recover(key, value),
+            (keys::MARKS, key) => self.versions.recover(key, value),
+            _ => (key == keys::HAS_EXTRAS).then(|| self.records.has_extras_key = true),
         }
     }
 
@@ -86,6 +106,9 @@ impl Tracking {
     pub(super) fn finish_recovery(&mut self) {
         self.records.rebuild_replaceable();
         self.retention.recover(&mut self.records);
+        for (id, record) in self.records.iter_mut() {
+            record.extras.iter().for_each(|extras| self.kept.insert(id, extras));
+        }
     }
 
     /// Records the outcome of a message, if it is tracked.
@@ -95,15 +118,25 @@ impl Tracking {
         id: Id,
         state: CopyState,
         is_uncollected: bool,
+        now_ms: u64,
     ) {
         self.withdrawn[state] += u64::from(matches!(state, CopyState::Replaced | CopyState::Cancelled));
         if let Some(at) = self.records.find(id) {
+            let result_s = self.records.get(at.record).and_then(Record::result_s);
             self.records.update(at, |copy| {
+                copy.result = match result_s.filter(|_| state == CopyState::Delivered) {
+                    Some(time_s) if copy.result == StoredResult::NONE => {
+                        StoredResult::awaited(now_ms, time_s)
+                    }
+                    Some(_) => copy.result,
+                    None => StoredResult::NONE,
+                };
                 copy.state = state;
                 copy.is_uncollected = is_uncollected;
             });
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
             self.records.end_copying(id, Some((number, state)));
+            self.forget_kept(id, now_ms);
         }
     }
 
@@ -116,6 +149,7 @@ impl Tracking {
 
     /// Adds the changed records to `commit`.
     pub(crate) fn save(&mut self, now_ms: u64, commit: &mut Commit) {
+        self.versions.save(commit);
         self.records.save(now_ms, commit, |id, record| {
             self.requests.on_record_changed(record.msg_id);
             self.retention.on_record_changed(id, record);
@@ -123,7 +157,8 @@ impl Tracking {
     }
 
     pub(crate) fn next_timeout(&self, now: Instant) -> Option<Instant> {
-        let check = (!self.records.is_empty()).then(|| self.next_check.unwrap_or(now));
+        let check =
+            (!self.records.is_empty() || !self.versions.is_empty()).then(|| self.next_check.unwrap_or(now));
         check.into_iter().chain(self.requests.next_step(now)).min()
     }
 }
@@ -152,7 +187,12 @@ impl Messages {
         self.tracking.requests.retry_delayed();
         self.schedule_collection(now.instant);
         let mut tx = Transaction::default();
-        let has_more = self.sweep_paused_until().is_none() && self.tracking.prune(now.wall_ms, &mut tx);
+        let mut has_more = false;
+        if self.sweep_paused_until().is_none() {
+            self.expire_kept(now.wall_ms, &mut tx);
+            has_more |= self.tracking.time_out_results(now.wall_ms, registry);
+            has_more |= self.tracking.prune(now.wall_ms, &mut tx);
+        }
         self.commit(tx, batch);
         self.tracking.next_check = (!has_more).then(|| now.instant + CHECK_INTERVAL);
     }

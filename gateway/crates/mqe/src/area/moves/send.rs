@@ -139,9 +139,9 @@ impl Moves {
             if flush.is_some() {
                 return Some(self.state_mut(number).progress.flush.as_mut()?.next_request());
             }
-            if messages.is_sharded()
-                && let Some(original) = groups.outstanding(device, registry, messages).first()
-            {
+            // The peer will not give the device the current messages, and a new member has no other message for it.
+            let is_needed = |original| messages.is_sharded() || messages.tracking().is_current(original);
+            if let Some(original) = groups.outstanding(device, registry, messages).find(is_needed) {
                 groups.request_copy(original, number, now.instant);
                 self.schedule(number, Some(now.instant + COPY_RETRY));
                 return None;

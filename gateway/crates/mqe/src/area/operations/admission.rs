@@ -41,10 +41,10 @@ pub enum Intake {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Admission<'a> {
-    number: DeviceNumber,
+    pub(super) number: DeviceNumber,
     /// The recipient, if it must be created first.
-    new: Option<Recipient>,
-    plan: Plan<'a>,
+    pub(super) new: Option<Recipient>,
+    pub(super) plan: Plan<'a>,
 }
 
 impl Admission<'_> {

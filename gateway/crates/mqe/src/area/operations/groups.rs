@@ -107,7 +107,12 @@ impl Area {
     #[doc(hidden)]
     pub fn next_recipients(&self, id: Id, address: &DeviceName, max: usize) -> Vec<DeviceName> {
         let mut names = self.groups.next_recipients(&self.registry, id, address, max);
-        names.retain(|name| self.messages.tracking().is_in_scope(id, name));
+        let tracking = self.messages.tracking();
+        let is_recipient = |device| {
+            self.groups.is_for(id, device, &self.messages)
+                || tracking.lacks_current(id, device, &self.registry)
+        };
+        names.retain(|name| self.registry.find(name).is_some_and(is_recipient));
         names
     }
 
@@ -140,7 +145,7 @@ impl Area {
             bytes: None,
         });
         // A step that has written no record needs no unit.
-        if tx.changes.is_empty() && tx.kills.is_empty() {
+        if tx.changes.is_empty() && tx.kills.is_empty() && self.messages.uncommitted(unit).is_empty() {
             tx.unit = None;
         }
         self.commit_unit(now, unit, tx, batch, out);

@@ -1,7 +1,7 @@
 //! Receives devices from other gateways, and the messages that are forwarded for them later.
 
 use mq_wire::QMgrName;
-use store::{Batch, Commit};
+use store::Batch;
 
 use crate::area::Area;
 use crate::area::common::{AreaEffect, DeviceNumber, GroupError, NoticeKind};
@@ -160,15 +160,15 @@ impl Area {
         &mut self,
         number: DeviceNumber,
         handover: Handover,
-        commit: &mut Commit,
-        batch: &Batch,
+        commit: &mut Transaction,
+        batch: &mut Batch,
     ) -> Result<(), RequestError> {
         let histories = handover
             .put_histories
             .iter()
             .map(|(incarnation, history)| Ok((*incarnation, PutHistory::from_bytes(history)?)));
         let histories = histories.collect::<Result<_, DecodeError>>()?;
-        let ImportedSession { id, session, groups } =
+        let ImportedSession { id, session, groups, deliveries } =
             self.exchange().decode_session(number, &handover.encoded_session)?;
         if self.groups.refuses_imports && !groups.is_empty() {
             return Err(GroupError::StoreNotUpgraded.into());
@@ -189,6 +189,14 @@ impl Area {
         }
         for group in groups {
             self.groups.set_members(&self.registry, group, &[number], true, commit);
+        }
+        let device = &self.registry[number];
+        self.messages.import_deliveries((&self.registry, device), deliveries, commit, batch);
+        // A move is not a join. Only the members of a sharded gateway have the same versions, and know which it has had.
+        if !self.messages.is_sharded() {
+            for current in Vec::from_iter(self.groups.current_for(device, &self.messages)) {
+                self.messages.mark_served(current, number);
+            }
         }
         if let Some(session) = session {
             self.sessions.import_session(number, session, commit);

@@ -287,6 +287,9 @@ impl Area {
         self.moves.retain_aliases(number, |_| false, &mut tx);
         self.sessions.discard_hosted_session(number, &mut tx);
         self.groups.leave_all(&self.registry, number, &mut tx);
+        if self.registry[number].role() != Role::Returning {
+            self.messages.on_deliveries_exported(number);
+        }
         self.set_role(now, number, Role::Away, tx, batch);
     }
 }

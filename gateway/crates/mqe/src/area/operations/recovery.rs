@@ -102,6 +102,8 @@ impl Area {
             | keys::ORPHAN_COUNTERS
             | keys::PENDING_REPORT
             | keys::DELIVERY
+            | keys::MARKS
+            | keys::HAS_EXTRAS
             | keys::REQUEST => {
                 return self.messages.recover_key(key, value);
             }

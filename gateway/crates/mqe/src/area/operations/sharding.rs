@@ -52,6 +52,7 @@ impl Area {
         self.messages.limit_to_slots(&rules.present());
         self.messages.commit(tx, batch);
         self.registry.set_slot_rules(rules);
+        self.messages.recheck_current();
         self.slot_sweep =
             SlotSweep { cursor: Some(DeviceNumber::NONE), leaving: Vec::new(), due: Some(now.instant) };
     }
@@ -112,6 +113,18 @@ impl Area {
         self.messages.wants_summary(message).map_err(EnqueueError::Tracking)
     }
 
+    /// Returns whether a message requests a summary.
+    #[doc(hidden)]
+    pub fn wants_summary(&self, message: &DeviceMessage) -> bool {
+        self.messages.wants_summary(message).unwrap_or(false)
+    }
+
+    /// Returns a digest of a message's address, queue and replacement key, if it has a key.
+    #[doc(hidden)]
+    pub fn subject(&self, to: &DeviceName, message: &DeviceMessage) -> Option<u64> {
+        self.messages.subject(to, message)
+    }
+
     /// Accepts a message for the members of a group within `scope`, as part of `unit`. Returns `false` if there are none.
     ///
     /// Other members have the message too, so it neither expires nor is refused as a whole. Only its copies can be.
@@ -125,6 +138,14 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<bool, EnqueueError> {
         if !self.has_member_in(&address, &scope) {
+            // It still replaces the group's current message.
+            if self.has_kept() {
+                self.messages.stage_release(
+                    self.messages.release_record(now, (address, message), None),
+                    None,
+                    unit,
+                );
+            }
             return Ok(false);
         }
         let route = Route::New { is_retry: false };
@@ -143,8 +164,14 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
-        let awaits_summary = self.messages.wants_summary(message).unwrap_or(false);
-        let record = MovedRecord { address: device, is_cancelled: false, awaits_summary };
+        let awaits_summary = self.wants_summary(message);
+        let record = MovedRecord {
+            address: device,
+            is_cancelled: false,
+            awaits_summary,
+            version: None,
+            has_applied: None,
+        };
         let record = awaits_summary.then_some(&record);
         let admission = self.plan_accepted(now, (device, Intake::Park), message, Route::Moved, record)?;
         self.apply(now, admission, unit, batch);

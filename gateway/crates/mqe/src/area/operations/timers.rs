@@ -27,7 +27,7 @@ impl Area {
         let times = [
             self.sessions.next_timeout(now),
             self.messages.next_timeout(&self.registry),
-            self.groups.next_timeout(&self.messages),
+            self.groups.next_timeout(&self.registry, &self.messages),
             self.moves.next_check(now),
             self.next_removal_check(),
             self.slot_sweep.due,
@@ -46,6 +46,7 @@ impl Area {
         self.sweep_slots(now, batch, out);
         self.messages.continue_tracking(now, &self.registry, batch);
         self.groups.advance(&self.registry, &mut self.messages, batch);
+        self.groups.check_joins(&mut self.registry, &mut self.messages);
         self.messages.remove_obsolete_marks(batch);
         self.messages.evict_idle_devices(now, &self.registry);
         self.expire_parked(now, batch);

@@ -16,6 +16,8 @@ use crate::slots::{Slot, SlotSet};
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct SlotRules {
+    /// The number of steps that have begun.
+    pub epoch: u64,
     /// The slots in which this member creates devices.
     pub owned: SlotSet,
     /// The slots whose devices may move here.

@@ -7,9 +7,13 @@ use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
 use super::Tracking;
 use super::credit::Credits;
 use super::options::Options;
-use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, read_id, read_msg_id};
+use super::record::{
+    CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, put_packed, read_id, read_msg_id, read_packed,
+};
 use super::requests::reply_envelope;
-use crate::area::common::{DeviceNumber, PendingReport, RecoverError, TrackingError, keys, matches};
+use crate::area::common::{
+    DeviceNumber, PendingReport, RecoverError, Release, RolloutRequest, TrackingError, keys, matches,
+};
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Route;
 use crate::area::messages::counters::Counter;
@@ -17,6 +21,7 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::queue::Entry;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
+use crate::result::DeviceResult;
 use crate::{DeviceMessage, Now};
 
 /// The maximum number of a message's departed copies that are searched for one of a removed device.
@@ -32,6 +37,8 @@ pub(crate) struct NewRecord {
     pub(crate) is_returning: bool,
     /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
     pub(crate) is_outdated: bool,
+    /// The result that a moving device has reported before its confirmation. Not stored.
+    pub(super) early_result: Option<DeviceResult>,
 }
 
 #[derive(Debug, Default)]
@@ -42,9 +49,32 @@ pub(crate) struct StagedUnit {
 }
 
 #[derive(Debug)]
-enum Staged {
-    Message { id: Id, number: DeviceNumber, length: u32, new: Box<NewRecord> },
-    Cancellation { msg_id: MsgId, request_id: MsgId, reply: Bytes },
+pub(super) enum Staged {
+    Message {
+        id: Id,
+        number: DeviceNumber,
+        length: u32,
+        new: Box<NewRecord>,
+    },
+    Cancellation {
+        msg_id: MsgId,
+        request_id: MsgId,
+        reply: Bytes,
+    },
+    /// What a release, or an ordinary group message without recipients here, does besides making copies.
+    Release {
+        record: Box<Record>,
+        release: Option<Box<Release>>,
+    },
+    Request(MsgId, RolloutRequest),
+    /// The unit of a device's put is never prepared, so this is not stored.
+    Result(CopyRef, DeviceResult),
+}
+
+impl NewRecord {
+    pub(super) fn new(record: Record, reply: Bytes) -> Self {
+        Self { record, reply, is_returning: false, is_outdated: false, early_result: None }
+    }
 }
 
 /// How a copy joins its record.
@@ -62,6 +92,8 @@ impl Staged {
         let reply = match self {
             Self::Message { new, .. } => &new.reply,
             Self::Cancellation { reply, .. } => reply,
+            Self::Release { .. } | Self::Request(..) => &Bytes::new(),
+            Self::Result(..) => return,
         };
         out.put_u32(reply.len() as u32);
         out.put_slice(reply);
@@ -76,6 +108,17 @@ impl Staged {
             Self::Cancellation { msg_id, request_id, .. } => {
                 out.extend([&[1][..], &msg_id.0, &request_id.0].concat());
             }
+            Self::Release { record, release } => {
+                out.put_u8(2);
+                out.put_slice(&record.to_bytes());
+                put_packed(release, out);
+            }
+            Self::Request(msg_id, request) => {
+                out.put_u8(3);
+                out.put_slice(&msg_id.0);
+                put_packed(request, out);
+            }
+            Self::Result(..) => {}
         }
     }
 
@@ -87,18 +130,15 @@ impl Staged {
                 id: read_id(bytes)?,
                 number: DeviceNumber(bytes.try_get_u32().ok()?),
                 length: bytes.try_get_u32().ok()?,
-                new: Box::new(NewRecord {
-                    record: Record::read(bytes)?,
-                    reply,
-                    is_returning: false,
-                    is_outdated: false,
-                }),
+                new: Box::new(NewRecord::new(Record::read(bytes)?, reply)),
             }),
             1 => Some(Self::Cancellation {
                 msg_id: read_msg_id(bytes)?,
                 request_id: read_msg_id(bytes)?,
                 reply,
             }),
+            2 => Some(Self::Release { record: Box::new(Record::read(bytes)?), release: read_packed(bytes)? }),
+            3 => Some(Self::Request(read_msg_id(bytes)?, read_packed(bytes)?)),
             _ => None,
         }
     }
@@ -112,8 +152,25 @@ impl Tracking {
         new: Box<NewRecord>,
         unit: UnitId,
     ) {
-        let change = Staged::Message { id: entry.id, number, length: entry.length(), new };
+        self.stage(Staged::Message { id: entry.id, number, length: entry.length(), new }, unit);
+    }
+
+    pub(super) fn stage(&mut self, change: Staged, unit: UnitId) {
         self.staged.entry(unit).or_default().changes.push(change);
+    }
+
+    pub(crate) fn has_staged_rollout(&self, msg_id: MsgId, unit: Option<UnitId>) -> bool {
+        let mut records = self.staged_messages(unit).map(|(.., record)| record);
+        records.any(|record| {
+            record.msg_id == msg_id && record.extras.as_ref().is_some_and(|it| it.rollout.is_some())
+        })
+    }
+
+    fn insert_record(&mut self, id: Id, NewRecord { record, reply, .. }: NewRecord, commit: &mut Commit) {
+        let first = if self.is_sharded { id } else { FIRST_ID };
+        self.requests.add_summary(record.msg_id, first, reply, commit);
+        record.extras.iter().for_each(|extras| self.kept.insert(id, extras));
+        self.records.insert(id, record);
     }
 
     pub(crate) fn discard_staged(&mut self, unit: UnitId) {
@@ -162,7 +219,7 @@ impl Tracking {
         let staged = unit.and_then(|unit| self.staged.get(&unit));
         staged.into_iter().flat_map(|staged| &staged.changes).filter_map(|change| match change {
             Staged::Message { id, number, length, new } => Some((*number, *id, *length, &new.record)),
-            Staged::Cancellation { .. } => None,
+            _ => None,
         })
     }
 
@@ -203,7 +260,15 @@ impl Messages {
             request_id: request.descriptor.msg_id,
             reply: reply_envelope(request),
         };
-        self.tracking.staged.entry(unit).or_default().changes.push(change);
+        self.tracking.stage(change, unit);
+    }
+
+    pub(crate) fn stage_request(&mut self, (msg_id, request): (MsgId, RolloutRequest), unit: UnitId) {
+        self.tracking.stage(Staged::Request(msg_id, request), unit);
+    }
+
+    pub(crate) fn stage_result(&mut self, at: CopyRef, result: DeviceResult, unit: UnitId) {
+        self.tracking.stage(Staged::Result(at, result), unit);
     }
 
     pub(crate) fn prepare_unit(&mut self, unit: UnitId, batch: &mut Batch) {
@@ -243,19 +308,23 @@ impl Messages {
         }
         let is_returning =
             self.tracking.departed_copies(registry, to.number, message.descriptor.msg_id).next().is_some();
+        // The dead letter of a copy has its group's options.
+        if route == (Route::New { is_retry: false }) && !is_returning {
+            options.check_address(to.name)?;
+        }
         let is_needed =
             is_requested || is_returning || to.is_group() || self.is_newest_only(to, &message.queue);
         Ok(is_needed.then(|| {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
-            let record = Record { key: options.key, ..Record::new(to.name, message, origin, now.wall_ms) };
+            let record = Record::new(to.name, message, options, origin, now.wall_ms);
             let is_outdated = route == Route::New { is_retry: true }
                 && (self.has_later_version(to, &record)
                     || self
                         .tracking
                         .departed_copy(registry, to.number, &record)
                         .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
-            Box::new(NewRecord { record, reply, is_returning, is_outdated })
+            Box::new(NewRecord { is_returning, is_outdated, ..NewRecord::new(record, reply) })
         }))
     }
 
@@ -268,9 +337,26 @@ impl Messages {
         }
         for change in changes {
             match change {
-                Staged::Message { id, number, length, new } => {
+                Staged::Message { id, number, new, .. }
+                    if new.record.extras.as_ref().is_some_and(|it| it.is_held()) =>
+                {
+                    let Some(held) = registry.get(number).and_then(|to| self.take_uncommitted(to, id, unit))
+                    else {
+                        continue;
+                    };
+                    self.finish(held, Outcome::Copying, tx);
+                    self.tracking.insert_record(id, *new, tx);
+                    self.keep(id);
+                }
+                Staged::Message { id, number, length, mut new } => {
                     // A salvaged store may lack the device.
                     let Some(to) = registry.get(number) else { continue };
+                    if new.record.version().is_some() {
+                        self.make_current(&mut new.record);
+                    } else if new.record.is_copying {
+                        self.apply_release(&new.record, None, tx);
+                    }
+                    let early_result = new.early_result.take();
                     let stored = self.uncommitted(unit);
                     let found = stored.binary_search_by_key(&id, |stored| stored.entry.id);
                     let is_expired = found.is_ok_and(|at| stored[at].entry.is_expired(now.wall_ms));
@@ -278,11 +364,17 @@ impl Messages {
                         CopyRules { replaces: !is_expired, is_new: true, is_outdated: new.is_outdated };
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
                         self.add_copy(to, record, (id, length), rules, tx);
+                        if let Some((result, at)) = early_result.zip(self.tracking.records.find(id)) {
+                            self.tracking.set_result(at, &result);
+                        }
                     }
                 }
                 Staged::Cancellation { msg_id, request_id, reply } => {
                     self.begin_cancellation(now, registry, (msg_id, request_id), reply, tx);
                 }
+                Staged::Release { record, release } => self.apply_release(&record, release.as_deref(), tx),
+                Staged::Request(msg_id, request) => self.apply_request(msg_id, request),
+                Staged::Result(at, result) => self.tracking.set_result(at, &result),
             }
         }
     }
@@ -341,7 +433,9 @@ impl Messages {
     ) {
         if has_copies {
             self.tracking.records.end_copying(original, None);
-            self.report_sent(original, tx);
+            if !self.keep(original) {
+                self.report_sent(original, tx);
+            }
         } else {
             self.tracking.records.end_copying(original, Some((group, CopyState::DeadLettered)));
             let letter = PendingReport::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR);
@@ -351,7 +445,7 @@ impl Messages {
     }
 
     /// Stores a staged record. Returns the id of the record that the message is a copy in, unless it is a group's original.
-    fn add_record(
+    pub(super) fn add_record(
         &mut self,
         registry: &Registry,
         to: &Recipient,
@@ -378,9 +472,7 @@ impl Messages {
             return Some(shared);
         }
         let is_original = record.is_copying;
-        let first = if is_sharded { id } else { FIRST_ID };
-        self.tracking.requests.add_summary(record.msg_id, first, reply, commit);
-        self.tracking.records.insert(id, record);
+        self.tracking.insert_record(id, NewRecord::new(record, reply), commit);
         (!is_original).then_some(id)
     }
 }

@@ -8,10 +8,12 @@ use super::intake::NewRecord;
 use super::options::Options;
 use super::record::{FIRST_ID, Origin, Record};
 use super::requests::reply_envelope;
-use crate::area::common::TrackingError;
+use super::results::ResultState;
+use crate::area::common::{TrackingError, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::admission::{Plan, Route};
 use crate::peer::MovedRecord;
+use crate::result::DeviceResult;
 use crate::slots::SlotSet;
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -45,11 +47,13 @@ impl Tracking {
 
     pub(crate) fn moved_record(&self, id: Id) -> Option<MovedRecord> {
         let at = self.records.find(id)?;
-        let Record { msg_id, address, is_cancelled, .. } = *self.records.get(at.record)?;
+        let record @ &Record { msg_id, address, is_cancelled, .. } = self.records.get(at.record)?;
         Some(MovedRecord {
             address,
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.is_sharded && self.requests.summary_covers(msg_id, at.record),
+            version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
+            has_applied: self.records.copy_at(at)?.result.state().map(|state| state == ResultState::Applied),
         })
     }
 
@@ -59,7 +63,8 @@ impl Tracking {
             return None;
         }
         let identity = |record: &Record| {
-            (record.address, record.queue, record.origin, record.put_at, record.is_cancelled)
+            let release = (record.version(), record.wave(), record.result_s());
+            (record.address, record.queue, record.origin, record.put_at, record.is_cancelled, release)
         };
         let mut newest = self.records.with_msg_id(new.msg_id, FIRST_ID).rev().take(SEARCHED_MAX);
         let found = newest.find(|(id, old)| {
@@ -87,18 +92,31 @@ impl Messages {
         Options::read(message).map(|options| options.wants_summary)
     }
 
+    /// Returns a digest of a message's address, queue and replacement key, if it has a key.
+    pub(crate) fn subject(&self, to: &DeviceName, message: &DeviceMessage) -> Option<u64> {
+        Some(super::record::subject(to, &message.queue, &Options::read(message).ok()?.key?))
+    }
+
     /// Gives a message from another gateway the record that it had there.
     pub(crate) fn continue_record(&self, now: Now, plan: &mut Plan<'_>, moved: Option<&MovedRecord>) {
         let Some(moved) = moved.filter(|_| self.tracking.is_enabled()) else { return };
         let message = plan.message;
         let origin = if plan.route == Route::Forwarded { Origin::Forwarded } else { Origin::Imported };
-        let record = Record {
-            key: Options::read(message).ok().and_then(|options| options.key),
+        let options = Options::read(message).unwrap_or_default();
+        let mut record = Record {
             is_copying: false,
             is_cancelled: moved.is_cancelled,
-            ..Record::new(moved.address, message, origin, now.wall_ms)
+            ..Record::new(moved.address, message, options, origin, now.wall_ms)
         };
+        if let Some((version, wave)) = moved.version {
+            let extras = record.extras.get_or_insert_default();
+            extras.version = Some(Version(version));
+            extras.wave = wave;
+        }
+        let early_result = moved
+            .has_applied
+            .map(|yes| if yes { DeviceResult::Applied } else { DeviceResult::Failed(String::new()) });
         let reply = if moved.awaits_summary { reply_envelope(message) } else { Bytes::new() };
-        plan.record = Some(Box::new(NewRecord { record, reply, is_returning: false, is_outdated: false }));
+        plan.record = Some(Box::new(NewRecord { early_result, ..NewRecord::new(record, reply) }));
     }
 }

@@ -1,15 +1,43 @@
-//! Reads the message properties with which a sender requests tracking, replacement and a summary.
+//! Reads the message properties with which a sender controls the delivery of a message.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
+use jiff::Timestamp;
 use mq_wire::{DataDescription, Folder, FormatName, PropertyHeaders, parse_properties};
 
-use crate::area::common::{KEY_BYTES_MAX, REPLACE, SUMMARY, SenderMistake, TRACK, TrackingError};
+use crate::area::common::{
+    KEY_BYTES_MAX, NOT_BEFORE, REPLACE, RESULT, RETAIN, Rollout, SUMMARY, SenderMistake, TRACK,
+    TrackingError, WAVES, Waves,
+};
 use crate::convert::to_field_value;
 use crate::fields::Value;
 use crate::{DeviceMessage, DeviceName};
 
-const OPTIONS: [&str; 3] = [REPLACE, SUMMARY, TRACK];
+const RESULT_TIMEOUT: &str = "mqe_result_timeout";
+const WAVE_SUCCESS: &str = "mqe_wave_success";
+const WAVE_FAILURES: &str = "mqe_wave_failures";
+const WAVE_TIMEOUT: &str = "mqe_wave_timeout";
+const OPTIONS: [&str; 11] = [
+    REPLACE,
+    SUMMARY,
+    TRACK,
+    RETAIN,
+    NOT_BEFORE,
+    RESULT,
+    RESULT_TIMEOUT,
+    WAVES,
+    WAVE_SUCCESS,
+    WAVE_FAILURES,
+    WAVE_TIMEOUT,
+];
+const SUCCESS_PERCENT_DEFAULT: u32 = 90;
+const FAILURE_PERCENT_DEFAULT: u32 = 10;
+const TIMEOUT_S_DEFAULT: u32 = 3_600;
+const TIMEOUT_S_MAX: u32 = 30 * 24 * 3_600;
+const TIMEOUTS: &str = "a number of seconds from 1 to 2592000";
+/// The lowest valid time in milliseconds, in 1973. A lower number is probably in seconds.
+const TIME_MS_MIN: i64 = 100_000_000_000;
 /// The maximum number of characters of a property's name in a report.
 const REPORTED_NAME_MAX: usize = 100;
 
@@ -18,12 +46,20 @@ pub(super) struct Options {
     pub(super) key: Option<Box<str>>,
     pub(super) wants_summary: bool,
     wants_record: bool,
+    pub(super) is_retained: bool,
+    pub(super) not_before_ms: Option<u64>,
+    /// The time that a device has for its result, if one is requested.
+    pub(super) result_s: Option<u32>,
+    pub(super) rollout: Option<Rollout>,
 }
 
 impl Options {
     pub(super) fn read(message: &DeviceMessage) -> Result<Self, TrackingError> {
         // Headers stay in the payload if they are long, or hold more than properties.
         let in_payload = parse_properties(DataDescription::from_md(&message.descriptor), &message.payload);
+        if in_payload.is_empty() && !message.properties.iter().any(|(name, _)| name.contains("mqe_")) {
+            return Ok(Self::default());
+        }
         let find = |name| {
             let mut fields = message.properties.iter();
             let field = message.properties.get(name);
@@ -40,7 +76,55 @@ impl Options {
             Some(_) => Err(TrackingError::FlagType(name)),
         };
         let key = find(REPLACE).as_deref().map(read_key).transpose()?;
-        let options = Self { key, wants_summary: flag(SUMMARY)?, wants_record: flag(TRACK)? };
+        let number = |name, range: RangeInclusive<u32>, expected| {
+            let read = |value: Cow<'_, Value>| {
+                let text = scalar_text(&value).unwrap_or_default();
+                let digits = text.strip_suffix('%').filter(|_| *range.end() == 100).unwrap_or(&text);
+                digits
+                    .parse()
+                    .ok()
+                    .filter(|number| range.contains(number))
+                    .ok_or(TrackingError::InvalidValue { name, expected })
+            };
+            find(name).map(read).transpose()
+        };
+        let mut options = Self {
+            key,
+            wants_summary: flag(SUMMARY)?,
+            wants_record: flag(TRACK)?,
+            is_retained: flag(RETAIN)?,
+            not_before_ms: find(NOT_BEFORE).as_deref().map(read_time).transpose()?,
+            ..Self::default()
+        };
+        if flag(RESULT)? {
+            options.result_s =
+                Some(number(RESULT_TIMEOUT, 1..=TIMEOUT_S_MAX, TIMEOUTS)?.unwrap_or(TIMEOUT_S_DEFAULT));
+        } else if find(RESULT_TIMEOUT).is_some() {
+            return Err(TrackingError::Needs { name: RESULT_TIMEOUT, needed: "mqe_result=true" });
+        }
+        if let Some(waves) = find(WAVES) {
+            let waves: Waves = scalar_text(&waves).unwrap_or_default().parse()?;
+            let success = number(WAVE_SUCCESS, 1..=100, "a percentage from 1 to 100")?
+                .unwrap_or(SUCCESS_PERCENT_DEFAULT);
+            let failures = number(WAVE_FAILURES, 0..=100, "a percentage from 0 to 100")?
+                .unwrap_or(FAILURE_PERCENT_DEFAULT);
+            let timeout_s = number(WAVE_TIMEOUT, 1..=TIMEOUT_S_MAX, TIMEOUTS)?.unwrap_or(TIMEOUT_S_DEFAULT);
+            options.rollout =
+                Some(Rollout::new(waves, [success as u8, failures as u8], timeout_s, options.is_retained));
+        } else if let Some(name) =
+            [WAVE_SUCCESS, WAVE_FAILURES, WAVE_TIMEOUT].into_iter().find(|name| find(name).is_some())
+        {
+            return Err(TrackingError::Needs { name, needed: "the property mqe_waves" });
+        }
+        if options.is_retained && options.key.is_none() {
+            return Err(TrackingError::Needs { name: RETAIN, needed: "a key in the property mqe_replace" });
+        }
+        if options.rollout.is_some() && message.descriptor.msg_flags.is_partial() {
+            return Err(TrackingError::Needs {
+                name: WAVES,
+                needed: "a whole message, outside an MQ message group",
+            });
+        }
         if options.key.is_some() && message.descriptor.msg_flags.is_partial() {
             return Err(TrackingError::Partial);
         }
@@ -48,6 +132,13 @@ impl Options {
             return Err(TrackingError::NoReplyQueue);
         }
         Ok(options)
+    }
+
+    /// Refuses the options that only a message to a group can have.
+    pub(super) fn check_address(&self, to: DeviceName) -> Result<(), TrackingError> {
+        let name = if self.rollout.is_some() { Some(WAVES) } else { self.is_retained.then_some(RETAIN) };
+        name.filter(|_| !to.is_class())
+            .map_or(Ok(()), |name| Err(TrackingError::Needs { name, needed: "a message to a group" }))
     }
 }
 
@@ -99,13 +190,28 @@ fn resembles_option(name: &str) -> bool {
     })
 }
 
+/// Returns a string or an integer as text.
+fn scalar_text(value: &Value) -> Option<String> {
+    match value {
+        Value::Ascii(text) | Value::Unicode(text) => Some(text.clone()),
+        Value::Int(number) => Some(number.to_string()),
+        Value::Long(number) => Some(number.to_string()),
+        _ => None,
+    }
+}
+
+fn read_time(value: &Value) -> Result<u64, TrackingError> {
+    let text = scalar_text(value).unwrap_or_default();
+    let time = text.parse().map_or_else(|_| text.parse(), Timestamp::from_millisecond);
+    let time_ms = time.ok().map(Timestamp::as_millisecond).filter(|time_ms| *time_ms >= TIME_MS_MIN);
+    time_ms.map(i64::unsigned_abs).ok_or(TrackingError::InvalidValue {
+        name: NOT_BEFORE,
+        expected: "a time with its offset, such as 2027-01-04T02:00:00+01:00, or Unix milliseconds",
+    })
+}
+
 fn read_key(value: &Value) -> Result<Box<str>, TrackingError> {
-    let key = match value {
-        Value::Ascii(text) | Value::Unicode(text) if !text.is_empty() => text.clone(),
-        Value::Int(number) => number.to_string(),
-        Value::Long(number) => number.to_string(),
-        _ => return Err(TrackingError::KeyType),
-    };
+    let key = scalar_text(value).filter(|key| !key.is_empty()).ok_or(TrackingError::KeyType)?;
     if key.len() > KEY_BYTES_MAX { Err(TrackingError::KeyTooLong(key.len())) } else { Ok(key.into()) }
 }
 

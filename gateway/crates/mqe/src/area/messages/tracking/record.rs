@@ -7,11 +7,18 @@ use bytes::{Buf, BufMut};
 use mq_wire::{Chars, MsgId, QName, UserId};
 use store::Id;
 
-use crate::area::common::{DeviceNumber, keys};
+use super::extras::{Extras, Kept};
+use super::options::Options;
+use super::results::StoredResult;
+use crate::area::common::{DeviceNumber, Version, keys};
 use crate::area::messages::counters::Counter;
 use crate::area::messages::order::UNKNOWN_PRIORITY;
+use crate::peer::put_length_prefixed;
 use crate::slots::SlotSet;
 use crate::{DeviceMessage, DeviceName};
+
+/// The stored state of a copy that has a result. Its real state and that result follow.
+const HAS_RESULT: u8 = 15;
 
 pub(super) const FIRST_ID: Id = Id::from_u64(0);
 pub(crate) const LAST_ID: Id = Id::from_u64(u64::MAX);
@@ -119,7 +126,7 @@ pub(super) struct Record {
     pub(super) user: UserId,
     pub(super) key: Option<Box<str>>,
     pub(super) origin: Origin,
-    /// The digits of the descriptor's put date and time, or 0 if it has none.
+    /// The digits of the descriptor's put date and time, or of a later scheduled time, or 0 if it has none.
     pub(super) put_at: u64,
     pub(super) arrived_ms: u64,
     pub(super) finished_ms: Option<u64>,
@@ -130,6 +137,7 @@ pub(super) struct Record {
     pub(super) priority: u8,
     /// The slots whose devices get a copy, if not all do. Only the record's own key stores it.
     pub(super) scope: Option<Box<SlotSet>>,
+    pub(super) extras: Option<Box<Extras>>,
     pub(super) totals: Totals,
 }
 
@@ -146,15 +154,23 @@ pub(super) struct Totals {
 }
 
 impl Record {
-    pub(super) fn new(address: DeviceName, message: &DeviceMessage, origin: Origin, arrived_ms: u64) -> Self {
+    pub(super) fn new(
+        address: DeviceName,
+        message: &DeviceMessage,
+        options: Options,
+        origin: Origin,
+        arrived_ms: u64,
+    ) -> Self {
+        let Options { key, result_s, not_before_ms, .. } = options;
+        let has_extras = result_s.is_some() || not_before_ms.is_some();
         Self {
             msg_id: message.descriptor.msg_id,
             address,
             queue: message.queue,
             user: message.descriptor.user_identifier,
-            key: None,
+            key,
             origin,
-            put_at: put_at(message).unwrap_or(0),
+            put_at: put_at(message).max(not_before_ms.and_then(time_digits)).unwrap_or(0),
             arrived_ms,
             finished_ms: None,
             is_partial: message.descriptor.msg_flags.is_partial(),
@@ -162,6 +178,7 @@ impl Record {
             is_cancelled: false,
             priority: message.priority(),
             scope: None,
+            extras: has_extras.then(|| Box::new(Extras { result_s, not_before_ms, ..Extras::default() })),
             totals: Totals::default(),
         }
     }
@@ -174,7 +191,47 @@ impl Record {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.is_copying || self.totals.counts[CopyState::Waiting] + self.totals.counts[CopyState::InDoubt] > 0
+        self.is_copying
+            || self.totals.counts[CopyState::Waiting] + self.totals.counts[CopyState::InDoubt] > 0
+            || self.extras.as_ref().is_some_and(|extras| extras.is_held() || extras.results.awaited > 0)
+    }
+
+    pub(super) fn kept(&self) -> Option<&Kept> {
+        self.extras.as_ref()?.kept.as_ref()
+    }
+
+    pub(super) fn version(&self) -> Option<Version> {
+        self.extras.as_ref()?.version
+    }
+
+    pub(super) fn wave(&self) -> Option<u8> {
+        self.extras.as_ref()?.wave
+    }
+
+    pub(super) fn result_s(&self) -> Option<u32> {
+        self.extras.as_ref()?.result_s
+    }
+
+    /// Returns whether this may be one of several records of the same put.
+    pub(super) fn is_released_in_steps(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.version.is_some() || extras.not_before_ms.is_some())
+    }
+
+    /// Returns whether both records have the same address, queue and replacement key.
+    pub(super) fn has_subject_of(&self, other: &Self) -> bool {
+        self.key.is_some()
+            && self.key == other.key
+            && self.address == other.address
+            && self.queue == other.queue
+    }
+
+    pub(super) fn subject(&self) -> Option<u64> {
+        Some(subject(&self.address, &self.queue, self.key.as_ref()?))
+    }
+
+    /// Returns whether the put times show that this message is newer.
+    pub(super) fn was_put_after(&self, other: &Self) -> bool {
+        other.put_at > 0 && self.put_at > other.put_at
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
@@ -182,11 +239,17 @@ impl Record {
         [self.put_at, self.arrived_ms, self.finished_ms.unwrap_or(0)]
             .iter()
             .for_each(|time| out.put_u64(*time));
-        out.put_u8(pack(self.origin as u8, [self.is_partial, self.is_copying, self.is_cancelled]));
+        out.put_u8(pack(
+            self.origin as u8,
+            [self.is_partial, self.is_copying, self.is_cancelled, self.extras.is_some()],
+        ));
         let key = self.key.as_deref().unwrap_or_default().as_bytes();
         for text in [self.address.trimmed(), self.queue.trimmed(), self.user.trimmed(), key] {
             out.put_u8(text.len() as u8);
             out.put_slice(text);
+        }
+        if let Some(extras) = &self.extras {
+            put_packed(extras, &mut out);
         }
         out
     }
@@ -194,7 +257,7 @@ impl Record {
     pub(super) fn read(bytes: &mut &[u8]) -> Option<Self> {
         let msg_id = read_msg_id(bytes)?;
         let [put_at, arrived_ms, finished_ms] = [(); 3].map(|()| bytes.try_get_u64().ok());
-        let (origin, [is_partial, is_copying, is_cancelled]) = unpack(bytes.try_get_u8().ok()?);
+        let (origin, [is_partial, is_copying, is_cancelled, has_extras]) = unpack(bytes.try_get_u8().ok()?);
         let [address, queue, user, key] = [(); 4].map(|()| {
             let length = usize::from(bytes.try_get_u8().ok()?);
             bytes.split_off(..length)
@@ -214,6 +277,7 @@ impl Record {
             is_cancelled,
             priority: UNKNOWN_PRIORITY,
             scope: None,
+            extras: if has_extras { Some(read_packed(bytes)?) } else { None },
             totals: Totals::default(),
         })
     }
@@ -271,6 +335,7 @@ pub(super) struct DeviceCopy {
     pub(super) has_returned: bool,
     /// Whether this is such a later copy, which is ranked as a new message.
     pub(super) is_return: bool,
+    pub(super) result: StoredResult,
 }
 
 /// Consecutive copies of one record, which are stored under one key.
@@ -292,10 +357,15 @@ impl Chunk {
         for copy in &self.copies {
             out.put_u32(copy.number.0);
             out.put_u32(copy.length);
+            let has_result = copy.result != StoredResult::NONE;
             out.put_u8(pack(
-                copy.state as u8,
+                if has_result { HAS_RESULT } else { copy.state as u8 },
                 [copy.is_replaceable, copy.is_uncollected, copy.has_returned, copy.is_return],
             ));
+            if has_result {
+                out.put_u8(copy.state as u8);
+                out.put_u32(copy.result.0);
+            }
         }
         out
     }
@@ -306,8 +376,13 @@ impl Chunk {
         while !bytes.is_empty() {
             let number = DeviceNumber(bytes.try_get_u32().ok()?);
             let length = bytes.try_get_u32().ok()?;
-            let (state, [is_replaceable, is_uncollected, has_returned, is_return]) =
+            let (mut state, [is_replaceable, is_uncollected, has_returned, is_return]) =
                 unpack(bytes.try_get_u8().ok()?);
+            let mut result = StoredResult::NONE;
+            if state == usize::from(HAS_RESULT) {
+                state = bytes.try_get_u8().ok()?.into();
+                result = StoredResult(bytes.try_get_u32().ok()?);
+            }
             let (state, _) = *CopyState::ALL.get(state)?;
             copies.push(DeviceCopy {
                 number,
@@ -317,6 +392,7 @@ impl Chunk {
                 is_uncollected,
                 has_returned,
                 is_return,
+                result,
             });
         }
         Some(Self { first_id, copies })
@@ -329,6 +405,26 @@ pub(super) fn read_id(bytes: &mut &[u8]) -> Option<Id> {
 
 pub(super) fn read_msg_id(bytes: &mut &[u8]) -> Option<MsgId> {
     bytes.split_off(..size_of::<MsgId>())?.try_into().ok().map(MsgId)
+}
+
+pub(super) fn put_packed(value: &impl serde::Serialize, out: &mut Vec<u8>) {
+    // MessagePack can represent all of this module's types.
+    put_length_prefixed(&rmp_serde::to_vec_named(value).unwrap_or_default(), out);
+}
+
+pub(super) fn read_packed<T: serde::de::DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
+    let length = bytes.try_get_u32().ok()? as usize;
+    rmp_serde::from_slice(bytes.split_off(..length)?).ok()
+}
+
+pub(super) fn subject(address: &DeviceName, queue: &QName, key: &str) -> u64 {
+    crate::digest(&[address.trimmed(), queue.trimmed(), key.as_bytes()].join(&b' '))
+}
+
+/// Returns a time in the digits of a descriptor, which end with hundredths of a second.
+fn time_digits(wall_ms: u64) -> Option<u64> {
+    let time = jiff::Timestamp::from_millisecond(wall_ms.try_into().ok()?).ok()?;
+    Some(time.strftime("%Y%m%d%H%M%S").to_string().parse::<u64>().ok()? * 100 + wall_ms % 1_000 / 10)
 }
 
 fn put_at(message: &DeviceMessage) -> Option<u64> {

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use mq_wire::MsgId;
 use store::{Commit, Id};
 
+use super::extras::Extras;
 use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record, read_id};
 use super::replace::Slot;
 use crate::area::common::{DeviceNumber, keys};
@@ -30,6 +31,12 @@ pub(super) struct Records {
     pub(super) uncollected: BTreeSet<(DeviceNumber, CopyRef)>,
     /// The dead-lettered and moved copies, by MsgId and device number.
     may_return: BTreeSet<(MsgId, DeviceNumber, CopyRef)>,
+    /// The copies whose message requests a result, by device number.
+    pub(super) reporting: BTreeSet<(DeviceNumber, CopyRef)>,
+    /// The copies whose result is awaited, by their deadline in Unix seconds.
+    pub(super) deadlines: BTreeSet<(u32, CopyRef)>,
+    /// Whether the store has the key that older programs refuse.
+    pub(super) has_extras_key: bool,
     /// Deleted records that still have stored copies. The record is `None` after a restart.
     deleted: BTreeMap<Id, Option<Box<Record>>>,
     changed_records: BTreeSet<Id>,
@@ -133,6 +140,12 @@ impl Records {
         Some((chunk.id(offset)?, *chunk.copies.get(offset)?))
     }
 
+    /// Returns a copy, whether or not it was written.
+    pub(super) fn copy_at(&self, at: CopyRef) -> Option<DeviceCopy> {
+        let (first, chunk) = self.chunks.range(CopyRef { position: 0, ..at }..=at).next_back()?;
+        chunk.copies.get((at.position - first.position) as usize).copied()
+    }
+
     /// Iterates over copies of one record, each with the id of its message if it has one.
     pub(super) fn copies(
         &self,
@@ -163,10 +176,18 @@ impl Records {
     pub(super) fn insert(&mut self, id: Id, record: Record) {
         self.by_msg_id.insert((record.msg_id, id));
         set_member(&mut self.open, (record.msg_id, id), record.finished_ms.is_none());
-        set_member(&mut self.to_groups, id, record.address.is_class());
+        set_member(&mut self.to_groups, id, record.address.is_class() || record.kept().is_some());
         set_member(&mut self.copying, id, record.is_copying);
         self.all.insert(id, Box::new(record));
         self.changed_records.insert(id);
+    }
+
+    pub(super) fn change_extras(&mut self, id: Id, change: impl FnOnce(&mut Extras)) {
+        if let Some(record) = self.all.get_mut(&id) {
+            change(record.extras.get_or_insert_default());
+            set_member(&mut self.to_groups, id, record.address.is_class() || record.kept().is_some());
+            self.changed_records.insert(id);
+        }
     }
 
     pub(super) fn mark_cancelled(&mut self, id: Id) {
@@ -258,6 +279,9 @@ impl Records {
             let Some(record) = self.all.get_mut(&id) else { continue };
             record.finished_ms = (!record.is_open()).then(|| record.finished_ms.unwrap_or(now_ms));
             set_member(&mut self.open, (record.msg_id, id), record.is_open());
+            if record.extras.is_some() && !std::mem::replace(&mut self.has_extras_key, true) {
+                commit.set(keys::HAS_EXTRAS, Vec::new());
+            }
             let mut value = record.to_bytes();
             value.extend(record.is_copying.then_some(record.priority));
             value.extend(record.scope.iter().flat_map(|scope| scope.as_bytes()));
@@ -288,6 +312,7 @@ impl Records {
         if let Some(record) = deleted.get() {
             for (offset, copy) in chunk.copies.iter().enumerate() {
                 self.replaceable.remove(&(Slot::new(copy.number, record), first.offset(offset)));
+                self.reporting.remove(&(copy.number, first.offset(offset)));
                 self.may_return.remove(&(record.msg_id, copy.number, first.offset(offset)));
             }
         }
@@ -309,6 +334,14 @@ impl Records {
             return;
         }
         totals.counts[copy.state] = totals.counts[copy.state].saturating_add_signed(i64::from(change));
+        if let Some(extras) = record.extras.as_mut().filter(|extras| extras.result_s.is_some()) {
+            extras.results.count(copy.result, change.into());
+            set_member(&mut self.reporting, (copy.number, at), is_added);
+            copy.result
+                .deadline_s()
+                .into_iter()
+                .for_each(|due| set_member(&mut self.deadlines, (due, at), is_added));
+        }
         if copy.is_uncollected {
             totals.uncollected = totals.uncollected.saturating_add_signed(change);
             set_member(&mut self.uncollected, (copy.number, at), is_added);

@@ -132,7 +132,7 @@ impl Messages {
     }
 
     /// Returns a device's other versions of a message. During a move it returns none, because none can be withdrawn.
-    fn versions(
+    pub(super) fn versions(
         &self,
         to: &Recipient,
         record: &Record,

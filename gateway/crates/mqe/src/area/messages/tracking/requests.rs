@@ -10,7 +10,7 @@ use store::{Commit, Id};
 
 use super::Tracking;
 use super::record::{CopyRef, CopyState, FIRST_ID, read_id, read_msg_id};
-use crate::area::common::keys;
+use crate::area::common::{Ending, keys};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
@@ -108,9 +108,13 @@ impl Requests {
 
     /// Returns whether a pending summary covers a record.
     pub(super) fn summary_covers(&self, msg_id: MsgId, record: Id) -> bool {
-        self.all
-            .get(&RequestKey { msg_id, cancelled_by: None })
-            .is_some_and(|request| request.bound <= record)
+        self.summary_reply(msg_id, record).is_some()
+    }
+
+    /// Returns the envelope for the pending summary that covers a record.
+    pub(super) fn summary_reply(&self, msg_id: MsgId, record: Id) -> Option<&Bytes> {
+        let request = self.all.get(&RequestKey { msg_id, cancelled_by: None })?;
+        (request.bound <= record).then_some(&request.reply)
     }
 
     pub(super) fn on_record_changed(&mut self, msg_id: MsgId) {
@@ -165,10 +169,14 @@ impl Tracking {
 
 impl Messages {
     pub(crate) fn next_summary(&mut self) -> Option<DueSummary> {
-        let Tracking { requests, records, .. } = &mut self.tracking;
+        let Tracking { requests, records, versions, .. } = &mut self.tracking;
         let key = requests.unchecked.pop_first().filter(|key| !requests.cursors.contains_key(key))?;
         let is_cancellation = key.cancelled_by.is_some();
         if records.open_with_msg_id(key.msg_id).any(|record| record.is_copying || !is_cancellation) {
+            return None;
+        }
+        // A retry may yet change the results.
+        if !is_cancellation && versions.running_with(key.msg_id).next().is_some() {
             return None;
         }
         let Request { bound, reply } = requests.all.get(&key)?;
@@ -201,6 +209,10 @@ impl Messages {
             self.tracking.records.with_msg_id(msg_id, FIRST_ID).next_back().map_or(FIRST_ID, |(id, _)| id);
         let key = RequestKey { msg_id, cancelled_by: Some(request_id) };
         self.tracking.requests.add(key, Request { bound: last_record, reply }, tx);
+        // A hub that has lost its store cannot end its rollouts.
+        for version in Vec::from_iter(self.tracking.versions.running_with(msg_id)) {
+            self.tracking.versions.update(version, msg_id, now.wall_ms, |head| head.is_running = false);
+        }
         self.cancellation_step(now, registry, key, tx);
     }
 
@@ -235,22 +247,25 @@ impl Messages {
         step.truncate(STEP_MAX);
         for at in step {
             if at.position == 0 {
-                self.cancel_record(now, registry, at.record);
+                self.cancel_record(now, registry, at.record, tx);
             }
             let Some((id, copy)) = self.tracking.records.copy(at) else { continue };
             match registry.get(copy.number) {
                 Some(to) => _ = self.withdraw_copy(to, at, Outcome::Cancelled, tx),
                 // Only a salvaged store lacks the device of a pending copy.
                 None if copy.state.is_pending() => {
-                    self.tracking.on_finished(copy.number, id, CopyState::Discarded, false);
+                    self.tracking.on_finished(copy.number, id, CopyState::Discarded, false, now.wall_ms);
                 }
                 None => {}
             }
         }
     }
 
-    fn cancel_record(&mut self, now: Now, registry: &Registry, id: Id) {
+    fn cancel_record(&mut self, now: Now, registry: &Registry, id: Id, tx: &mut Transaction) {
         self.tracking.records.mark_cancelled(id);
+        if self.tracking.is_kept(id) {
+            self.withdraw_kept(id, Ending::Cancelled, tx);
+        }
         let Some(record) = self.tracking.records.get(id).filter(|record| record.is_copying) else { return };
         let originals = registry.find(&record.address).map(|group| &self.mailboxes[group.number]);
         if self.reports.contains(id) {

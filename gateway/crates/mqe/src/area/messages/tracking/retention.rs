@@ -67,11 +67,12 @@ impl Tracking {
         let Some(rules) = &self.rules else { return false };
         let cutoff_ms = now_ms.saturating_sub(rules.retention.as_millis() as u64);
         let bytes_max = rules.retained_bytes_max;
+        let has_pruned = self.versions.prune(now_ms, now_ms - cutoff_ms, commit);
         let postponed = self.retention.postponed.len();
         for finished in Vec::from_iter(self.retention.postponed.drain(..postponed.min(STEP_MAX))) {
             self.delete_unless_needed(finished, commit);
         }
-        let has_progress = self.retention.postponed.len() < postponed;
+        let has_progress = has_pruned || self.retention.postponed.len() < postponed;
         self.review_guards(bytes_max / 2, commit);
         for _ in 0..STEP_MAX {
             if self.records.delete_next_chunk(commit) {
@@ -123,10 +124,18 @@ impl Tracking {
         };
         // The record may have to stop the remaining copies of an older message.
         let follows_copying = self.records.copying.first().is_some_and(|older| *older < id);
-        let is_needed =
-            follows_copying || record.totals.uncollected > 0 || self.requests.has_any(record.msg_id);
+        // A kept message changes its record when it ends, which queues the record again.
+        let is_kept = record.kept().is_some();
+        let is_running = self.versions.running_with(record.msg_id).next().is_some();
+        let is_needed = is_running
+            || follows_copying
+            || record.totals.uncollected > 0
+            || self.requests.has_any(record.msg_id);
         // A postponed record stops counting, or others would be deleted in its place.
         self.retention.bytes -= self.records.take_retained_bytes(id);
+        if is_kept {
+            return;
+        }
         if is_needed {
             self.retention.postponed.push_back((at_ms, id));
         } else {

@@ -1,12 +1,15 @@
 //! Read-only views of the delivery records.
 
+use std::collections::BTreeMap;
+
 use mq_wire::{MsgId, QName, UserId};
 use store::Id;
 
 use super::Tracking;
-use super::record::{CopyCounts, CopyRef, CopyState, LAST_ID, Origin, Record};
+use super::record::{CopyCounts, CopyRef, CopyState, FIRST_ID, LAST_ID, Origin, Record};
+use super::results::ResultState;
 use crate::DeviceName;
-use crate::area::common::TrackingError;
+use crate::area::common::{Rollout, TrackingError, Version, WaveCounts};
 use crate::area::messages::Messages;
 use crate::area::messages::order::UNKNOWN_PRIORITY;
 use crate::area::messages::queue::RankOf;
@@ -39,6 +42,33 @@ pub struct DeliveryView {
     pub is_cancelling: bool,
     /// The copies by state. Those in flight count as waiting: `Area::copies` tells them apart.
     pub counts: CopyCounts,
+    /// The time for which it was scheduled.
+    pub not_before_ms: Option<u64>,
+    /// Whether it waits for its time or its first wave.
+    pub is_scheduled: bool,
+    /// Whether it is its group's current message.
+    pub is_current: bool,
+    /// The results, if it requests them.
+    pub results: Option<ResultCounts>,
+    /// Its rollout, if this store holds that.
+    pub rollout: Option<Rollout>,
+    /// The copies of each wave.
+    pub waves: Vec<WaveCounts>,
+}
+
+/// The number of copies with each result.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ResultCounts {
+    /// See [`ResultState::Awaited`].
+    pub awaited: u64,
+    /// See [`ResultState::Applied`].
+    pub applied: u64,
+    /// See [`ResultState::Missing`].
+    pub missing: u64,
+    /// The failures, by their text.
+    pub failed: BTreeMap<Box<str>, u64>,
 }
 
 /// One device's copy of a message.
@@ -54,6 +84,8 @@ pub struct CopyView {
     pub state: CopyState,
     /// Whether it came with its device from another gateway or member.
     pub is_imported: bool,
+    /// Its result, once it has been delivered with a request for one.
+    pub result: Option<ResultState>,
 }
 
 /// The figures for `status` and the metrics.
@@ -110,25 +142,31 @@ impl Tracking {
     }
 
     pub(crate) fn delivery_from(&self, msg_id: MsgId, first: CopyRef) -> Result<DeliveryView, TrackingError> {
-        let mut records = self.records.with_msg_id(msg_id, first.record).map(|(_, record)| record);
-        let mut view = self.record_view(records.next().ok_or_else(|| self.missing_record(msg_id))?);
-        for record in records {
-            if view.addresses.len() < ADDRESSES_MAX
-                && !view.addresses.contains(&(record.queue, record.address))
-            {
-                view.addresses.push((record.queue, record.address));
-            }
-            view.finished_ms = view.finished_ms.zip(record.finished_ms).map(|(one, other)| one.max(other));
-            view.is_copying |= record.is_copying;
-            view.is_cancelled &= record.is_cancelled;
-            CopyState::ALL.iter().for_each(|(state, _)| view.counts[*state] += record.totals.counts[*state]);
-        }
-        Ok(view)
+        self.view(self.records.with_msg_id(msg_id, first.record)).ok_or_else(|| self.missing_record(msg_id))
+    }
+
+    pub(crate) fn delivery_of_version(&self, msg_id: MsgId, version: Version) -> Option<DeliveryView> {
+        self.view(
+            self.records
+                .with_msg_id(msg_id, FIRST_ID)
+                .filter(|(_, record)| record.version() == Some(version)),
+        )
     }
 
     pub(crate) fn group_deliveries(&self, before: Option<Id>) -> impl Iterator<Item = (Id, DeliveryView)> {
         let ids = self.records.to_groups.range(..before.unwrap_or(LAST_ID)).rev();
-        ids.filter_map(|id| Some((*id, self.record_view(self.records.get(*id)?))))
+        ids.filter_map(|id| {
+            let record = self.records.get(*id)?;
+            if !record.is_released_in_steps() {
+                return Some((*id, self.view([(*id, record)].into_iter())?));
+            }
+            // The first record stands for all releases.
+            let is_step =
+                |(_, other): &(Id, &Record)| other.is_released_in_steps() && other.address == record.address;
+            let mut steps = self.records.with_msg_id(record.msg_id, FIRST_ID).filter(is_step).peekable();
+            steps.peek().filter(|(first, _)| first == id)?;
+            Some((*id, self.view(steps)?))
+        })
     }
 
     pub(crate) fn stats(&self) -> TrackingStats {
@@ -147,18 +185,75 @@ impl Tracking {
         if self.is_suspended { TrackingError::StoreNotUpgraded } else { TrackingError::NoRecord(msg_id) }
     }
 
-    fn record_view(&self, record: &Record) -> DeliveryView {
-        DeliveryView {
-            msg_id: record.msg_id,
-            addresses: vec![(record.queue, record.address)],
-            user: record.user,
-            key: record.key.clone(),
-            arrived_ms: record.arrived_ms,
-            finished_ms: record.finished_ms,
-            is_copying: record.is_copying,
-            is_cancelled: record.is_cancelled,
-            is_cancelling: self.requests.is_cancelling(record.msg_id),
-            counts: record.totals.counts,
+    fn view<'a>(&self, records: impl Iterator<Item = (Id, &'a Record)>) -> Option<DeliveryView> {
+        let mut records = records.map(|(_, record)| record).peekable();
+        let first = records.peek()?;
+        let mut view = DeliveryView {
+            msg_id: first.msg_id,
+            addresses: Vec::new(),
+            user: first.user,
+            key: first.key.clone(),
+            arrived_ms: first.arrived_ms,
+            finished_ms: first.finished_ms,
+            is_copying: false,
+            is_cancelled: true,
+            is_cancelling: self.requests.is_cancelling(first.msg_id),
+            counts: CopyCounts::default(),
+            not_before_ms: None,
+            is_scheduled: false,
+            is_current: false,
+            results: None,
+            rollout: None,
+            waves: Vec::new(),
+        };
+        records.for_each(|record| view.add(record));
+        Some(view)
+    }
+}
+
+impl DeliveryView {
+    fn add(&mut self, record: &Record) {
+        let counts = record.totals.counts;
+        if self.addresses.len() < ADDRESSES_MAX && !self.addresses.contains(&(record.queue, record.address)) {
+            self.addresses.push((record.queue, record.address));
+        }
+        self.finished_ms = self.finished_ms.zip(record.finished_ms).map(|(one, other)| one.max(other));
+        self.is_copying |= record.is_copying;
+        self.is_cancelled &= record.is_cancelled;
+        CopyState::ALL.iter().for_each(|(state, _)| self.counts[*state] += counts[*state]);
+        let Some(extras) = &record.extras else { return };
+        let results = &extras.results;
+        let has_begun = extras.rollout.as_ref().is_some_and(|it| it.released() > 0 || it.ending().is_some());
+        self.not_before_ms = self.not_before_ms.or(extras.not_before_ms);
+        self.is_scheduled |= extras.is_held() && extras.not_before_ms.is_some() && !has_begun;
+        self.is_current |= record.kept().is_some_and(|kept| kept.is_current);
+        self.rollout = extras.rollout.clone().or(self.rollout.take());
+        if extras.result_s.is_some() {
+            let sum = self.results.get_or_insert_default();
+            sum.awaited += results.awaited;
+            sum.applied += results.applied;
+            sum.missing += results.missing;
+            for (text, count) in extras.failures.iter().zip(&results.failed).filter(|(_, count)| **count > 0)
+            {
+                *sum.failed.entry(text.clone()).or_default() += count;
+            }
+        }
+        if let Some(wave) = extras.wave.map(usize::from) {
+            self.waves.resize(self.waves.len().max(wave + 1), WaveCounts::default());
+            let is_counted =
+                |state| !matches!(state, CopyState::Replaced | CopyState::Cancelled | CopyState::Moved);
+            let sum = &mut self.waves[wave];
+            sum.copies += CopyState::ALL
+                .iter()
+                .filter(|(state, _)| is_counted(*state))
+                .map(|(state, _)| counts[*state])
+                .sum::<u64>();
+            sum.succeeded +=
+                if extras.result_s.is_some() { results.applied } else { counts[CopyState::Delivered] };
+            sum.failed +=
+                results.failed.iter().sum::<u64>() + results.missing + counts[CopyState::DeadLettered];
+            sum.unanswered += results.awaited;
+            sum.waiting += counts[CopyState::Waiting] + counts[CopyState::InDoubt];
         }
     }
 }
@@ -178,13 +273,22 @@ impl Messages {
                 number: copy.number.0,
                 state: if is_in_flight { CopyState::InDoubt } else { copy.state },
                 is_imported,
+                result: copy.result.state(),
             }
         })
     }
 
     pub(crate) fn is_redundant(&self, id: Id) -> bool {
         let records = &self.tracking.records;
-        let is_copy = records.find(id).is_some_and(|at| records.copying.contains(&at.record));
+        // A wave is not for its whole group, so only its copies are taken over.
+        let is_wave =
+            |id| records.get(id).is_some_and(|record| record.wave().is_some() && record.kept().is_none());
+        let is_copy =
+            records.find(id).is_some_and(|at| records.copying.contains(&at.record) && !is_wave(at.record));
+        let has_ended = self.tracking.rollout(id).is_some_and(|rollout| rollout.ending().is_some());
+        if has_ended || (is_wave(id) && records.find(id).is_none()) {
+            return true;
+        }
         let record = records.get(records.find(id).map_or(id, |at| at.record));
         // A refused copy is made and refused again, but a cancelled message's dead letter must stay.
         let record = record.filter(|record| record.is_copying || !self.reports.contains(id));

@@ -1,10 +1,11 @@
-//! The encoding of a device's id, hosted session and groups for a move.
+//! The encoding of a device's id, hosted session, groups and state in the delivery records for a move.
 
 use bytes::{BufMut, Bytes};
 use store::{Commit, Id};
 
 use super::session::{PacketIdClaim, Session, WHAT};
 use crate::area::common::{DeviceNumber, keys};
+use crate::area::messages::ImportedDeliveries;
 use crate::area::sessions::{Exchange, Sessions};
 use crate::peer::{put_length_prefixed, put_list, read_list};
 use crate::wire::Cursor;
@@ -16,6 +17,7 @@ pub(crate) struct ImportedSession {
     pub(crate) id: Option<DeviceId>,
     pub(crate) session: Option<Session>,
     pub(crate) groups: Vec<DeviceName>,
+    pub(crate) deliveries: ImportedDeliveries,
 }
 
 impl Exchange<'_> {
@@ -24,7 +26,8 @@ impl Exchange<'_> {
         let id = self.registry.stored_id(number);
         let session = self.sessions.session(number);
         let mut out = Vec::new();
-        if id.is_none() && session.is_none() && groups.is_empty() {
+        let deliveries = self.messages.export_deliveries(number);
+        if id.is_none() && session.is_none() && groups.is_empty() && deliveries.is_empty() {
             return out;
         }
         put_list(id, &mut out, |id, out| put_length_prefixed(id.as_str().as_bytes(), out));
@@ -38,8 +41,11 @@ impl Exchange<'_> {
             put_list(session.correlations.values(), out, |data, out| put_length_prefixed(data, out));
         });
         // An empty list is omitted, because an older gateway refuses a device with further bytes.
-        if !groups.is_empty() {
+        if !groups.is_empty() || !deliveries.is_empty() {
             put_list(groups, &mut out, |group, out| put_length_prefixed(group.trimmed(), out));
+        }
+        if !deliveries.is_empty() {
+            put_length_prefixed(&deliveries, &mut out);
         }
         out
     }
@@ -79,8 +85,12 @@ impl Exchange<'_> {
             group.filter(DeviceName::is_class).ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))
         };
         let groups = if cursor.remaining() > 0 { read_list(cursor, group)? } else { Vec::new() };
+        let deliveries =
+            if cursor.remaining() > 0 { cursor.length_prefixed(WHAT, bytes.len())? } else { &[] };
+        let deliveries = ImportedDeliveries::decode(deliveries)
+            .ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))?;
         cursor.finish(WHAT)?;
-        Ok(ImportedSession { id: id.pop(), session: session.pop(), groups })
+        Ok(ImportedSession { id: id.pop(), session: session.pop(), groups, deliveries })
     }
 }
 

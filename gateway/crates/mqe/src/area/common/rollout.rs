@@ -1,0 +1,476 @@
+//! The plan of a rollout, and the rules by which it proceeds, pauses and ends (rollouts.md).
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::{TrackingError, WAVES, WAVES_MAX};
+use super::release::{Audience, Release, Version};
+use crate::DeviceName;
+
+/// One step of a rollout.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Wave {
+    /// The recipients that are in this group.
+    Group(DeviceName),
+    /// This share of all recipients, including those of the earlier waves.
+    Percent(u8),
+}
+
+/// The waves of a rollout. The last reaches every recipient.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Waves(Vec<Wave>);
+
+/// The copies of one wave, without those that were withdrawn or have moved.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[non_exhaustive]
+pub struct WaveCounts {
+    /// All of them.
+    pub copies: u64,
+    /// Those that were applied or, if no result is requested, delivered.
+    pub succeeded: u64,
+    /// Those that have failed, became dead letters, or had no result in time.
+    pub failed: u64,
+    /// Those whose result is awaited.
+    pub unanswered: u64,
+    /// Those that have yet to be delivered.
+    pub waiting: u64,
+}
+
+/// The state of a rollout.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rollout {
+    pub(crate) waves: Waves,
+    /// The share of a wave that must succeed.
+    pub(crate) success_percent: u8,
+    /// The share of a wave that may fail.
+    pub(crate) failure_percent: u8,
+    pub(crate) timeout_s: u32,
+    pub(crate) is_retained: bool,
+    #[serde(default)]
+    progress: Progress,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Progress {
+    /// The numbers of waves that were released, that have passed, and whose failures were accepted by resuming.
+    released: u8,
+    passed: u8,
+    accepted: u8,
+    wave_began_ms: u64,
+    pause: Option<Pause>,
+    owes_report: bool,
+    owes_retry: bool,
+    ending: Option<Ending>,
+    /// Whether the ending has been released to the stores.
+    has_ended: bool,
+}
+
+/// Why a rollout is paused. Waves are counted from 1.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Pause {
+    #[error("an operator or application paused it")]
+    Requested,
+    #[error("{failed} of the {copies} devices in wave {wave} failed")]
+    Failures { wave: u8, failed: u64, copies: u64 },
+    #[error("only {succeeded} of the {copies} devices in wave {wave} succeeded in time")]
+    TooFewSucceeded { wave: u8, succeeded: u64, copies: u64 },
+    #[error("wave {wave} has no devices")]
+    NoDevices { wave: u8 },
+}
+
+/// How a rollout has ended.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Ending {
+    /// Every wave has passed.
+    Completed,
+    /// The message was cancelled.
+    Cancelled,
+    /// A newer message has its key.
+    Replaced,
+    /// The message has expired.
+    Expired,
+}
+
+/// A request about a rollout.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum RolloutRequest {
+    /// Releases no further wave.
+    Pause,
+    /// Ends a pause. If the rollout has paused itself, its waves so far count as passed.
+    Resume,
+    /// Sends the message again to the devices that have failed.
+    Retry,
+}
+
+/// The next action for a rollout.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq)]
+#[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "nearly every step is a release")]
+pub enum RolloutStep {
+    /// Tell the sender of the pause.
+    Report,
+    /// Release the message.
+    Release(Release),
+}
+
+impl FromStr for Waves {
+    type Err = TrackingError;
+
+    fn from_str(text: &str) -> Result<Self, TrackingError> {
+        let invalid = TrackingError::InvalidValue {
+            name: WAVES,
+            expected: "up to 20 groups and rising percentages that end with 100%, such as \"pilot,10%,100%\"",
+        };
+        let mut waves = Vec::new();
+        let mut reached = 0;
+        for part in text.split(',').map(str::trim) {
+            let wave = match part.strip_suffix('%') {
+                Some(digits) => digits
+                    .parse()
+                    .ok()
+                    .filter(|percent| (reached + 1..=100).contains(percent))
+                    .map(Wave::Percent),
+                None => DeviceName::of_class(part.strip_prefix('/').unwrap_or(part)).ok().map(Wave::Group),
+            };
+            // A bare number is a percentage without its sign, rather than a group.
+            let is_valid = |wave: &Wave| part.parse::<f64>().is_err() && !waves.contains(wave);
+            let wave = wave.filter(is_valid).ok_or(invalid.clone())?;
+            if let Wave::Percent(percent) = wave {
+                reached = percent;
+            }
+            waves.push(wave);
+            if waves.len() > WAVES_MAX {
+                return Err(invalid);
+            }
+        }
+        if waves.last() == Some(&Wave::Percent(100)) { Ok(Self(waves)) } else { Err(invalid) }
+    }
+}
+
+impl fmt::Display for Wave {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Group(group) => f.write_str(group.group_name()),
+            Self::Percent(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+impl WaveCounts {
+    /// Returns the counts in the order of the fields.
+    pub fn from_array([copies, succeeded, failed, unanswered, waiting]: [u64; 5]) -> Self {
+        Self { copies, succeeded, failed, unanswered, waiting }
+    }
+}
+
+impl Ending {
+    /// Returns the name in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Completed => "completed",
+            Self::Cancelled => "cancelled",
+            Self::Replaced => "replaced",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+impl Rollout {
+    pub(crate) fn new(
+        waves: Waves,
+        [success_percent, failure_percent]: [u8; 2],
+        timeout_s: u32,
+        is_retained: bool,
+    ) -> Self {
+        Self {
+            waves,
+            success_percent,
+            failure_percent,
+            timeout_s,
+            is_retained,
+            progress: Progress::default(),
+        }
+    }
+
+    /// Returns all waves.
+    pub fn waves(&self) -> &[Wave] {
+        &self.waves.0
+    }
+
+    /// Returns the number of waves that were released.
+    pub fn released(&self) -> u8 {
+        self.progress.released
+    }
+
+    /// Returns why the rollout is paused, if it is.
+    pub fn pause(&self) -> Option<Pause> {
+        self.progress.pause
+    }
+
+    /// Returns how the rollout has ended, if it has.
+    pub fn ending(&self) -> Option<Ending> {
+        self.progress.ending
+    }
+
+    /// Returns when the time of the latest wave is up, if the rollout is waiting for it.
+    pub fn deadline_ms(&self) -> Option<u64> {
+        let Progress { released, passed, pause, ending, owes_retry, wave_began_ms, .. } = self.progress;
+        let is_waiting = passed < released && pause.is_none() && ending.is_none() && !owes_retry;
+        is_waiting.then(|| wave_began_ms + u64::from(self.timeout_s) * 1_000)
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.progress.has_ended
+    }
+
+    /// Returns whether the message may be needed again.
+    pub(crate) fn needs_message(&self) -> bool {
+        !self.progress.has_ended || self.progress.ending == Some(Ending::Completed)
+    }
+
+    /// Judges the released waves by their counts, which must be complete.
+    pub(crate) fn review(&mut self, counts: &[WaveCounts], now_ms: u64) {
+        let Some(deadline_ms) = self.deadline_ms() else { return };
+        let wave = self.progress.released;
+        let counts_of = |wave: u8| counts.get(usize::from(wave) - 1).copied().unwrap_or_default();
+        for wave in self.progress.accepted + 1..=wave {
+            let WaveCounts { copies, failed, .. } = counts_of(wave);
+            if failed * 100 > copies * u64::from(self.failure_percent) {
+                return self.set_pause(Pause::Failures { wave, failed, copies });
+            }
+        }
+        let WaveCounts { copies, succeeded, failed, unanswered, waiting } = counts_of(wave);
+        let is_enough_of =
+            |total: u64| succeeded > 0 && succeeded * 100 >= total * u64::from(self.success_percent);
+        let is_over = now_ms >= deadline_ms || unanswered + waiting == 0;
+        // Earlier waves may have covered a percentage.
+        let is_covered =
+            copies == 0 && wave > 1 && matches!(self.waves()[usize::from(wave) - 1], Wave::Percent(_));
+        // In the end only the devices that have had the message count, so that offline ones cannot hold the rollout up.
+        if is_covered || is_enough_of(copies) || (is_over && is_enough_of(succeeded + failed + unanswered)) {
+            self.progress.passed = wave;
+        } else if copies == 0 {
+            self.set_pause(Pause::NoDevices { wave });
+        } else if is_over {
+            self.set_pause(Pause::TooFewSucceeded { wave, succeeded, copies });
+        }
+    }
+
+    pub(crate) fn check_request(&self, request: RolloutRequest) -> Result<(), TrackingError> {
+        match self.progress.ending {
+            Some(Ending::Completed) if request == RolloutRequest::Retry => Ok(()),
+            Some(ending) => Err(TrackingError::RolloutEnded(ending.name())),
+            None => Ok(()),
+        }
+    }
+
+    /// Applies a request. Repeating it changes nothing.
+    pub(crate) fn apply_request(&mut self, request: RolloutRequest, now_ms: u64) {
+        if self.check_request(request).is_err() {
+            return;
+        }
+        let has_paused_itself = self.progress.pause.is_some_and(|pause| pause != Pause::Requested);
+        match request {
+            RolloutRequest::Pause if self.progress.pause.is_none() => self.set_pause(Pause::Requested),
+            RolloutRequest::Resume if self.progress.pause.is_some() => {
+                if has_paused_itself {
+                    self.progress.passed = self.progress.released;
+                    self.progress.accepted = self.progress.released;
+                }
+                self.progress.pause = None;
+                self.progress.wave_began_ms = now_ms;
+            }
+            RolloutRequest::Retry if self.progress.released > 0 => {
+                self.progress.owes_retry = true;
+                self.progress.pause.take_if(|_| has_paused_itself);
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the rollout early. One that has completed can no longer be retried.
+    pub(crate) fn end(&mut self, ending: Ending) {
+        if !self.progress.has_ended {
+            self.progress.ending = self.progress.ending.or(Some(ending));
+        }
+        self.progress.pause = None;
+        self.progress.owes_retry = false;
+    }
+
+    pub(crate) fn next_step(&self, version: Version) -> Option<RolloutStep> {
+        let Progress { released, passed, pause, owes_report, owes_retry, ending, has_ended, .. } =
+            self.progress;
+        let mut release = Release {
+            version,
+            audience: Audience::Nobody,
+            wave: Some(released.saturating_sub(1)),
+            is_running: false,
+            replaces_current: false,
+            is_retained: false,
+            is_summarized: !has_ended,
+            deferral: None,
+        };
+        if owes_report && pause.is_some() {
+            return Some(RolloutStep::Report);
+        } else if owes_retry {
+            release.audience = Audience::Failed;
+            release.is_running = !has_ended;
+        } else if has_ended || pause.is_some() || (ending.is_none() && passed < released) {
+            return None;
+        } else if ending.is_none() {
+            let wave = self.waves().get(usize::from(released));
+            release.audience = match wave {
+                Some(Wave::Group(group)) => Audience::Group(*group),
+                Some(Wave::Percent(percent)) => Audience::Percent(*percent),
+                None if self.is_retained => Audience::All,
+                None => Audience::Nobody,
+            };
+            release.is_running = wave.is_some();
+            release.wave = if wave.is_some() { Some(released) } else { release.wave };
+            release.replaces_current = wave.is_none();
+            release.is_retained = wave.is_none() && self.is_retained;
+        }
+        Some(RolloutStep::Release(release))
+    }
+
+    /// Records that the result of [`Self::next_step`] was performed.
+    pub(crate) fn complete_step(&mut self, step: &RolloutStep, now_ms: u64) {
+        let progress = &mut self.progress;
+        match step {
+            RolloutStep::Report => progress.owes_report = false,
+            RolloutStep::Release(Release { audience: Audience::Failed, .. }) => {
+                progress.owes_retry = false;
+                progress.wave_began_ms = now_ms;
+                if !progress.has_ended {
+                    progress.passed = progress.released - 1;
+                }
+            }
+            RolloutStep::Release(Release { is_running: true, .. }) => {
+                progress.released += 1;
+                progress.wave_began_ms = now_ms;
+            }
+            RolloutStep::Release(_) => {
+                progress.ending.get_or_insert(Ending::Completed);
+                progress.has_ended = true;
+            }
+        }
+    }
+
+    fn set_pause(&mut self, pause: Pause) {
+        self.progress.pause = Some(pause);
+        self.progress.owes_report = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT_MS: u64 = 60_000;
+
+    fn start(waves: &str) -> Rollout {
+        let mut rollout = Rollout::new(waves.parse().unwrap(), [90, 10], 60, true);
+        step(&mut rollout);
+        rollout
+    }
+
+    /// Performs the next step, and returns the audience if it is a release.
+    fn step(rollout: &mut Rollout) -> Option<Audience> {
+        let step = rollout.next_step(Version(1))?;
+        rollout.complete_step(&step, 0);
+        if let RolloutStep::Release(release) = step { Some(release.audience) } else { None }
+    }
+
+    #[test]
+    fn waves_are_checked() {
+        for valid in ["100%", "pilot, 10%,100%", "/pilot,north,1%,99%,100%"] {
+            assert!(valid.parse::<Waves>().is_ok(), "{valid}");
+        }
+        let too_many = (80..=100).map(|percent| format!("{percent}%")).collect::<Vec<_>>().join(",");
+        for invalid in [
+            "",
+            "pilot",
+            "0%,100%",
+            "50%,10%,100%",
+            "101%",
+            "10,100%",
+            "a,a,100%",
+            "100%,pilot",
+            "a b,100%",
+            "1.5%,100%",
+            &too_many,
+        ] {
+            assert!(invalid.parse::<Waves>().is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn wave_is_judged_by_its_counts() {
+        let too_few = |succeeded| Err(Pause::TooFewSucceeded { wave: 1, succeeded, copies: 10 });
+        // The counts are of all copies, and of those that have succeeded, failed, not answered and not been delivered.
+        let cases = [
+            ([10, 9, 0, 0, 1], 0, Ok(true)),
+            ([10, 9, 1, 0, 0], 0, Ok(true)),
+            ([10, 8, 1, 0, 1], 0, Ok(false)),
+            ([10, 0, 2, 0, 8], 0, Err(Pause::Failures { wave: 1, failed: 2, copies: 10 })),
+            ([10, 3, 0, 0, 7], TIMEOUT_MS - 1, Ok(false)),
+            ([10, 3, 0, 0, 7], TIMEOUT_MS, Ok(true)),
+            ([10, 3, 0, 7, 0], TIMEOUT_MS, too_few(3)),
+            ([10, 0, 0, 0, 10], TIMEOUT_MS, too_few(0)),
+            ([10, 0, 0, 0, 0], 0, too_few(0)),
+            ([0; 5], 0, Err(Pause::NoDevices { wave: 1 })),
+        ];
+        for (counts, now_ms, expected) in cases {
+            let mut rollout = start("pilot,100%");
+            rollout.review(&[WaveCounts::from_array(counts)], now_ms);
+            let outcome = rollout.pause().map_or_else(|| Ok(step(&mut rollout).is_some()), Err);
+            assert_eq!(outcome, expected, "{counts:?} at {now_ms}");
+        }
+    }
+
+    #[test]
+    fn late_failures_pause_a_later_wave_until_they_are_accepted() {
+        let mut rollout = start("pilot,50%,100%");
+        rollout.review(&[WaveCounts::from_array([10, 3, 0, 0, 7])], TIMEOUT_MS);
+        assert_eq!(step(&mut rollout), Some(Audience::Percent(50)));
+        let counts = [[10, 3, 7, 0, 0], [10, 10, 0, 0, 0], [10, 10, 0, 0, 0]].map(WaveCounts::from_array);
+        rollout.review(&counts, 0);
+        assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
+        assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
+        rollout.apply_request(RolloutRequest::Resume, 0);
+        assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
+        rollout.review(&counts, 0);
+        assert_eq!(step(&mut rollout), Some(Audience::All));
+        assert_eq!(rollout.ending(), Some(Ending::Completed));
+    }
+
+    #[test]
+    fn requested_pause_neither_passes_a_wave_nor_ends_with_a_retry() {
+        let mut rollout = start("pilot,100%");
+        rollout.apply_request(RolloutRequest::Pause, 0);
+        rollout.apply_request(RolloutRequest::Retry, 0);
+        assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
+        assert_eq!(rollout.pause(), Some(Pause::Requested));
+        rollout.apply_request(RolloutRequest::Resume, 0);
+        assert_eq!(rollout.next_step(Version(1)), None);
+    }
+}

@@ -1,0 +1,171 @@
+//! Selects the members that a release is for, and finds the ones that lack their group's current messages.
+//!
+//! A join is not an event, but a state: a member without a mark for the version. So it survives a crash, and a change of a
+//! pattern needs no special case. The copy is made out of turn, like an early one, and has the rank of its original.
+
+use std::time::{Duration, Instant};
+
+use store::Id;
+
+use super::Groups;
+use crate::DeviceName;
+use crate::area::common::{Audience, DeviceNumber, Release};
+use crate::area::messages::{Mark, Messages, Selection};
+use crate::area::registry::{Recipient, Registry};
+use crate::slots::SlotSet;
+
+/// The maximum number of devices that one step examines.
+const STEP_MAX: usize = 4_096;
+/// The interval between checks, in which the devices that join are collected for one step of copying.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The progress of the search for members that lack a current message.
+#[derive(Debug, Default)]
+pub(super) struct Joins {
+    /// The devices that were added to a group.
+    pub(super) added: Vec<DeviceNumber>,
+    /// Whether the patterns have changed, so that any device may have joined.
+    pub(super) has_new_rules: bool,
+    /// The message whose whole group is being examined, and the last name so far.
+    cursor: Option<(Id, Option<DeviceName>)>,
+    next_check: Option<Instant>,
+}
+
+impl Groups {
+    /// Returns the members that a release selects in this store, or `None` if there are none.
+    pub(crate) fn select(
+        &self,
+        (address, scope): (&DeviceName, &SlotSet),
+        release: &Release,
+        registry: &Registry,
+        messages: &Messages,
+    ) -> Option<Selection> {
+        let percent = match release.audience {
+            Audience::All | Audience::Percent(100) => return Some(Selection::All),
+            Audience::Group(group) => return Some(Selection::Group(group)),
+            Audience::Failed => return Some(Selection::Failed),
+            Audience::Nobody => return None,
+            Audience::Percent(percent) => usize::from(percent),
+        };
+        let group = self.get(address)?;
+        let mut members = 0;
+        let mut lots = Vec::new();
+        for device in registry.iter() {
+            if group.contains(device, None) && !device.is_retiring() && scope.covers(&device.name) {
+                members += 1;
+                if messages.tracking().mark(release.version, device.number) == Mark::Unserved {
+                    lots.push(release.version.lot(&device.name));
+                }
+            }
+        }
+        let served = members - lots.len();
+        let last = (members * percent).div_ceil(100).checked_sub(served + 1)?;
+        Some(Selection::Lots(*lots.select_nth_unstable(last).1))
+    }
+
+    /// Returns whether a message to a group is for this one of its members.
+    pub(crate) fn is_for(&self, original: Id, device: &Recipient, messages: &Messages) -> bool {
+        let tracking = messages.tracking();
+        let is_selected = tracking.selection(original).is_none_or(|(version, selection)| {
+            match (selection, tracking.mark(version, device.number)) {
+                (Selection::Failed, mark) => mark == Mark::Failed,
+                (_, Mark::Served | Mark::Failed) => false,
+                (Selection::All, _) => true,
+                (Selection::Group(group), _) => {
+                    self.get(&group).is_some_and(|group| group.contains(device, None))
+                }
+                (Selection::Lots(last), _) => version.lot(&device.name) <= last,
+            }
+        });
+        is_selected && tracking.is_in_scope(original, &device.name)
+    }
+
+    /// Iterates over the current messages of a device's groups, also while it is arriving from another gateway.
+    pub(crate) fn current_for(&self, device: &Recipient, messages: &Messages) -> impl Iterator<Item = Id> {
+        let is_member =
+            |address: &DeviceName| self.get(address).is_some_and(|group| group.lists(device, None));
+        messages.tracking().current().filter(move |(_, address)| is_member(address)).map(|(id, _)| id)
+    }
+
+    /// Returns whether a device lacks a message that is current for this group, and is a member.
+    pub(super) fn owes_current(
+        &self,
+        (id, address): (Id, DeviceName),
+        device: &Recipient,
+        registry: &Registry,
+        messages: &Messages,
+    ) -> bool {
+        messages.tracking().lacks_current(id, device, registry)
+            && !device.is_retiring()
+            && self.get(&address).is_some_and(|group| group.contains(device, None))
+    }
+
+    /// Returns whether any device may have joined since the last check.
+    pub(super) fn has_unchecked_joins(&self, registry: &Registry, messages: &Messages) -> bool {
+        let Joins { added, has_new_rules, cursor, .. } = &self.joins;
+        messages.tracking().has_current()
+            && (*has_new_rules
+                || cursor.is_some()
+                || !added.is_empty()
+                || registry.has_newcomers()
+                || messages.tracking().has_unchecked_current())
+    }
+
+    pub(super) fn next_join_check(&self, registry: &Registry, messages: &Messages) -> Option<Instant> {
+        self.has_unchecked_joins(registry, messages)
+            .then(|| self.joins.next_check.unwrap_or(messages.now().instant))
+    }
+
+    /// Has a device checked for the current messages that it lacks.
+    pub(crate) fn check_for_joins(&mut self, numbers: &[DeviceNumber]) {
+        self.joins.added.extend(numbers);
+        if self.joins.added.len() > STEP_MAX {
+            self.joins.added.clear();
+            self.joins.has_new_rules = true;
+        }
+    }
+
+    /// Requests the copies for some of the devices that have joined a group.
+    pub(crate) fn check_joins(&mut self, registry: &mut Registry, messages: &mut Messages) {
+        let now = messages.now().instant;
+        if self.next_join_check(registry, messages).is_none_or(|at| at > now) {
+            return;
+        }
+        let newcomers = registry.take_newcomers();
+        if std::mem::take(&mut self.joins.has_new_rules) || newcomers.is_none() {
+            messages.recheck_current();
+        }
+        let mut numbers = std::mem::take(&mut self.joins.added);
+        numbers.extend(newcomers.into_iter().flatten());
+        // A group is examined when its own copying has ended.
+        let current = messages.tracking().current().filter(|(id, _)| messages.reports().is_kept(*id));
+        for current in Vec::from_iter(current) {
+            self.request_lacking(current, numbers.iter().copied(), registry, messages);
+        }
+        let cursor = self.joins.cursor.take().or_else(|| Some((messages.take_unchecked_current()?, None)));
+        if let Some((id, after)) = cursor
+            && let Some(kept) = messages.kept_message(id).filter(|_| messages.reports().is_kept(id))
+            && let Some(page) =
+                self.get(&kept.address).map(|group| group.members(registry, None, after, STEP_MAX))
+        {
+            let members = page.members.iter().map(|(_, number)| DeviceNumber(*number));
+            self.request_lacking((id, kept.address), members, registry, messages);
+            self.joins.cursor = page.next.map(|next| (id, Some(next)));
+        }
+        self.joins.next_check = cursor.is_none().then_some(now + CHECK_INTERVAL);
+    }
+
+    fn request_lacking(
+        &mut self,
+        current: (Id, DeviceName),
+        numbers: impl Iterator<Item = DeviceNumber>,
+        registry: &Registry,
+        messages: &Messages,
+    ) {
+        for device in numbers.filter_map(|number| registry.get(number)) {
+            if self.owes_current(current, device, registry, messages) {
+                self.early.request(current.0, device.number, false, messages.now().instant);
+            }
+        }
+    }
+}

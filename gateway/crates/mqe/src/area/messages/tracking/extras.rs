@@ -1,0 +1,82 @@
+//! The part of a delivery record that only scheduled and retained messages, rollouts and requests for results have. It is
+//! stored as MessagePack.
+
+use serde::{Deserialize, Serialize};
+
+use crate::DeviceName;
+use crate::area::common::{Deferral, Rollout, Version};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Extras {
+    /// The time that a device has for its result, if one is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) result_s: Option<u32>,
+    /// The distinct texts of the failures, to which the copies refer by index.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) failures: Vec<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) not_before_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) version: Option<Version>,
+    /// The index of the wave in which the copies count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) wave: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) selection: Option<Selection>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rollout: Option<Rollout>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Kept>,
+    #[serde(skip)]
+    pub(super) results: ResultTotals,
+}
+
+/// The members of its group that a release gives a copy, unless they have had its version.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Selection {
+    All,
+    /// Those that are also in this group.
+    Group(DeviceName),
+    /// Those whose lot for the version is at most this.
+    Lots(u32),
+    /// Those that have failed, although they have had the version.
+    Failed,
+}
+
+/// A message that stays in the store under the id of its record, outside any queue.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Kept {
+    /// Whether it is its group's current message. Otherwise it is held for its releases, and has no copies of its own.
+    pub(super) is_current: bool,
+    pub(super) bytes: u64,
+    pub(super) expiry_ms: Option<u64>,
+    pub(super) deferral: Option<Box<Deferral>>,
+}
+
+/// The number of a record's copies with each result.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ResultTotals {
+    pub(super) awaited: u64,
+    pub(super) applied: u64,
+    pub(super) missing: u64,
+    /// The failures, by the index of their text.
+    pub(super) failed: Vec<u64>,
+}
+
+impl Extras {
+    /// Returns whether the message waits for its time or for a further wave.
+    pub(super) fn is_held(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| !kept.is_current)
+            && self.rollout.as_ref().is_none_or(|it| !it.has_ended())
+    }
+}
+
+impl Version {
+    /// Returns a device's place in the order in which percentages are filled. It differs for each version, so that the same
+    /// devices are not always first.
+    pub(crate) fn lot(self, device: &DeviceName) -> u32 {
+        ((crate::digest(device.trimmed()) ^ self.0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as u32
+    }
+}

@@ -1,0 +1,146 @@
+//! What a moving device takes along besides its messages: the copies whose results are awaited, and between the members of a
+//! sharded gateway, the versions that it has had.
+
+use bytes::{Buf, BufMut, Bytes};
+use store::{Batch, NewMessage};
+
+use super::intake::NewRecord;
+use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
+use super::results::StoredResult;
+use super::versions::{Head, Mark};
+use crate::area::common::{DeviceNumber, Version};
+use crate::area::messages::Messages;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::{Recipient, Registry};
+
+/// The maximum number of awaited results that move. Older ones time out where they are.
+const AWAITED_MAX: usize = 1_000;
+const MARK: u8 = 0;
+const AWAITED: u8 = 1;
+
+/// A device's state in the delivery records of its previous gateway.
+#[derive(Default)]
+pub(crate) struct ImportedDeliveries {
+    versions: Vec<(Version, Head, Mark)>,
+    awaited: Vec<(NewRecord, StoredResult)>,
+}
+
+impl ImportedDeliveries {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut imported = Self::default();
+        while let Ok(kind) = bytes.try_get_u8() {
+            if kind == MARK {
+                let version = Version(bytes.try_get_u64().ok()?);
+                imported.versions.push((
+                    version,
+                    Head::read(&mut bytes)?,
+                    Mark::from_bits(bytes.try_get_u8().ok()?),
+                ));
+            } else {
+                let result =
+                    Some(StoredResult(bytes.try_get_u32().ok()?)).filter(|it| it.deadline_s().is_some())?;
+                let length = bytes.try_get_u32().ok()? as usize;
+                let reply = Bytes::copy_from_slice(bytes.split_off(..length)?);
+                imported.awaited.push((NewRecord::new(Record::read(&mut bytes)?, reply), result));
+            }
+        }
+        Some(imported)
+    }
+}
+
+impl Messages {
+    /// Encodes a device's state. The result is empty if it has none.
+    pub(crate) fn export_deliveries(&self, number: DeviceNumber) -> Vec<u8> {
+        let tracking = &self.tracking;
+        let mut out = Vec::new();
+        for (version, head) in tracking.versions.iter().filter(|_| tracking.is_sharded) {
+            let mark = tracking.versions.mark(version, number);
+            if mark != Mark::Unserved {
+                out.put_u8(MARK);
+                out.put_u64(version.0);
+                head.write(&mut out);
+                out.put_u8(mark as u8);
+            }
+        }
+        for (at, copy) in self.awaited_copies(number).into_iter().rev() {
+            let Some(record) = tracking.records.get(at.record) else { continue };
+            let reply =
+                tracking.requests.summary_reply(record.msg_id, at.record).filter(|_| tracking.is_sharded);
+            let reply = reply.map_or(&[][..], |reply| reply);
+            let mut moved =
+                Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
+            let extras = moved.extras.get_or_insert_default();
+            extras.result_s = record.result_s();
+            extras.version = record.version().filter(|_| tracking.is_sharded);
+            extras.wave = record.wave().filter(|_| tracking.is_sharded);
+            out.put_u8(AWAITED);
+            out.put_u32(copy.result.0);
+            out.put_u32(reply.len() as u32);
+            out.put_slice(reply);
+            out.put_slice(&moved.to_bytes());
+        }
+        out
+    }
+
+    /// Records that the peer has taken over what [`Self::export_deliveries`] has encoded.
+    pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber) {
+        for (at, _) in self.awaited_copies(number) {
+            self.tracking.records.update(at, |copy| {
+                copy.state = CopyState::Moved;
+                copy.result = StoredResult::NONE;
+            });
+        }
+    }
+
+    pub(crate) fn import_deliveries(
+        &mut self,
+        (registry, to): (&Registry, &Recipient),
+        imported: ImportedDeliveries,
+        tx: &mut Transaction,
+        batch: &mut Batch,
+    ) {
+        for (version, theirs, mark) in imported.versions {
+            if self.tracking.versions.get(version).is_none() {
+                self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
+                    head.is_rollout = theirs.is_rollout;
+                    head.is_running = theirs.is_running;
+                });
+            }
+            self.tracking.versions.set_mark(version, to.number, mark);
+        }
+        for (new, result) in imported.awaited {
+            // A record needs the id of a message, so an empty one is written and deleted in one unit.
+            let unit = *tx.unit.get_or_insert_with(|| batch.new_unit());
+            let placed = batch.message(NewMessage {
+                unit: Some(unit),
+                owner: to.number.owner(),
+                order: None,
+                priority: 0,
+                persistent: true,
+                expiry_ms: 0,
+                tags: [0; 2],
+                envelope: Bytes::new(),
+                body: Bytes::new(),
+                file: None,
+            });
+            tx.delete(placed.id, placed.place);
+            if let Some(record) = self.add_record(registry, to, placed.id, new, tx) {
+                let copy = DeviceCopy {
+                    number: to.number,
+                    state: CopyState::Delivered,
+                    result,
+                    ..DeviceCopy::default()
+                };
+                self.tracking.records.append(record, None, copy);
+            }
+        }
+    }
+
+    /// Returns a device's copies whose results are awaited, newest first.
+    fn awaited_copies(&self, number: DeviceNumber) -> Vec<(CopyRef, DeviceCopy)> {
+        let records = &self.tracking.records;
+        let own = records.reporting.range((number, CopyRef::MIN)..=(number, CopyRef::MAX)).rev();
+        let own = own.filter_map(|(_, at)| Some((*at, records.copy_at(*at)?)));
+        own.filter(|(_, copy)| copy.result.deadline_s().is_some()).take(AWAITED_MAX).collect()
+    }
+}

@@ -1,0 +1,339 @@
+//! The messages that stay in the store outside any queue: those that are held for their time or their waves, and the current
+//! ones (devices.md#releases).
+
+use std::collections::BTreeSet;
+
+use mq_wire::MsgId;
+use store::{Id, Location};
+
+use super::Tracking;
+use super::extras::{Extras, Kept};
+use super::record::{FIRST_ID, Record};
+use crate::DeviceName;
+use crate::area::common::{
+    Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WAVES,
+    WaveCounts,
+};
+use crate::area::messages::Messages;
+use crate::area::messages::transaction::Transaction;
+
+const SCHEDULED_MAX: usize = 100_000;
+const CURRENT_MAX: usize = 1_000;
+/// The maximum number of unfinished rollouts, and of the completed ones that can be retried.
+const ROLLOUTS_MAX: usize = 100;
+/// The maximum size of all kept messages.
+const BYTES_MAX: u64 = 1 << 30;
+
+/// The ids of the records whose messages are kept.
+#[derive(Debug, Default)]
+pub(super) struct KeptIndex {
+    /// The messages that wait only for their time, by that time.
+    scheduled: BTreeSet<(u64, Id)>,
+    pub(super) rollouts: BTreeSet<Id>,
+    pub(super) current: BTreeSet<Id>,
+    bytes: u64,
+    /// The current messages whose groups may have members that lack them.
+    unchecked: BTreeSet<Id>,
+}
+
+/// A kept message.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct KeptMessage {
+    /// The id of the message and its record.
+    pub id: Id,
+    /// Its location in the journal.
+    pub location: Location,
+    /// Its size.
+    pub bytes: u64,
+    /// Its MsgId.
+    pub msg_id: MsgId,
+    /// The device or group that it is for.
+    pub address: DeviceName,
+    /// Its version, unless it is only scheduled.
+    pub version: Option<Version>,
+    /// A digest of its address, queue and replacement key, if it has a key.
+    pub subject: Option<u64>,
+}
+
+/// The numbers of kept messages.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct KeptStats {
+    /// Those that wait only for their time.
+    pub scheduled: u64,
+    /// The current ones.
+    pub current: u64,
+    /// The unfinished rollouts.
+    pub rollouts: u64,
+    /// The paused ones among them.
+    pub paused: u64,
+}
+
+impl KeptIndex {
+    pub(super) fn is_empty(&self) -> bool {
+        self.scheduled.is_empty() && self.rollouts.is_empty() && self.current.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, id: Id, extras: &Extras) {
+        let Some(kept) = &extras.kept else { return };
+        self.bytes += kept.bytes;
+        if kept.is_current {
+            self.current.insert(id);
+            self.unchecked.insert(id);
+        } else if extras.rollout.is_some() {
+            self.rollouts.insert(id);
+        } else {
+            self.scheduled.insert((extras.not_before_ms.unwrap_or(0), id));
+        }
+    }
+
+    fn remove(&mut self, id: Id, extras: &Extras) {
+        self.bytes -= extras.kept.as_ref().map_or(0, |kept| kept.bytes);
+        self.current.remove(&id);
+        self.unchecked.remove(&id);
+        self.rollouts.remove(&id);
+        self.scheduled.remove(&(extras.not_before_ms.unwrap_or(0), id));
+    }
+}
+
+impl Tracking {
+    pub(crate) fn has_kept(&self) -> bool {
+        !self.kept.is_empty()
+    }
+
+    pub(crate) fn is_kept(&self, id: Id) -> bool {
+        self.records.get(id).and_then(Record::kept).is_some()
+    }
+
+    /// Iterates over the scheduled messages with their times, earliest first.
+    pub(crate) fn scheduled(&self) -> impl Iterator<Item = (u64, Id)> {
+        self.kept.scheduled.iter().copied()
+    }
+
+    /// Iterates over the current messages with their groups, oldest first.
+    pub(crate) fn current(&self) -> impl Iterator<Item = (Id, DeviceName)> {
+        self.kept.current.iter().filter_map(|id| Some((*id, self.records.get(*id)?.address)))
+    }
+
+    pub(crate) fn has_current(&self) -> bool {
+        !self.kept.current.is_empty()
+    }
+
+    pub(crate) fn is_current(&self, id: Id) -> bool {
+        self.kept.current.contains(&id)
+    }
+
+    pub(crate) fn has_unchecked_current(&self) -> bool {
+        !self.kept.unchecked.is_empty()
+    }
+
+    pub(crate) fn rollouts(&self) -> impl Iterator<Item = (Id, &Rollout)> {
+        self.kept.rollouts.iter().filter_map(|id| Some((*id, self.rollout(*id)?)))
+    }
+
+    pub(crate) fn kept_stats(&self) -> KeptStats {
+        let unfinished = || self.rollouts().filter(|(_, rollout)| !rollout.has_ended());
+        KeptStats {
+            scheduled: self.kept.scheduled.len() as u64,
+            current: self.kept.current.len() as u64,
+            rollouts: unfinished().count() as u64,
+            paused: unfinished().filter(|(_, rollout)| rollout.pause().is_some()).count() as u64,
+        }
+    }
+
+    /// Returns the action that a rollout needs now.
+    pub(crate) fn rollout_step(&self, id: Id, now_ms: u64) -> Option<RolloutStep> {
+        let record = self.records.get(id).filter(|record| !self.requests.is_cancelling(record.msg_id))?;
+        let extras = record.extras.as_ref().filter(|extras| extras.kept.is_some())?;
+        let rollout = extras.rollout.as_ref()?;
+        match rollout.next_step(extras.version?)? {
+            RolloutStep::Release(_) if extras.not_before_ms > Some(now_ms) && rollout.ending().is_none() => {
+                None
+            }
+            step => Some(step),
+        }
+    }
+
+    /// Returns the rollouts of a MsgId that accept a request, or fails if there is none.
+    pub(crate) fn check_request(
+        &self,
+        msg_id: MsgId,
+        request: RolloutRequest,
+    ) -> Result<Vec<Id>, TrackingError> {
+        let mut refusal = self.missing_record(msg_id);
+        let mut accepting = Vec::new();
+        for (id, record) in self.records.with_msg_id(msg_id, FIRST_ID) {
+            match self.rollout(id).map(|rollout| rollout.check_request(request)) {
+                Some(Ok(())) if record.kept().is_some() => accepting.push(id),
+                Some(Ok(())) => refusal = TrackingError::NoLongerKept(msg_id),
+                Some(Err(error)) => refusal = error,
+                None if refusal == self.missing_record(msg_id) => refusal = TrackingError::NoRollout(msg_id),
+                None => {}
+            }
+        }
+        if accepting.is_empty() { Err(refusal) } else { Ok(accepting) }
+    }
+
+    /// Checks the limits for a message that is to be kept. A new version takes no further place.
+    pub(super) fn check_kept_limits(
+        &self,
+        record: &Record,
+        total_bytes_max: u64,
+    ) -> Result<(), TrackingError> {
+        let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return Ok(()) };
+        let is_replaced = |ids: &BTreeSet<Id>| {
+            ids.iter()
+                .filter_map(|id| self.records.get(*id))
+                .any(|old| old.subject().is_some() && old.subject() == record.subject())
+        };
+        let is_retained =
+            kept.is_current || extras.rollout.as_ref().is_some_and(|rollout| rollout.is_retained);
+        let full = |name, max: usize| Err(TrackingError::TooManyKept { name, max });
+        if is_retained && self.kept.current.len() >= CURRENT_MAX && !is_replaced(&self.kept.current) {
+            return full(RETAIN, CURRENT_MAX);
+        }
+        let name = match extras.rollout {
+            Some(_) if self.kept_stats().rollouts >= ROLLOUTS_MAX as u64 => return full(WAVES, ROLLOUTS_MAX),
+            Some(_) => WAVES,
+            None if kept.is_current => RETAIN,
+            None if self.kept.scheduled.len() >= SCHEDULED_MAX => return full(NOT_BEFORE, SCHEDULED_MAX),
+            None => NOT_BEFORE,
+        };
+        let max = BYTES_MAX.min(total_bytes_max);
+        if self.kept.bytes + kept.bytes > max && !(kept.is_current && is_replaced(&self.kept.current)) {
+            return Err(TrackingError::KeptTooLarge { name, max });
+        }
+        Ok(())
+    }
+
+    pub(super) fn rollout(&self, id: Id) -> Option<&Rollout> {
+        self.records.get(id)?.extras.as_ref()?.rollout.as_ref()
+    }
+
+    fn change_rollout(&mut self, id: Id, change: impl FnOnce(&mut Rollout)) {
+        let Some(mut rollout) = self.rollout(id).cloned() else { return };
+        change(&mut rollout);
+        if self.rollout(id) != Some(&rollout) {
+            self.records.change_extras(id, |extras| extras.rollout = Some(rollout));
+        }
+    }
+}
+
+impl Messages {
+    pub(crate) fn kept_message(&self, id: Id) -> Option<KeptMessage> {
+        let record = self.tracking.records.get(id)?;
+        Some(KeptMessage {
+            id,
+            location: self.reports.location(id)?,
+            bytes: record.kept()?.bytes,
+            msg_id: record.msg_id,
+            address: record.address,
+            version: record.version(),
+            subject: record.subject(),
+        })
+    }
+
+    /// Returns a current message whose group may have members that lack it, and counts it as checked.
+    pub(crate) fn take_unchecked_current(&mut self) -> Option<Id> {
+        self.tracking.kept.unchecked.pop_first()
+    }
+
+    /// Has the members of every current message's group checked again.
+    pub(crate) fn recheck_current(&mut self) {
+        let KeptIndex { current, unchecked, .. } = &mut self.tracking.kept;
+        unchecked.clone_from(current);
+    }
+
+    pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts]) {
+        self.tracking.change_rollout(id, |rollout| rollout.review(counts, self.now.wall_ms));
+    }
+
+    pub(crate) fn apply_request(&mut self, msg_id: MsgId, request: RolloutRequest) {
+        for id in self.tracking.check_request(msg_id, request).unwrap_or_default() {
+            self.tracking.change_rollout(id, |rollout| rollout.apply_request(request, self.now.wall_ms));
+        }
+    }
+
+    /// Records that a rollout has taken its step, or without one, that a scheduled message was released.
+    pub(crate) fn complete_step(&mut self, id: Id, step: Option<RolloutStep>, tx: &mut Transaction) {
+        if let Some(step) = step {
+            self.tracking.change_rollout(id, |rollout| rollout.complete_step(&step, self.now.wall_ms));
+        }
+        if self.tracking.rollout(id).is_none_or(|rollout| !rollout.needs_message()) {
+            self.stop_keeping(id, tx);
+        }
+    }
+
+    /// Stops keeping a message. A rollout first tells the stores, in its last step.
+    pub(super) fn withdraw_kept(&mut self, id: Id, ending: Ending, tx: &mut Transaction) {
+        self.tracking.change_rollout(id, |rollout| rollout.end(ending));
+        if self.tracking.rollout(id).is_none_or(Rollout::has_ended) {
+            self.stop_keeping(id, tx);
+        }
+    }
+
+    /// Keeps a message whose copying has ended or is not needed, if its record says so. Returns whether it does.
+    pub(super) fn keep(&mut self, id: Id) -> bool {
+        if self.tracking.is_current(id) {
+            self.tracking.kept.unchecked.insert(id);
+        }
+        self.tracking.is_kept(id) && self.reports.keep(id)
+    }
+
+    /// Restores the state of the kept messages, after their locations.
+    pub(crate) fn recover_kept(&mut self, tx: &mut Transaction) {
+        let kept = self.tracking.records.iter_mut().filter(|(_, record)| record.kept().is_some());
+        for (id, is_copying) in Vec::from_iter(kept.map(|(id, record)| (id, record.is_copying))) {
+            // Only a salvaged store lacks the message.
+            if !is_copying && !self.keep(id) {
+                self.stop_keeping(id, tx);
+            }
+        }
+    }
+
+    /// Withdraws the current messages and rollouts that have expired, and the completed rollouts that are too old or too many.
+    pub(super) fn expire_kept(&mut self, now_ms: u64, tx: &mut Transaction) {
+        let Tracking { kept, records, rules, .. } = &self.tracking;
+        let retention_ms = rules.as_ref().map_or(u64::MAX, |rules| rules.retention.as_millis() as u64);
+        let mut completed = 0;
+        let is_over = |id: &Id| {
+            let Some((record, Kept { expiry_ms, is_current, .. })) =
+                records.get(*id).and_then(|it| Some((it, it.kept()?)))
+            else {
+                return false;
+            };
+            let finished_ms = record.finished_ms.filter(|_| !is_current);
+            completed += usize::from(finished_ms.is_some());
+            expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms)
+                || finished_ms.is_some_and(|at_ms| {
+                    completed > ROLLOUTS_MAX || at_ms.saturating_add(retention_ms) <= now_ms
+                })
+        };
+        for id in Vec::from_iter(kept.rollouts.iter().rev().chain(&kept.current).copied().filter(is_over)) {
+            self.withdraw_kept(id, Ending::Expired, tx);
+        }
+    }
+
+    pub(super) fn stop_keeping(&mut self, id: Id, tx: &mut Transaction) {
+        if self.tracking.forget_kept(id, self.now.wall_ms) && self.reports.is_kept(id) {
+            self.report_sent(id, tx);
+        }
+    }
+}
+
+impl Tracking {
+    /// Records that a message is no longer kept. Returns whether it was.
+    pub(super) fn forget_kept(&mut self, id: Id, now_ms: u64) -> bool {
+        let Some(record) = self.records.get(id) else { return false };
+        let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return false };
+        if let Some(version) = extras.version.filter(|_| kept.is_current) {
+            self.versions.update(version, record.msg_id, now_ms, |head| head.is_current = false);
+        }
+        self.kept.remove(id, extras);
+        self.records.change_extras(id, |extras| extras.kept = None);
+        true
+    }
+}

@@ -1,0 +1,282 @@
+//! Plans the messages that are held or released, applies a release to the versions and kept messages, and decides which
+//! devices a version is still owed to (devices.md#releases).
+
+use bytes::Bytes;
+use mq_wire::MsgId;
+use store::{Id, UnitId};
+
+use super::Tracking;
+use super::extras::{Kept, Selection};
+use super::intake::{NewRecord, Staged};
+use super::options::Options;
+use super::record::{CopyRef, FIRST_ID, Origin, Record};
+use super::replace::Slot;
+use super::requests::reply_envelope;
+use super::results::ResultState;
+use super::versions::Mark;
+use crate::area::common::{
+    Audience, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
+};
+use crate::area::messages::Messages;
+use crate::area::messages::admission::Plan;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::{Recipient, Registry};
+use crate::{DeviceMessage, DeviceName, Now};
+
+/// How far ahead a message can be scheduled.
+const SCHEDULE_MS_MAX: u64 = 366 * 24 * 3_600_000;
+
+/// How a new message is accepted.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Treatment {
+    /// It is stored for its recipients.
+    Ordinary,
+    /// It is released at once, as the current message.
+    Retained,
+    /// It is held for its time or its waves.
+    Held {
+        /// Whether it has waves.
+        has_waves: bool,
+    },
+}
+
+impl Tracking {
+    /// Returns the version that a group's original releases, with the members that it selects.
+    pub(crate) fn selection(&self, original: Id) -> Option<(Version, Selection)> {
+        let extras =
+            if self.versions.is_empty() { None } else { self.records.get(original)?.extras.as_ref() }?;
+        extras.version.zip(extras.selection)
+    }
+
+    pub(crate) fn mark(&self, version: Version, number: DeviceNumber) -> Mark {
+        self.versions.mark(version, number)
+    }
+
+    /// Returns whether a device has yet to get a current message, if it is a member of its group.
+    pub(crate) fn lacks_current(&self, id: Id, device: &Recipient, registry: &Registry) -> bool {
+        let Some(record) = self.records.get(id) else { return false };
+        let Some((version, kept)) = record.version().zip(record.kept()) else { return false };
+        let epoch = registry.slot_rules().map_or(u64::MAX, |rules| rules.epoch);
+        kept.is_current
+            && self.versions.mark(version, device.number) == Mark::Unserved
+            && !kept
+                .deferral
+                .as_ref()
+                .is_some_and(|it| epoch <= it.last_epoch && it.slots.covers(&device.name))
+    }
+
+    /// Iterates over the versions whose rollouts continue.
+    pub(crate) fn running_versions(&self) -> impl Iterator<Item = (MsgId, Version)> {
+        self.versions.running()
+    }
+
+    /// Leaves a version's failed copies out of the counts, because new ones will stand for them.
+    fn hide_failures(&mut self, msg_id: MsgId, version: Version) {
+        let records = self
+            .records
+            .with_msg_id(msg_id, FIRST_ID)
+            .filter(|(_, record)| record.version() == Some(version));
+        let copies = records.flat_map(|(id, _)| self.records.copies(CopyRef::all_in(id)));
+        let failed = copies.filter(|(.., copy)| copy.result.state().is_some_and(ResultState::is_failure));
+        for at in Vec::from_iter(failed.map(|(at, ..)| at)) {
+            self.records.update(at, |copy| copy.has_returned = true);
+        }
+    }
+}
+
+impl Messages {
+    /// Decides how a new message is accepted, and checks the limits for keeping it.
+    pub(crate) fn treatment(
+        &self,
+        now: Now,
+        to: DeviceName,
+        message: &DeviceMessage,
+    ) -> Result<Treatment, TrackingError> {
+        // Ordinary admission refuses invalid options, unless the message has expired.
+        let Ok(options) = Options::read(message) else { return Ok(Treatment::Ordinary) };
+        let has_waves = options.rollout.is_some() && to.is_class();
+        let is_early = options.not_before_ms > Some(now.wall_ms);
+        let is_retained = options.is_retained && to.is_class();
+        if !(has_waves || is_early || is_retained)
+            || message.expiry_ms.is_some_and(|at_ms| at_ms <= now.wall_ms)
+        {
+            return Ok(Treatment::Ordinary);
+        }
+        if !self.tracking.is_enabled() {
+            return Err(TrackingError::StoreNotUpgraded);
+        }
+        let invalid = |expected| Err(TrackingError::InvalidValue { name: NOT_BEFORE, expected });
+        if options.not_before_ms > Some(now.wall_ms + SCHEDULE_MS_MAX) {
+            return invalid("at most 366 days ahead");
+        }
+        if message.expiry_ms.is_some_and(|at_ms| Some(at_ms) <= options.not_before_ms) {
+            return invalid("before the message expires");
+        }
+        let is_held = has_waves || is_early;
+        options.check_address(to)?;
+        let record = kept_record(now, to, message, options, is_held);
+        self.tracking.check_kept_limits(&record, self.settings.total_bytes_max)?;
+        Ok(if is_held { Treatment::Held { has_waves } } else { Treatment::Retained })
+    }
+
+    /// Returns the groups that a message's waves name.
+    pub(crate) fn wave_groups(&self, message: &DeviceMessage) -> Vec<DeviceName> {
+        let rollout = Options::read(message).ok().and_then(|options| options.rollout);
+        let waves = rollout.iter().flat_map(Rollout::waves);
+        waves.filter_map(|wave| if let Wave::Group(group) = wave { Some(*group) } else { None }).collect()
+    }
+
+    /// Makes a planned message one that is held for `to`.
+    pub(crate) fn plan_hold(&self, now: Now, plan: &mut Plan<'_>, to: DeviceName, version: Version) {
+        let options = Options::read(plan.message).unwrap_or_default();
+        let reply = if options.wants_summary { reply_envelope(plan.message) } else { Bytes::new() };
+        let mut record = kept_record(now, to, plan.message, options, true);
+        let extras = record.extras.get_or_insert_default();
+        extras.version = extras.rollout.is_some().then_some(version);
+        plan.expiry_ms = 0;
+        plan.record = Some(Box::new(NewRecord::new(record, reply)));
+    }
+
+    /// Returns the record of a release, or of an ordinary message to a group.
+    pub(crate) fn release_record(
+        &self,
+        now: Now,
+        (to, message): (DeviceName, &DeviceMessage),
+        release: Option<(&Release, Selection)>,
+    ) -> Box<NewRecord> {
+        let options = Options::read(message).unwrap_or_default();
+        let is_summarized =
+            options.wants_summary && release.is_some_and(|(release, _)| release.is_summarized);
+        let reply = if is_summarized { reply_envelope(message) } else { Bytes::new() };
+        let mut record = Record::new(to, message, options, Origin::Local, now.wall_ms);
+        if let Some((release, selection)) = release {
+            let extras = record.extras.get_or_insert_default();
+            extras.version = Some(release.version);
+            extras.wave = release.wave;
+            extras.selection = Some(selection);
+            let deferral = release.deferral.map(Box::new);
+            extras.kept = release.is_retained.then(|| Kept { deferral, ..kept(message, true) });
+        }
+        Box::new(NewRecord::new(record, reply))
+    }
+
+    pub(crate) fn stage_release(&mut self, record: Box<NewRecord>, release: Option<Release>, unit: UnitId) {
+        self.tracking
+            .stage(Staged::Release { record: Box::new(record.record), release: release.map(Box::new) }, unit);
+    }
+
+    /// Applies what a release or an ordinary group message does besides making copies.
+    pub(super) fn apply_release(&mut self, record: &Record, release: Option<&Release>, tx: &mut Transaction) {
+        if let Some(&Release { version, wave, is_running, audience, .. }) = release {
+            if audience == Audience::Failed && self.tracking.versions.get(version).is_some() {
+                self.tracking.hide_failures(record.msg_id, version);
+            }
+            self.tracking.versions.update(version, record.msg_id, self.now.wall_ms, |head| {
+                head.is_rollout |= wave.is_some();
+                head.is_running = is_running;
+            });
+            self.tracking.requests.on_record_changed(record.msg_id);
+        }
+        if record.key.is_none() || !self.tracking.has_kept() {
+            return;
+        }
+        let replaces_current = release.is_none_or(|release| release.replaces_current);
+        let replaces_rollouts = replaces_current || release.is_some_and(|release| release.is_running);
+        let is_wave = release.is_some_and(|release| release.wave.is_some());
+        let Tracking { kept, records, .. } = &self.tracking;
+        let current = kept.current.iter().filter(|_| replaces_current);
+        let is_replaced = |id: &Id| {
+            let Some(old) = records.get(*id).filter(|old| old.has_subject_of(record)) else { return false };
+            let is_unstarted = self.tracking.rollout(*id).is_some_and(|rollout| rollout.released() == 0);
+            let not_before_ms = old.extras.as_ref().and_then(|extras| extras.not_before_ms);
+            // Rollouts that were put at the same time start in the order of their arrival.
+            let is_later = is_unstarted
+                && (not_before_ms > Some(self.now.wall_ms) || is_wave && old.put_at == record.put_at);
+            old.version() != record.version() && !is_later && !old.was_put_after(record)
+        };
+        let rollouts = kept.rollouts.iter().filter(|_| replaces_rollouts);
+        for id in Vec::from_iter(current.chain(rollouts).copied().filter(is_replaced)) {
+            self.withdraw_kept(id, Ending::Replaced, tx);
+        }
+    }
+
+    /// Makes a new record's message the current one, unless its version has been before or a newer one is.
+    pub(super) fn make_current(&mut self, record: &mut Record) {
+        let Some((version, kept)) = record.version().zip(record.kept()) else { return };
+        let Tracking { kept: index, records, versions, .. } = &mut self.tracking;
+        let mut current = index.current.iter().filter_map(|id| Some((*id, records.get(*id)?)));
+        let other =
+            current.find(|(_, other)| other.has_subject_of(record)).map(|(id, other)| (id, other.version()));
+        if let Some((id, _)) = other.filter(|(_, other)| *other == Some(version) && kept.deferral.is_none()) {
+            records.change_extras(id, |extras| extras.kept.iter_mut().for_each(|kept| kept.deferral = None));
+            self.recheck_current();
+        } else if other.is_none() && versions.get(version).is_none_or(|head| !head.was_current) {
+            return versions.update(version, record.msg_id, self.now.wall_ms, |head| {
+                head.is_current = true;
+                head.was_current = true;
+            });
+        }
+        record.extras.iter_mut().for_each(|extras| extras.kept = None);
+    }
+
+    /// Records that a device has had its turn in a release.
+    pub(crate) fn mark_served(&mut self, original: Id, number: DeviceNumber) {
+        if let Some((version, _)) = self.tracking.selection(original) {
+            self.tracking.versions.set_mark(version, number, Mark::Served);
+        }
+    }
+
+    /// Returns whether a device has had a message with the key of a release that was put later. Ids cannot tell, because a
+    /// release gets its id late.
+    pub(crate) fn is_overtaken(&self, to: &Recipient, original: Id) -> bool {
+        let record = self.tracking.records.get(original).filter(|record| record.version().is_some());
+        record.is_some_and(|record| self.has_later_version(to, record))
+    }
+
+    /// Returns whether a device still has a copy of a current message, or of a newer one with its key, waiting.
+    pub(crate) fn awaits_version(&self, to: &Recipient, current: Id) -> bool {
+        let Some(record) = self.tracking.records.get(current) else { return false };
+        let mut newer = self.versions(to, record).filter(|(_, other)| !record.was_put_after(other));
+        newer.any(|(at, _)| self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.is_pending()))
+    }
+
+    /// Makes a device lack a current message, and forgets the newer versions that it has had.
+    pub(crate) fn forget_served(&mut self, to: &Recipient, current: Id) {
+        let Some(record) = self.tracking.records.get(current) else { return };
+        let version = record.version();
+        let had =
+            Vec::from_iter(self.versions(to, record).map(|(at, other)| (Slot::new(to.number, other), at)));
+        for (slot, at) in had {
+            if self.tracking.records.copy_at(at).is_some_and(|copy| !copy.state.is_pending()) {
+                self.tracking.records.set_replaceable(slot, at, false);
+                self.tracking.records.update(at, |copy| copy.is_replaceable = false);
+            }
+        }
+        version
+            .into_iter()
+            .for_each(|version| self.tracking.versions.set_mark(version, to.number, Mark::Unserved));
+    }
+}
+
+fn kept(message: &DeviceMessage, is_current: bool) -> Kept {
+    let bytes = (message.envelope().len() + message.payload.len()) as u64;
+    Kept { is_current, bytes, expiry_ms: message.expiry_ms, deferral: None }
+}
+
+fn kept_record(
+    now: Now,
+    to: DeviceName,
+    message: &DeviceMessage,
+    mut options: Options,
+    is_held: bool,
+) -> Record {
+    let rollout = options.rollout.take().filter(|_| to.is_class());
+    let mut record =
+        Record { is_copying: false, ..Record::new(to, message, options, Origin::Local, now.wall_ms) };
+    let extras = record.extras.get_or_insert_default();
+    extras.rollout = rollout;
+    extras.kept = Some(kept(message, !is_held));
+    record
+}

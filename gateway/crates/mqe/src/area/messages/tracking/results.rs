@@ -1,0 +1,193 @@
+//! The results that devices report for their copies, and the time that they have for it.
+
+use mq_wire::MsgId;
+
+use super::Tracking;
+use super::extras::ResultTotals;
+use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
+use super::versions::Mark;
+use crate::area::common::{DeviceNumber, TrackingError};
+use crate::area::messages::Messages;
+use crate::area::registry::Registry;
+use crate::result::DeviceResult;
+
+/// The maximum number of distinct texts in a record. Further ones are counted together.
+const TEXTS_MAX: usize = 100;
+const OTHER_TEXTS: &str = "(other texts)";
+/// The maximum number of results that time out in one step.
+const STEP_MAX: usize = 1_000;
+/// The stored code of the first failure text, and the lowest that is a deadline.
+const FIRST_TEXT: u32 = 3;
+const FIRST_DEADLINE: u32 = 1_000;
+
+/// The result of a copy whose message requests one.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ResultState {
+    /// The device has the message, and time to report.
+    Awaited,
+    /// The device has applied it.
+    Applied,
+    /// The device could not apply it.
+    Failed,
+    /// The device has not reported in time.
+    Missing,
+}
+
+/// A copy's result in four bytes: none, a state, the index of a failure's text, or a deadline in Unix seconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct StoredResult(pub(super) u32);
+
+impl ResultState {
+    /// Every state, with its name in reports.
+    pub const ALL: [(Self, &str); 4] = [
+        (Self::Awaited, "awaited"),
+        (Self::Applied, "applied"),
+        (Self::Failed, "failed"),
+        (Self::Missing, "no_result"),
+    ];
+
+    /// Returns the name in reports.
+    pub fn name(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
+
+    /// Returns whether a retry would send the message again.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Failed | Self::Missing)
+    }
+}
+
+impl StoredResult {
+    pub(super) const NONE: Self = Self(0);
+    const APPLIED: Self = Self(1);
+    const MISSING: Self = Self(2);
+
+    pub(super) fn state(self) -> Option<ResultState> {
+        match self {
+            Self::NONE => None,
+            Self::APPLIED => Some(ResultState::Applied),
+            Self::MISSING => Some(ResultState::Missing),
+            Self(FIRST_DEADLINE..) => Some(ResultState::Awaited),
+            _ => Some(ResultState::Failed),
+        }
+    }
+
+    pub(super) fn deadline_s(self) -> Option<u32> {
+        Some(self.0).filter(|code| *code >= FIRST_DEADLINE)
+    }
+
+    pub(super) fn text_index(self) -> Option<usize> {
+        (FIRST_TEXT..FIRST_DEADLINE).contains(&self.0).then(|| (self.0 - FIRST_TEXT) as usize)
+    }
+
+    /// Returns the result of a copy that is delivered now.
+    pub(super) fn awaited(now_ms: u64, time_s: u32) -> Self {
+        let deadline_s = u32::try_from(now_ms.div_ceil(1_000) + u64::from(time_s)).unwrap_or(u32::MAX);
+        Self(deadline_s.max(FIRST_DEADLINE))
+    }
+}
+
+impl ResultTotals {
+    pub(super) fn count(&mut self, result: StoredResult, change: i64) {
+        let total = match (result.state(), result.text_index()) {
+            (_, Some(index)) => {
+                self.failed.resize(self.failed.len().max(index + 1), 0);
+                &mut self.failed[index]
+            }
+            (Some(ResultState::Awaited), _) => &mut self.awaited,
+            (Some(ResultState::Applied), _) => &mut self.applied,
+            (Some(_), _) => &mut self.missing,
+            (None, _) => return,
+        };
+        *total = total.saturating_add_signed(change);
+    }
+}
+
+impl Tracking {
+    /// Records a result. Success is final and a failure keeps its first text, so a late repeat changes nothing.
+    pub(super) fn set_result(&mut self, at: CopyRef, result: &DeviceResult) {
+        let Some(copy) = self.records.copy_at(at) else { return };
+        let new = match (copy.result.state(), result) {
+            (Some(ResultState::Applied), _) | (Some(ResultState::Failed), DeviceResult::Failed(_)) => return,
+            (_, DeviceResult::Applied) => StoredResult::APPLIED,
+            (_, DeviceResult::Failed(text)) => StoredResult(FIRST_TEXT + self.text_index(at, text)),
+        };
+        self.store_result(at, copy.number, new);
+    }
+
+    /// Ends the wait for the results that are overdue. Returns whether more may be.
+    pub(super) fn time_out_results(&mut self, now_ms: u64, registry: &Registry) -> bool {
+        let due = self
+            .records
+            .deadlines
+            .iter()
+            .take_while(|(deadline_s, _)| u64::from(*deadline_s) * 1_000 <= now_ms);
+        let due = due.filter_map(|(_, at)| Some((*at, self.records.copy_at(*at)?.number)));
+        // A move takes the wait along.
+        let is_here = |(_, number): &(CopyRef, DeviceNumber)| {
+            registry.get(*number).is_none_or(|device| !device.is_held() || !device.belongs_here())
+        };
+        let due = Vec::from_iter(due.filter(is_here).take(STEP_MAX));
+        due.iter().for_each(|(at, number)| self.store_result(*at, *number, StoredResult::MISSING));
+        due.len() == STEP_MAX
+    }
+
+    /// Returns the text of a copy's failure.
+    pub(crate) fn failure_text(&self, at: CopyRef) -> Option<&str> {
+        let index = self.records.copy_at(at)?.result.text_index()?;
+        self.records.get(at.record)?.extras.as_ref()?.failures.get(index).map(|text| &**text)
+    }
+
+    fn store_result(&mut self, at: CopyRef, number: DeviceNumber, result: StoredResult) {
+        self.records.update(at, |copy| copy.result = result);
+        if let Some(version) = self.records.get(at.record).and_then(Record::version) {
+            let has_failed = result.state().is_some_and(ResultState::is_failure);
+            self.versions.set_mark(version, number, if has_failed { Mark::Failed } else { Mark::Served });
+        }
+    }
+
+    fn text_index(&mut self, at: CopyRef, text: &str) -> u32 {
+        let texts = self.records.get(at.record).and_then(|record| record.extras.as_ref());
+        let texts = texts.map_or(&[][..], |extras| &extras.failures);
+        let find = |text: &str| texts.iter().position(|known| **known == *text);
+        let text = if find(text).is_none() && texts.len() >= TEXTS_MAX { OTHER_TEXTS } else { text };
+        let known = find(text);
+        let count = texts.len();
+        if known.is_none() {
+            self.records.change_extras(at.record, |extras| extras.failures.push(text.into()));
+        }
+        known.unwrap_or(count) as u32
+    }
+}
+
+impl Messages {
+    /// Returns the copy that a device's result is for: its newest with this MsgId that it has, or may have. A result can
+    /// overtake the confirmation.
+    pub(crate) fn copy_for_result(
+        &self,
+        number: DeviceNumber,
+        msg_id: MsgId,
+        result: &DeviceResult,
+    ) -> Result<CopyRef, TrackingError> {
+        let records = &self.tracking.records;
+        let ids = records.with_msg_id(msg_id, FIRST_ID).rev().map(|(id, _)| id);
+        let own = ids.flat_map(|id| {
+            let (first, last) = CopyRef::all_in(id).into_inner();
+            records.reporting.range((number, first)..=(number, last)).rev()
+        });
+        let has_arrived = |at: CopyRef, copy: DeviceCopy| match copy.state {
+            CopyState::Delivered | CopyState::InDoubt => true,
+            CopyState::Waiting => records.copy(at).is_some_and(|(id, _)| self.may_have_message(number, id)),
+            _ => false,
+        };
+        let mut own = own.filter_map(|(_, at)| Some((*at, records.copy_at(*at)?)));
+        let (at, copy) =
+            own.find(|(at, copy)| has_arrived(*at, *copy)).ok_or(TrackingError::NoCopy(msg_id))?;
+        if copy.result == StoredResult::APPLIED && *result != DeviceResult::Applied {
+            return Err(TrackingError::AlreadyApplied(msg_id));
+        }
+        Ok(at)
+    }
+}

@@ -1,0 +1,196 @@
+//! The hub's routing of held and retained messages, and its supply of the current ones to new members
+//! (sharding.md#rollouts-and-current-messages).
+
+use mq_wire::MsgId;
+use mqe::area::{Deferral, EnqueueError, KeptMessage, Release, RolloutRequest};
+use mqe::slots::SlotSet;
+use mqe::{DeviceMessage, DeviceName};
+use store::{Id, UnitId};
+
+use super::merge::{Answer, Ticket};
+use super::note::{Routed, Subject};
+use super::original::Original;
+use super::queues::Lane;
+use super::route::{Sender, to_entry};
+use super::topology::Destination;
+use super::{MemberName, MemberStatus, Queue, Sharding, Topology};
+use crate::core::event_loop::{Core, Turn};
+
+impl Core {
+    /// Returns whether any message is held or current, or about to be. Members without slots then need to know of
+    /// replacements and cancellations too.
+    pub(super) fn keeps_messages(&self) -> bool {
+        self.area.has_kept() || self.is_hub_behind(|_, ticket| ticket.is_kept)
+    }
+
+    /// Returns the members that get a cancellation.
+    pub(super) fn concerned_members(&self) -> Vec<MemberName> {
+        let topology = self.topology();
+        if self.keeps_messages() {
+            topology.members.iter().map(|member| member.name).collect()
+        } else {
+            topology.serving().collect()
+        }
+    }
+
+    /// Routes a message to the hub's own store, which holds it.
+    pub(in crate::core) fn route_hold(
+        &mut self,
+        (to, message): (DeviceName, &DeviceMessage),
+        unit: UnitId,
+        turn: &mut Turn,
+    ) {
+        let ticket = self.ticket_for((to, message), true, true);
+        let entries = self.own_queue().map(|hub| (hub, |stub| Routed::Hold { stub }));
+        self.route_with_ticket(
+            (message.descriptor.msg_id, ticket),
+            entries,
+            &to_entry(Some(to), message),
+            unit,
+            turn,
+        );
+    }
+
+    /// Routes a release to every member.
+    pub(in crate::core) fn route_release(
+        &mut self,
+        (to, message): (DeviceName, &DeviceMessage),
+        before_exits: Option<&DeviceMessage>,
+        release: Release,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> Result<(), EnqueueError> {
+        let sharding = self.sharding.as_ref().ok_or(EnqueueError::NotRouting)?;
+        // The message has passed the checks that can refuse it for good.
+        if let Err(error) = self.check_route(sharding, (to, message), Sender::Application)
+            && error.is_temporary()
+        {
+            return Err(error);
+        }
+        let topology = self.topology();
+        let mut entry = to_entry(Some(to), message);
+        let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
+        let original = original.as_ref();
+        let entries = topology.scopes_of_all().into_iter().map(|(destination @ (member, is_held), scope)| {
+            let mut release = release;
+            // The new owner's deferral lasts until it has the entry in its held lane.
+            let step = topology.step.as_ref().filter(|_| !is_held);
+            release.deferral = step.map(|step| {
+                Deferral::new(step.slots, if step.to == member { u64::MAX } else { topology.epoch })
+            });
+            let release = Box::new(release);
+            (destination, move |stub| Routed::Release { scope, stub, release }.with_original(original))
+        });
+        let ticket = self.ticket_for((to, message), release.is_summarized, release.is_retained);
+        self.route_with_ticket((message.descriptor.msg_id, ticket), entries, &entry, unit, turn);
+        Ok(())
+    }
+
+    /// Routes an application's request about a rollout to the hub's own store, behind the rollout itself.
+    pub(in crate::core) fn route_rollout_request(
+        &mut self,
+        (msg_id, request): (MsgId, RolloutRequest),
+        message: &DeviceMessage,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> Result<(), EnqueueError> {
+        if !self.sharding.as_ref().is_some_and(Sharding::is_routing) {
+            return Err(EnqueueError::NotRouting);
+        }
+        let entries = self.own_queue().map(|hub| (hub, |stub| Routed::Request { request, stub }));
+        self.route_with_ticket((msg_id, Ticket::new(None)), entries, &to_entry(None, message), unit, turn);
+        Ok(())
+    }
+
+    /// Returns whether the hub's own store has yet to apply an entry that may cancel or replace a kept message. The other
+    /// members may have applied theirs, so a release would come after it.
+    pub(in crate::core) fn may_change_soon(&self, kept: &KeptMessage) -> bool {
+        let has_cancellation = |(hub, _): Destination| {
+            self.outbox.lanes(&Queue::To(hub).name()).any(|key| Lane::from_key(key).is_cancellation)
+        };
+        self.own_queue().is_some_and(has_cancellation)
+            || self.is_hub_behind(|subject, ticket| {
+                subject == Subject(kept.msg_id)
+                    || (kept.version.is_some() && ticket.key.is_some() && ticket.key == kept.subject)
+            })
+    }
+
+    /// Iterates over the last status of each member other than the hub, if it has responded.
+    pub(in crate::core) fn remote_statuses(&self) -> impl Iterator<Item = Option<&MemberStatus>> {
+        self.sharding.iter().flat_map(|sharding| {
+            sharding.topology.members.iter().skip(1).map(|member| sharding.status_since(member.name, 0))
+        })
+    }
+
+    /// Returns a member that lacks the current messages, and can be given them now.
+    pub(in crate::core) fn member_to_supply(&self) -> Option<MemberName> {
+        let topology = &self.sharding.as_ref().filter(|sharding| sharding.is_hub)?.topology;
+        let lacking = topology.members.iter().filter(|member| member.lacks_current);
+        lacking.map(|member| member.name).find(|name| !topology.is_in_step(*name))
+    }
+
+    /// Returns the next current message that a member lacks.
+    pub(in crate::core) fn next_supply(&self) -> Option<(MemberName, Id)> {
+        let member = self.member_to_supply()?;
+        let last = self.sharding.as_ref()?.supplied.get(&member);
+        self.area.current().find(|id| Some(id) > last).map(|id| (member, id))
+    }
+
+    pub(in crate::core) fn supply(
+        &mut self,
+        member: MemberName,
+        (kept, message): (&KeptMessage, &DeviceMessage),
+        unit: UnitId,
+        turn: &mut Turn,
+    ) {
+        self.sharding.iter_mut().for_each(|sharding| _ = sharding.supplied.insert(member, kept.id));
+        let entries = kept.version.map(|version| {
+            let mut release = Box::new(Release::retained(version));
+            release.is_summarized = false;
+            ((member, false), |stub| Routed::Release { scope: SlotSet::NONE, stub, release })
+        });
+        self.route_with_ticket(
+            (kept.msg_id, Ticket::new(None)),
+            entries,
+            &to_entry(Some(kept.address), message),
+            unit,
+            turn,
+        );
+    }
+
+    /// Lets a member take slots once it has been sent every current message.
+    pub(in crate::core) fn finish_supply(&mut self, turn: &mut Turn) {
+        if let Some(name) = self.member_to_supply()
+            && self.next_supply().is_none()
+            && !self.is_hub_behind(|_, ticket| ticket.is_kept)
+        {
+            let mut topology = Topology::clone(&self.topology());
+            topology.member_mut(name).into_iter().for_each(|member| member.lacks_current = false);
+            self.publish(topology, turn);
+        }
+    }
+
+    pub(super) fn ticket_for(
+        &self,
+        (to, message): (DeviceName, &DeviceMessage),
+        is_summarized: bool,
+        is_kept: bool,
+    ) -> Ticket {
+        let wants_summary = is_summarized && self.area.wants_summary(message);
+        let mut ticket = Ticket::new(wants_summary.then_some(Answer::Summary));
+        ticket.key = self.area.subject(&to, message);
+        ticket.is_kept = is_kept;
+        ticket
+    }
+
+    fn own_queue(&self) -> Option<Destination> {
+        self.sharding.as_ref().map(|sharding| (sharding.name, false))
+    }
+
+    /// Returns whether the hub's own store has yet to confirm an entry whose ticket matches.
+    fn is_hub_behind(&self, matches: impl Fn(Subject, &Ticket) -> bool) -> bool {
+        self.sharding.as_ref().is_some_and(|sharding| {
+            sharding.merges.awaiting(sharding.name).any(|(subject, it)| matches(subject, it))
+        })
+    }
+}
