@@ -22,6 +22,16 @@ use super::protocols::DeviceProtocol;
 use super::run_state::{Event, LATENCY_US_MAX};
 use super::shared::{Shared, lock};
 
+const FAILURE_TEXT: &str = "simulated failure";
+
+/// The puts that a device stores in one write.
+#[derive(Default)]
+struct Puts {
+    labelled: Vec<(Label, NewPut)>,
+    /// These are for the gateway, so the ledger does not await them.
+    results: Vec<NewPut>,
+}
+
 #[derive(Debug)]
 pub(super) struct Application {
     shared: Arc<Shared>,
@@ -141,7 +151,7 @@ impl Application {
             self.next_sequences[index] += 1;
         }
         let count = puts.len() as u64;
-        self.store(device, &[], puts).await.map(|()| count)
+        self.store(device, &[], Puts { labelled: puts, results: Vec::new() }).await.map(|()| count)
     }
 
     /// Records the puts that the gateway refused. If the user's application reads the others, they count as
@@ -150,6 +160,9 @@ impl Application {
         let mut decided = Vec::new();
         while let Some((sequence, outcome)) = device.try_outcome() {
             let position = self.outbox.iter().position(|(open, _)| *open == sequence);
+            if position.is_none() && matches!(outcome, PutOutcome::Refused(_)) {
+                self.warn_of_refused_result();
+            }
             let position = position.filter(|_| !matches!(outcome, PutOutcome::Busy(_)));
             let Some((_, label)) = position.and_then(|position| self.outbox.remove(position)) else {
                 continue;
@@ -170,6 +183,15 @@ impl Application {
         self.record_decided(decided)
     }
 
+    fn warn_of_refused_result(&self) {
+        let warning = "the gateway refused a result; its log has the reason".to_owned();
+        let has_results = !self.shared.run_state().external.results.is_empty();
+        let mut warnings = lock(&self.shared.warnings);
+        if has_results && !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+
     fn record_decided(&self, got: Vec<Observation>) -> anyhow::Result<()> {
         if got.is_empty() {
             Ok(())
@@ -188,7 +210,7 @@ impl Application {
             let message = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone())?;
             unused.push(Received { uid: stored.uid, deliveries: stored.deliveries, again: true, message });
         }
-        let replies = self.record_received(&unused)?;
+        let replies = self.record_received(&unused)?.labelled;
         let ids = self.ids.take().unwrap_or_default();
         let confirming = match self.shared.plan.protocol(self.number) {
             // MQTT has no response to the final acknowledgement, so the store cannot know which ones the
@@ -202,8 +224,8 @@ impl Application {
         self.shared.record(Event::Wiped { device: self.number, puts: self.put, confirming, putting })
     }
 
-    /// Records the messages as received, and returns their replies.
-    fn record_received(&mut self, messages: &[Received]) -> anyhow::Result<Vec<(Label, NewPut)>> {
+    /// Records the messages as received, and returns their replies and results.
+    fn record_received(&mut self, messages: &[Received]) -> anyhow::Result<Puts> {
         let (shared, device) = (Arc::clone(&self.shared), self.number);
         if let Some(checks) = &shared.plan.external {
             return self.record_external(checks, messages);
@@ -253,18 +275,19 @@ impl Application {
             }
         }
         shared.record(Event::Took { device, got: observations, at_us: shared.elapsed_us() })?;
-        Ok(replies)
+        Ok(Puts { labelled: replies, results: Vec::new() })
     }
 
     /// Like [`Application::record_received`], for the messages of the user's application.
-    fn record_external(
-        &self,
-        checks: &ExternalChecks,
-        messages: &[Received],
-    ) -> anyhow::Result<Vec<(Label, NewPut)>> {
+    fn record_external(&self, checks: &ExternalChecks, messages: &[Received]) -> anyhow::Result<Puts> {
         let (shared, device, mut replies) = (&self.shared, self.number, Vec::new());
+        let mut results = Vec::new();
         for received in messages {
-            let (message, at_us) = (checks.read(received), shared.elapsed_us());
+            let message = checks.read(received, shared.plan.kind(device).failure_rate, shared.options.seed);
+            let at_us = shared.elapsed_us();
+            let result =
+                |is_applied| if is_applied { received.applied() } else { received.failed(FAILURE_TEXT) };
+            results.extend(message.is_applied.map(result));
             let latency_us = message.created_us.and_then(|created_us| {
                 let in_run = lock(&shared.device(device).offline)
                     .total_since(created_us.saturating_sub(shared.begun_us));
@@ -286,7 +309,7 @@ impl Application {
                 ));
             }
         }
-        Ok(replies)
+        Ok(Puts { labelled: replies, results })
     }
 
     /// Returns the sequence number of a stream's latest reply, including those that are not stored yet.
@@ -319,9 +342,11 @@ impl Application {
         &mut self,
         device: &Client,
         used: &[Uid],
-        puts: Vec<(Label, NewPut)>,
+        Puts { labelled, results }: Puts,
     ) -> anyhow::Result<()> {
-        let (labels, puts): (Vec<Label>, Vec<NewPut>) = puts.into_iter().unzip();
+        let (labels, mut puts): (Vec<Label>, Vec<NewPut>) = labelled.into_iter().unzip();
+        puts.extend(results);
+        let count = puts.len() as u64;
         if puts.is_empty() {
             return Ok(device.answer(used, puts).await?);
         }
@@ -334,7 +359,7 @@ impl Application {
         })?;
         device.answer(used, puts).await?;
         self.outbox.extend((self.put - self.puts_before_wipe + 1..).map(Sequence).zip(labels));
-        self.put += ids.len() as u64;
+        self.put += count;
         self.shared.record(Event::Sent(ids))
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use mq_client::Transport;
-use mq_wire::{CorrelId, MsgType, Reason, ReportOptions};
+use mq_wire::{CorrelId, MsgId, MsgType, Reason, ReportOptions};
 use mqe::device_end::{DeviceRecord, DeviceState, OutboxPut};
 use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_device::{
@@ -339,6 +339,8 @@ fn build_message(
 ) -> anyhow::Result<DeviceMessage> {
     let mut message = DeviceMessage::new(queue.parse()?, payload);
     let md = &mut message.descriptor;
+    let msg_id = properties.iter().find(|(name, _)| name == "mq-message-id");
+    md.msg_id = msg_id.and_then(|(_, id)| MsgId::from_hex(id)).unwrap_or_default();
     let own = properties.into_iter().filter(|(name, _)| !name.starts_with("mq-"));
     message.properties = device_properties(own);
     md.correl_id = correl_id.unwrap_or_default();

@@ -87,13 +87,14 @@ pub(super) fn device_properties(pairs: impl IntoIterator<Item = (impl AsRef<str>
     fields
 }
 
-/// Returns a text or integer property of a device's message. A dot in the name can follow a folder.
+/// Returns a text or numeric property of a device's message. A dot in the name can follow a folder.
 pub(super) fn property_text(properties: &Fields, name: &str) -> Option<String> {
     match properties.get(name) {
         Some(Value::Ascii(text) | Value::Unicode(text)) => Some(text.clone()),
         Some(Value::Short(number)) => Some(number.to_string()),
         Some(Value::Int(number)) => Some(number.to_string()),
         Some(Value::Long(number)) => Some(number.to_string()),
+        Some(Value::Double(number)) => Some(number.to_string()),
         _ => {
             let (folder, rest) = name.split_once('.')?;
             if let Value::Fields(nested) = properties.get(folder)? {

@@ -3,12 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mqe::fields::Value;
 use mqe_device::Received;
 use serde::{Deserialize, Serialize};
 
 use super::content::property_text;
 use super::ledger::DeliverySummary;
+use super::online::fraction;
 use super::plan::Plan;
+
+/// The property with which one message overrides its devices' failure rate.
+const FAILURE_RATE_PROPERTY: &str = "sim_failure_rate";
 
 /// The `[devices_only]` section of a scenario.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -30,10 +35,23 @@ pub(super) struct ExternalMessage {
     sequence: Option<u64>,
     /// The creation time, in microseconds since the Unix epoch.
     pub(super) created_us: Option<u64>,
+    /// Whether the device has applied it, if it requests a result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) is_applied: Option<bool>,
 }
 
 impl ExternalChecks {
-    pub(super) fn read(&self, Received { uid, again, message, .. }: &Received) -> ExternalMessage {
+    pub(super) fn read(
+        &self,
+        Received { uid, again, message, .. }: &Received,
+        failure_rate: f64,
+        seed: u64,
+    ) -> ExternalMessage {
+        let text = |name| property_text(&message.properties, name);
+        let wants_result = message.properties.get("mqe_result") == Some(&Value::Boolean(true))
+            || text("mqe_result").is_some_and(|text| text.eq_ignore_ascii_case("true") || text == "1");
+        let failure_rate =
+            text(FAILURE_RATE_PROPERTY).and_then(|text| text.parse().ok()).unwrap_or(failure_rate);
         let number = |name: &Option<String>| {
             property_text(&message.properties, name.as_ref()?)?.trim().parse::<u64>().ok()
         };
@@ -44,6 +62,8 @@ impl ExternalChecks {
             is_from_store: *again,
             sequence: number(&self.sequence_property),
             created_us: number(&self.time_property).map(|ms| ms.saturating_mul(1_000)),
+            // A repeated delivery has the same result, and a retry has another uid.
+            is_applied: wants_result.then(|| fraction(seed, uid.id.as_u64()) >= failure_rate),
         }
     }
 }
@@ -54,6 +74,8 @@ pub(super) struct ExternalLedger {
     pub(super) delivered: u64,
     /// The number of messages without a valid sequence number.
     pub(super) unnumbered: u64,
+    /// The numbers of messages that were `applied`, and that `failed`.
+    pub(super) results: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -72,13 +94,16 @@ struct DeviceRecord {
 impl ExternalLedger {
     /// Records an arrival. Returns `true` if it is the message's first.
     pub(super) fn record(&mut self, device: u32, message: ExternalMessage) -> bool {
-        let ExternalMessage { queue, uid, is_from_store, sequence, .. } = message;
+        let ExternalMessage { queue, uid, is_from_store, sequence, is_applied, .. } = message;
         let record = self.devices.entry(device).or_default();
         let name =
             || format!("{queue}/{}", sequence.map_or_else(|| uid.clone(), |number| number.to_string()));
         if !record.uids.insert(uid.clone()) {
             record.repeated.extend((!is_from_store).then(name));
             return false;
+        }
+        if let Some(is_applied) = is_applied {
+            *self.results.entry(if is_applied { "applied" } else { "failed" }.to_owned()).or_default() += 1;
         }
         if let Some(sequence) = sequence {
             let seen = record.sequences.entry(queue.clone()).or_default();

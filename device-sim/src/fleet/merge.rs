@@ -236,7 +236,7 @@ additive!(MessageIdList: count ids);
 additive!(super::DeliverySummary: sent delivered lost duplicated reordered phantom delivered_to_both gone_with_store);
 additive!(DirectionResults: expected stored confirmed expired expired_unexpectedly rejected account replaced
     dead_lettered refused waiting);
-additive!(Results: down up damaged foreign unnumbered astray hardships devices);
+additive!(Results: down up damaged foreign unnumbered results astray hardships devices);
 
 #[cfg(test)]
 mod tests {

@@ -55,6 +55,8 @@ pub(super) struct Kind {
     pub(super) link: Option<LinkShape>,
     /// The reply to a request of the user's application.
     pub(super) reply: Option<Content>,
+    /// The share of the requested results that are failures.
+    pub(super) failure_rate: f64,
 }
 
 /// Messages of one type. Each of the flow's devices has one [`Stream`] of them.

@@ -54,6 +54,9 @@ pub(crate) struct Results {
     pub(super) foreign: u64,
     /// The number of messages of the user's application that lack the sequence property.
     pub(super) unnumbered: u64,
+    /// The numbers of those messages that the devices reported as `applied`, and as `failed`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) results: BTreeMap<String, u64>,
     pub(super) astray: MessageIdList,
     pub(super) hardships: BTreeMap<String, u64>,
     pub(super) devices: BTreeMap<String, u64>,
@@ -206,6 +209,7 @@ impl Results {
                 state.external.summarize(plan, if results.gave_up.is_none() { expected } else { 0 });
             results.down.expected = expected * plan.devices().len() as u64;
             results.unnumbered = checks.sequence_property.as_ref().map_or(0, |_| state.external.unnumbered);
+            results.results.clone_from(&state.external.results);
             let untimed = state.external.delivered - down.put_to_delivery.len();
             if let (Some(name), 1..) = (&checks.time_property, untimed) {
                 results.warnings.push(format!(

@@ -199,6 +199,10 @@ impl<'a> Builder<'a> {
         }
         if self.plan.external.is_none() {
             forbid([&section.reply], "without [devices_only], move reply to a [[devices.receive]] section")?;
+            forbid(
+                [&section.failure_rate],
+                "only your own application can request results; add [devices_only]",
+            )?;
         }
         let link = section.link.as_ref().map(|link| {
             Ok(LinkShape {
@@ -217,6 +221,7 @@ impl<'a> Builder<'a> {
             online: self.online(section.online.as_ref())?,
             link: link.transpose()?,
             reply: optional(&section.reply, |it| self.content(it))?,
+            failure_rate: optional(&section.failure_rate, |it| it.number(0.0..=1.0))?.unwrap_or(0.0),
         });
         Ok(())
     }

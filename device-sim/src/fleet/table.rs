@@ -60,6 +60,11 @@ impl Results {
         add("expected", &|way, _| if_any(way.expected));
         add("put", &|way, is_own| is_own.then(|| count_text(way.account.sent)));
         add("delivered", &|way, _| Some(count_text(way.account.delivered)));
+        for (result, count) in &self.results {
+            add(&format!("reported as {}", user_input::escape(result)), &|_, is_own| {
+                (!is_own).then(|| count_text(*count))
+            });
+        }
         add("replaced", &|way, _| if_any(way.replaced));
         add("expired", &|way, _| if_any(way.expired));
         add("dead-lettered", &|way, _| if_any(way.dead_lettered.values().sum()));

@@ -11,6 +11,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use mq_wire::{CorrelId, Reason};
 use mqe::device_end::DeviceRecord;
+use mqe::result::is_result_queue;
 use mqe::{Incarnation, SessionId, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use tokio::task::JoinSet;
@@ -45,7 +46,10 @@ pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
         let uid = header(&response, "mq-uid").and_then(Uid::from_text).context("a message has no Mq-Uid")?;
         let queue = header(&response, "mq-queue").context("a message has no Mq-Queue")?;
         let correl_id = header(&response, "mq-correlation-id").and_then(CorrelId::from_hex);
-        let properties = serde_urlencoded::from_str(header(&response, "mq-properties").unwrap_or_default())?;
+        let mut properties: Vec<_> =
+            serde_urlencoded::from_str(header(&response, "mq-properties").unwrap_or_default())?;
+        properties
+            .extend(header(&response, "mq-message-id").map(|id| ("mq-message-id".to_owned(), id.to_owned())));
         let message = build_message(
             queue,
             header(&response, "mq-reply-to"),
@@ -87,9 +91,12 @@ pub(super) async fn send(endpoint: &Endpoint) -> ConnectionResult {
                 ("mq-sequence", sequence.to_string()),
                 ("mq-correlation-id", hex::encode(correl_id.0)),
             ];
-            let path = format!("queues/{}", address.replace('%', "%25"));
+            let path = match is_result_queue(&put.queue) {
+                true => format!("results/{}", hex::encode(correl_id.0)),
+                false => format!("queues/{}", address.replace('%', "%25")),
+            };
             let response = connection.request(Method::POST, &path, &headers, payload).await?;
-            let refusal = (response.status() != StatusCode::CREATED).then(|| {
+            let refusal = (!response.status().is_success()).then(|| {
                 let problem: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
                 Reason(problem["reason"].as_i64().unwrap_or(0) as i32)
             });
@@ -147,6 +154,9 @@ impl<'a> Connection<'a> {
         let text = problem["error"].as_str().unwrap_or_default().to_owned();
         let code = match response.status() {
             _ if problem.get("reason").is_some() => return Ok(response),
+            StatusCode::NOT_FOUND | StatusCode::CONFLICT if path.starts_with("results/") => {
+                return Ok(response);
+            }
             StatusCode::UNAUTHORIZED => ErrorCode::NOT_AUTHENTICATED,
             StatusCode::FORBIDDEN => ErrorCode::UNKNOWN_DEVICE,
             status => bail!("{status}: {text}"),

@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 use mq_client::Transport;
 use mq_wire::{CorrelId, Reason};
 use mqe::device_end::DeviceRecord;
+use mqe::result::is_result_queue;
 use mqe::{Incarnation, Sequence, SessionId, StoreIdentity, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use rumqttc::v5::mqttbytes::v5::{
@@ -227,7 +228,10 @@ impl Connection<'_> {
                 correlation_data: Some(Bytes::copy_from_slice(&correl_id.0)),
                 ..PublishProperties::default()
             };
-            let topic = format!("devices/{}/out/{address}", self.endpoint.id);
+            let topic = match is_result_queue(&put.queue) {
+                true => format!("devices/{}/result/{}", self.endpoint.id, hex::encode(correl_id.0)),
+                false => format!("devices/{}/out/{address}", self.endpoint.id),
+            };
             let publish = Publish::new(topic, self.qos, payload, Some(properties));
             self.send(Packet::Publish(Publish { pkid: packet_id(sequence), ..publish }))?;
             self.in_flight.insert(packet_id(sequence), sequence);

@@ -46,6 +46,7 @@ section!(DevicesSection, "a [[devices]] section", {
     online: Option<OnlineSection>,
     link: Option<LinkSection>,
     reply: Option<Field>,
+    failure_rate: Option<Field>,
     #[serde(default)] receive: Vec<Spanned<FlowSection>>,
     #[serde(default)] send: Vec<Spanned<FlowSection>>,
 });
