@@ -64,6 +64,7 @@ pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use merge::{MergeProgress, MergeReport, Merger, predict_merge};
+pub(crate) use operator::delayed::DelayedPage;
 pub(crate) use operator::deliveries::CopyScan;
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use operator::groups::{GroupSummary, MemberRequest, class_overlaps};

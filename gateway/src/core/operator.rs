@@ -1,5 +1,6 @@
 //! The core's implementation of operator queries and operations.
 
+pub(super) mod delayed;
 pub(super) mod deliveries;
 pub(super) mod diagnose;
 pub(super) mod exposure;

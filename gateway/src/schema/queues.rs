@@ -59,6 +59,9 @@ pub(crate) struct QueueMessage {
     pub(crate) format: String,
     /// Priority, 0 to 9.
     pub(crate) priority: i32,
+    /// The end of its delivery delay in Unix milliseconds, if it waits for that. Such messages are listed last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) not_before_ms: Option<u64>,
     /// The error, if the message cannot be read.
     pub(crate) unreadable: Option<String>,
 }

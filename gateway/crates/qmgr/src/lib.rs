@@ -108,6 +108,8 @@ pub use mqi::verb::{
 pub use object::defaults::DEVICES;
 pub use object::route::{RouteExplanation, RouteOutcome};
 #[doc(hidden)]
+pub use queue::delayed::DelayedFilter;
+#[doc(hidden)]
 pub use released::*;
 pub use selector::{MessageSelector, SelectorError};
 pub use settings::{Limits, Settings};

@@ -171,11 +171,26 @@ pub(in crate::cli) fn cancel(CancelArgs { msg_id, confirm, output }: &CancelArgs
             confirm.confirm(service, &operation)?;
         }
     }
+    // A message that was waiting for its delivery delay leaves no record.
+    let is_gone = || service.get(&too_late.report_path()).map(|reply| reply.status == 404);
     if output.result.json && !output.dry_run {
         service.post_operation(&operation)?;
+        if is_gone()? {
+            let mut report = serde_json::to_value(DeliveryReport {
+                message_id: msg_id.to_string(),
+                state: "finished".to_owned(),
+                is_cancelled: true,
+                ..DeliveryReport::default()
+            })?;
+            report["too_late"] = serde_json::json!([]);
+            return Ok(writeln!(io::stdout(), "{report:#}")?);
+        }
         return too_late.print_with_report("too_late");
     }
     output.operate(&operation)?;
+    if is_gone()? {
+        return Ok(());
+    }
     let DeliveryReport { counts, state, .. } = response::parse(&service.get_json(&too_late.report_path())?)?;
     if output.dry_run
         || state == "cancelling"
@@ -201,7 +216,12 @@ impl DeviceList<'_> {
         };
         let query =
             |after, limit| CopyQuery { state: self.state.map(str::to_owned), after, limit: Some(limit) };
-        let (heading, columns) = (&["DEVICE", "STATE"], "name state");
+        let heading = &["DEVICE", "STATE"];
+        let has_results = format.csv
+            && response::parse::<DeliveryReport>(&self.service.get_json(&self.report_path())?)?
+                .results
+                .is_some();
+        let columns = if has_results { "name state result text" } else { "name state" };
         PagedList { service: self.service, format, columns, limit: self.limit, heading, row }
             .print(&format!("{}/devices", self.report_path()), query)
     }
@@ -228,7 +248,11 @@ fn list_messages(
         let copies = used.map(|(count, (state, name))| {
             format!("{count} {}", if state.is_pending() { "pending" } else { name })
         });
-        let copies = Vec::from_iter(copies).join(", ").replace('_', " ");
+        let failures =
+            report.results.iter().flat_map(|it| [(it.failed, "failed"), (it.no_result, "without a result")]);
+        let failures =
+            failures.filter(|(count, _)| *count > 0).map(|(count, name)| format!("; {count} {name}"));
+        let copies = Vec::from_iter(copies).join(", ").replace('_', " ") + &String::from_iter(failures);
         vec![
             report.message_id.clone(),
             report.address.clone(),
@@ -252,7 +276,10 @@ fn state(report: &DeliveryReport) -> String {
         .filter(|state| ["replaced", "expired"].contains(state));
     let remarks =
         [report.is_cancelled.then_some("cancelled"), ending, report.is_current.then_some("current")];
-    Vec::from_iter([&*report.state].into_iter().chain(remarks.into_iter().flatten())).join(", ")
+    let due = report.not_before_ms.filter(|_| report.state == "scheduled");
+    let state =
+        due.map_or_else(|| report.state.clone(), |at_ms| format!("scheduled for {}", timestamp(at_ms)));
+    Vec::from_iter([&*state].into_iter().chain(remarks.into_iter().flatten())).join(", ")
 }
 
 fn format_report(report: &DeliveryReport) -> String {
@@ -287,7 +314,7 @@ fn format_report(report: &DeliveryReport) -> String {
         ];
         pairs.push(("results", counts.iter().map(|(_, count)| count).sum::<u64>().to_string()));
         pairs.extend(counts.map(|(name, count)| (name, count.to_string())));
-        let failures = results.failures.iter();
+        let failures = results.failures.iter().filter(|failure| !failure.text.is_empty());
         pairs.extend(
             failures.map(|failure| ("    with text", format!("{} x {:?}", failure.count, failure.text))),
         );
@@ -303,7 +330,7 @@ fn format_report(report: &DeliveryReport) -> String {
     format_pairs(&pairs) + "\n"
 }
 
-fn timestamp(wall_ms: u64) -> String {
+pub(super) fn timestamp(wall_ms: u64) -> String {
     jiff::Timestamp::from_second((wall_ms / 1_000).cast_signed())
         .map(|time| time.to_string())
         .unwrap_or_default()

@@ -104,13 +104,16 @@ impl ListedQueue {
 
 fn browse(path: &str, limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<()> {
     let row = |message: &QueueMessage, now_ms| {
+        let delay = message
+            .not_before_ms
+            .map(|at_ms| format!("  delayed until {}", super::delivery::timestamp(at_ms)));
         vec![
             message.entry.clone(),
             message.put_ms.map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms)),
             message.user.clone(),
             message.application.clone(),
             message.payload_bytes.to_string(),
-            message.unreadable.as_ref().unwrap_or(&message.message_id).clone(),
+            message.unreadable.as_ref().unwrap_or(&message.message_id).clone() + &delay.unwrap_or_default(),
         ]
     };
     let heading = &["ENTRY", "AGE", "USER", "APPLICATION", "BYTES", "MSGID"];

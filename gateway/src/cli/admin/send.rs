@@ -59,6 +59,11 @@ pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
         .map(|seconds| clock::now().wall_ms.saturating_add(seconds.saturating_mul(1_000)).to_string());
     let not_before =
         args.at.map(|time| time.to_string()).or(delayed).map(|time| format!("mqe_not_before={time}"));
+    anyhow::ensure!(
+        not_before.is_none()
+            || !args.properties.iter().any(|property| property.starts_with("mqe_not_before=")),
+        "--at and --delay set the property mqe_not_before; give only one of them"
+    );
     let request = SendRequest {
         to: args.to.clone(),
         queue: args.queue.clone(),

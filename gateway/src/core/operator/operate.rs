@@ -59,6 +59,12 @@ pub(crate) enum OperationError {
         "message {msg_id} is not current for a group of device {device}; see `deliveries list --current`"
     )]
     NotCurrent { msg_id: mq_wire::MsgId, device: DeviceName },
+    #[error("the delivery delay of message {0} has just ended; cancel it again")]
+    NoLongerDelayed(mq_wire::MsgId),
+    #[error(
+        "no device has a failed or missing result for message {0}; to send a dead letter again, use `dead-letters retry`"
+    )]
+    NothingToRetry(mq_wire::MsgId),
     #[error("nothing is parked for device {0}")]
     NothingParked(DeviceName),
     #[error("the outbox for {outbox} has no entry {id}")]

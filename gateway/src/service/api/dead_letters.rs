@@ -141,7 +141,7 @@ async fn show(
             .await?
             .ok_or_else(|| Problem::not_found(format!("no dead letter has the id {id}")))?;
         let summary = selection.summary(&message).await?;
-        message.with_content(DeadLetter::clone(&summary), query.payload).await
+        message.stored.with_content(DeadLetter::clone(&summary), query.payload).await
     };
     let details = json!({ "dead_letter": id, "queue": query.queue });
     context.audited_read(details, read, |read| Some(&read.summary.message_id)).await

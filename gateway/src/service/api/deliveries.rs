@@ -1,12 +1,15 @@
 //! The routes that show a message's outcome at each device, and the operation that cancels it. A large group takes
 //! many short queries, so that the core keeps serving devices.
 
+mod delayed;
 mod untracked;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use mq_wire::MsgId;
 use mqe::area::{CopyRef, DeliveryView};
+use store::Id;
 
 use super::backend::Backend;
 use super::routes::Context;
@@ -16,8 +19,8 @@ use crate::admin::params::{DeliveryPath, NoParams};
 use crate::clock;
 use crate::core::{CopyScan, CoreHandle, StateMutation};
 use crate::schema::{
-    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryQuery, DeliveryReport, Page, Problem, human,
-    parse_msg_id,
+    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryKind, DeliveryQuery, DeliveryReport, Page,
+    Problem, human, parse_msg_id,
 };
 use untracked::Untracked;
 
@@ -29,6 +32,8 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// What the gateway knows about a message.
 enum Found {
     Record(Box<DeliveryView>),
+    /// It waits for its delivery delay, in these entries of transmission queues.
+    Delayed(Box<DeliveryReport>, Vec<Id>),
     History(Untracked),
 }
 
@@ -52,7 +57,16 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
 pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<String>, Problem> {
     let (core, msg_id) =
         (&core.live_connection().await?, parse_msg_id(message_id).map_err(Problem::refused)?);
-    if let Found::History(untracked) = find(core, msg_id).await.map_err(operations::as_refusal)? {
+    let found = find(core, msg_id).await.map_err(operations::as_refusal)?;
+    if let Found::Delayed(report, ids) = found {
+        operations::mutate(
+            core,
+            StateMutation::new(move |core, turn| core.cancel_delayed(msg_id, &ids, turn)),
+        )
+        .await?;
+        messages::wait_until_durable(core).await?;
+        return Ok(describe_cancellation(&report, false));
+    } else if let Found::History(untracked) = found {
         untracked.cancel(core).await?;
     } else {
         operations::mutate(core, StateMutation::new(move |core, turn| core.cancel_message(msg_id, turn)))
@@ -66,6 +80,11 @@ pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<St
         }
     }
     Ok(describe_cancellation(&report(core, msg_id).await?, false))
+}
+
+/// Returns whether a message waits on a transmission queue for its delivery delay.
+pub(super) async fn is_delayed(core: &CoreHandle, msg_id: MsgId) -> Result<bool, Problem> {
+    Ok(!delayed::find(core, Some(msg_id), None, 1).await?.is_empty())
 }
 
 /// Parses a MsgId, and gives a hub's own store a moment to take a message that has only just been routed.
@@ -133,7 +152,11 @@ async fn list(context: Context, _: NoParams, query: DeliveryQuery) -> Result<Pag
     let before = query.after.as_deref().map(str::parse).transpose().map_err(|_| invalid_cursor())?;
     let limit = query.limit.unwrap_or(PAGE_ITEMS_MAX).clamp(1, PAGE_ITEMS_MAX);
     let core = context.backend.core.live_connection().await?;
-    let found = core.query(move |core| core.group_deliveries(before, query.only, limit + 1)).await?;
+    let mut found = core.query(move |core| core.group_deliveries(before, query.only, limit + 1)).await?;
+    if !matches!(query.only, Some(DeliveryKind::Current)) {
+        found.extend(delayed::find(&core, None, before, limit + 1).await?);
+        found.sort_by_key(|(id, _)| Reverse(*id));
+    }
     messages::wait_until_durable(&core).await?;
     let next = (found.len() > limit).then(|| found[limit - 1].0.to_string());
     Ok(Page { items: found.into_iter().take(limit).map(|(_, report)| report).collect(), next })
@@ -171,6 +194,7 @@ async fn report(core: &CoreHandle, msg_id: MsgId) -> Result<DeliveryReport, Prob
             &view,
             run_scan(core, CopyScan::new(msg_id, CopyRef::MIN, None)).await?.counts,
         ),
+        Found::Delayed(report, _) => *report,
         Found::History(untracked) => untracked.report(),
     })
 }
@@ -179,6 +203,11 @@ async fn find(core: &CoreHandle, msg_id: MsgId) -> Result<Found, Problem> {
     match core.query(move |core| core.delivery(msg_id)).await? {
         Ok(view) => Ok(Found::Record(Box::new(view))),
         Err(error) => {
+            let (ids, mut reports): (_, Vec<_>) =
+                delayed::find(core, Some(msg_id), None, PAGE_ITEMS_MAX).await?.into_iter().unzip();
+            if let Some(report) = reports.pop() {
+                return Ok(Found::Delayed(Box::new(report), ids));
+            }
             Untracked::find(core, msg_id).await?.map(Found::History).ok_or_else(|| Problem::not_found(error))
         }
     }

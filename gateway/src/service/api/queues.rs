@@ -5,10 +5,11 @@ use bytes::Bytes;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use mq_wire::{Coding, Mqmd, QMgrName, QName, Reader, Reason};
-use qmgr::{QueuePosition, RouteOutcome};
+use qmgr::{DelayedFilter, QueuePosition, RouteOutcome};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
+use store::Id;
 use tokio::sync::oneshot;
 
 use super::backend::Backend;
@@ -16,7 +17,7 @@ use super::routes::Context;
 use super::submitter::parse_queue;
 use crate::admin::ApiBuilder;
 use crate::clock;
-use crate::core::{CoreHandle, LockedBody, QueueEntry, Stopped, read_shareable};
+use crate::core::{CoreHandle, DelayedPage, LockedBody, QueueEntry, Stopped, read_shareable};
 use crate::message_dump::{Message, text};
 use crate::schema::{CountedPage, OffsetQuery, Problem, QueueMessage, WithContent, pattern};
 
@@ -81,19 +82,69 @@ impl QueueCursor {
         let bodies = bodies.await.map_err(|_| Stopped)?.map_err(failed)?;
         let message = |(position, stored): (_, LockedBody)| QueuedMessage {
             entry: QueueEntry { queue, position, id: stored.body.id() },
-            stored,
+            stored: StoredMessage { locked: stored },
         };
         Ok(positions.into_iter().zip(bodies).map(message).collect())
     }
 }
 
-/// A message that has not been read yet.
-pub(super) struct QueuedMessage {
-    pub(super) entry: QueueEntry,
-    pub(super) stored: LockedBody,
+/// Returns up to `messages_max` messages that wait for their delivery delay, each with its due time.
+pub(super) async fn delayed(
+    core: &CoreHandle,
+    selection: (DelayedFilter, DelayedPage),
+    messages_max: usize,
+) -> Result<Vec<(u64, StoredMessage)>, Problem> {
+    let (sender, bodies) = oneshot::channel();
+    let (times, _) =
+        core.update(move |core, turn| core.browse_delayed(selection, messages_max, sender, turn)).await?;
+    let bodies = bodies.await.map_err(|_| Stopped)?.unwrap_or_default();
+    Ok(times.into_iter().zip(bodies.into_iter().map(|locked| StoredMessage { locked })).collect())
 }
 
-impl QueuedMessage {
+/// Iterates over the available messages on a queue, and then over the delayed ones with their due times.
+struct Listing {
+    available: QueueCursor,
+    delayed: std::vec::IntoIter<(u64, StoredMessage)>,
+    last_delayed: Option<Id>,
+}
+
+impl Listing {
+    async fn open(backend: &Backend, queue: &str) -> Result<Self, Problem> {
+        let available = QueueCursor::open(backend, parse_queue("queue", queue)?).await?;
+        Ok(Self { available, delayed: Vec::new().into_iter(), last_delayed: None })
+    }
+
+    async fn next(&mut self) -> Result<Option<(Option<u64>, StoredMessage)>, Problem> {
+        if let Some(message) = self.available.next().await? {
+            return Ok(Some((None, message.stored)));
+        }
+        if self.delayed.len() == 0 {
+            let selection =
+                (DelayedFilter::Queue(self.available.queue), DelayedPage::After(self.last_delayed));
+            self.delayed = delayed(&self.available.core, selection, STEP_MESSAGES_MAX).await?.into_iter();
+        }
+        let Some((due_ms, message)) = self.delayed.next() else { return Ok(None) };
+        self.last_delayed = Some(message.id());
+        Ok(Some((Some(due_ms), message)))
+    }
+}
+
+/// An available message, with its place on the queue.
+pub(super) struct QueuedMessage {
+    pub(super) entry: QueueEntry,
+    pub(super) stored: StoredMessage,
+}
+
+/// A message that has not been read yet.
+pub(super) struct StoredMessage {
+    pub(super) locked: LockedBody,
+}
+
+impl StoredMessage {
+    pub(super) fn id(&self) -> Id {
+        self.locked.body.id()
+    }
+
     /// Returns the descriptor, with the remaining expiry, and the headers and data.
     pub(super) async fn read(&self) -> Result<(Mqmd, Bytes), Problem> {
         self.read_shareable().await.map(|(md, read)| (md, read.record.body))
@@ -102,13 +153,13 @@ impl QueuedMessage {
     /// Like [`Self::read`], for a message that will be stored again.
     pub(super) async fn read_shareable(&self) -> Result<(Mqmd, store::ShareableRecord), Problem> {
         let unreadable =
-            |error: String| Problem::refused(format!("message {} cannot be read: {error}", self.entry.id));
+            |error: String| Problem::refused(format!("message {} cannot be read: {error}", self.id()));
         let read =
-            read_shareable(self.stored.body.clone()).await.map_err(|error| unreadable(error.to_string()))?;
+            read_shareable(self.locked.body.clone()).await.map_err(|error| unreadable(error.to_string()))?;
         let md = Mqmd::decode(&mut Reader::new(&read.record.envelope, Coding::NATIVE));
         let mut md = md.map_err(|error| unreadable(error.to_string()))?;
-        if self.stored.expiry_ms != 0 {
-            md.expiry = clock::remaining_expiry(self.stored.expiry_ms);
+        if self.locked.expiry_ms != 0 {
+            md.expiry = clock::remaining_expiry(self.locked.expiry_ms);
         }
         Ok((md, read))
     }
@@ -131,10 +182,11 @@ impl QueuedMessage {
         })
     }
 
-    async fn summary(&self) -> QueueMessage {
+    async fn summary(&self, not_before_ms: Option<u64>) -> QueueMessage {
         let known = QueueMessage {
-            entry: self.entry.id.to_string(),
-            bytes: self.stored.length,
+            entry: self.id().to_string(),
+            bytes: self.locked.length,
+            not_before_ms,
             ..QueueMessage::default()
         };
         match self.read().await {
@@ -189,11 +241,11 @@ async fn list(
     path: QueuePath,
     query: OffsetQuery,
 ) -> Result<CountedPage<QueueMessage>, Problem> {
-    let mut cursor = QueueCursor::open(&context.backend, parse_queue("queue", &path.queue)?).await?;
+    let mut cursor = Listing::open(&context.backend, &path.queue).await?;
     let (mut items, mut total) = (Vec::new(), 0);
-    while let Some(message) = cursor.next().await? {
+    while let Some((due_ms, message)) = cursor.next().await? {
         if query.range().contains(&total) {
-            items.push(message.summary().await);
+            items.push(message.summary(due_ms).await);
         }
         total += 1;
     }
@@ -206,11 +258,10 @@ async fn show(
     query: ContentQuery,
 ) -> Result<WithContent<QueueMessage>, Problem> {
     let read = async {
-        let (mut cursor, id) =
-            (QueueCursor::open(&context.backend, parse_queue("queue", &queue)?).await?, entry.parse().ok());
-        while let Some(message) = cursor.next().await? {
-            if Some(message.entry.id) == id {
-                return message.with_content(message.summary().await, query.payload).await;
+        let (mut cursor, id) = (Listing::open(&context.backend, &queue).await?, entry.parse().ok());
+        while let Some((due_ms, message)) = cursor.next().await? {
+            if Some(message.id()) == id {
+                return message.with_content(message.summary(due_ms).await, query.payload).await;
             }
         }
         Err(Problem::not_found(format!("message {entry} is not on {queue}; an application may have got it")))

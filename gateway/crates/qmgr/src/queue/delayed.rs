@@ -2,10 +2,13 @@
 //! of the index until it is due. Its due time is stored with it (see `special`), so it survives a restart.
 
 use std::collections::BTreeSet;
+use std::ops::RangeBounds;
 use std::time::{Duration, Instant};
 
-use store::{Batch, Id};
+use mq_wire::{MsgId, QName};
+use store::{Batch, Commit, Id};
 
+use crate::local::{LockOwner, LockedMessage};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 use crate::queue::held::HeldMessage;
@@ -24,6 +27,17 @@ pub(crate) struct DelayedMessages {
     pub(crate) next_check: Option<Instant>,
 }
 
+/// The delayed messages that an operator asks for.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum DelayedFilter {
+    /// Those on this queue.
+    Queue(QName),
+    /// Those on any transmission queue. With a MsgId, only those that very probably carry a message which has it.
+    Transmitted(Option<MsgId>),
+}
+
 impl DelayedMessages {
     fn schedule(&mut self, now: Now) {
         let wait = |(due_ms, _): &(u64, Id)| due_ms.saturating_sub(now.wall_ms).min(CHECK_MS_MAX);
@@ -32,6 +46,53 @@ impl DelayedMessages {
 }
 
 impl QueueManager {
+    /// Iterates over delayed messages in the order of their ids, each with its due time.
+    #[doc(hidden)]
+    pub fn delayed_messages(
+        &self,
+        now: Now,
+        filter: DelayedFilter,
+        ids: impl RangeBounds<Id>,
+    ) -> impl DoubleEndedIterator<Item = (u64, LockedMessage)> {
+        self.held.range(ids).filter_map(move |held| {
+            let due_ms = self.due_time_of(held).filter(|_| !held.entry.is_expired(now.wall_ms))?;
+            let is_selected = match filter {
+                DelayedFilter::Queue(name) => self.directory.number(name) == Some(held.queue),
+                // The CorrelId of a message on a transmission queue is the MsgId of the one that it carries.
+                DelayedFilter::Transmitted(msg_id) => {
+                    self.directory.get(held.queue)?.attrs.transmission
+                        && msg_id.is_none_or(|msg_id| self.hash_id(&msg_id.0) == held.entry.tags[1])
+                }
+            };
+            is_selected.then(|| (due_ms, LockedMessage::new(held.key, &held.entry)))
+        })
+    }
+
+    /// Deletes a message in a unit that is about to commit. Returns `false` if it is no longer delayed.
+    #[doc(hidden)]
+    pub fn take_delayed(&mut self, id: Id, commit: &mut Commit) -> bool {
+        // The lock lasts only for this call, so its owner is irrelevant.
+        const OWNER: LockOwner = LockOwner(0);
+        let Some((due_ms, queue)) =
+            self.held.get(id).and_then(|held| Some((self.due_time_of(held)?, held.queue)))
+        else {
+            return false;
+        };
+        self.delayed.by_time.remove(&(due_ms, id));
+        if let Some(local) = self.directory.local_mut(queue) {
+            local.delayed -= 1;
+            local.uncommitted_gets += 1;
+        }
+        self.locks.insert((OWNER, id));
+        self.take_locked(OWNER, &[id], commit) == [true]
+    }
+
+    /// Returns the due time of a held message, if it is held because of its delay.
+    fn due_time_of(&self, held: &HeldMessage) -> Option<u64> {
+        let due_ms = self.extra_attributes.for_entry(&held.entry)?.due_ms;
+        self.delayed.by_time.contains(&(due_ms, held.entry.id)).then_some(due_ms)
+    }
+
     /// Holds back a committed or recovered message until `due_ms`.
     pub(crate) fn delay(&mut self, now: Now, held: HeldMessage, due_ms: u64) {
         let Some(local) = self.directory.local_mut(held.queue) else { return };

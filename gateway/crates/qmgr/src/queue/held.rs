@@ -5,6 +5,7 @@
 //! moves can therefore be found directly, regardless of its holder.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 
 use store::{Id, Location, UnitId};
 
@@ -40,6 +41,10 @@ impl HeldMessageTable {
 
     pub(crate) fn get(&self, id: Id) -> Option<&HeldMessage> {
         self.0.get(&id)
+    }
+
+    pub(crate) fn range(&self, ids: impl RangeBounds<Id>) -> impl DoubleEndedIterator<Item = &HeldMessage> {
+        self.0.range(ids).map(|(_, held)| held)
     }
 
     /// Removes and returns a message.

@@ -199,7 +199,7 @@ impl<'a> Batch<'a> {
 
     /// Restores a letter's original message, and runs the exits if it is for the gateway.
     async fn prepare(&mut self, message: &QueuedMessage) -> Result<Submission, Problem> {
-        let (md, read) = message.read_shareable().await?;
+        let (md, read) = message.stored.read_shareable().await?;
         let (Record { body: bytes, file, .. }, shared_body) = read.into_parts();
         let data = application_data(&md, &bytes);
         // A longer file also has the letter's headers.
@@ -240,7 +240,7 @@ impl<'a> Batch<'a> {
                 self.submitter.exits.redrives = matches!(route, RetryRoute::Outbox);
                 let stored = StoredData { file, shared_body: Some(shared_body.recurring(data)) };
                 Ok(Submission::Transfers(
-                    self.submitter.run_exits(core, put, message.stored.expiry_ms, stored).await?,
+                    self.submitter.run_exits(core, put, message.stored.locked.expiry_ms, stored).await?,
                 ))
             }
         }

@@ -139,12 +139,12 @@ impl<'a> Selection<'a> {
         }
         let mut letter = DeadLetter {
             entry: message.entry.id.to_string(),
-            bytes: message.stored.length as u32,
+            bytes: message.stored.locked.length as u32,
             meaning: "the message has no readable dead-letter header".into(),
             remedy: "redirect it to a queue, or discard it".into(),
             ..DeadLetter::default()
         };
-        let (md, bytes) = match message.read().await {
+        let (md, bytes) = match message.stored.read().await {
             Ok(read) => read,
             Err(problem) => return Ok(Arc::new(DeadLetter { explanation: Some(problem.detail), ..letter })),
         };

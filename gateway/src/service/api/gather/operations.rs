@@ -16,7 +16,7 @@ use crate::schema::{
     BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, GROUP_CHANGE_DEVICES_MAX, Operation,
     OperationReport, Problem, parse_msg_id,
 };
-use crate::service::api::deliveries::describe_cancellation;
+use crate::service::api::deliveries::{self, describe_cancellation};
 use crate::service::api::operations::{as_refusal, device_mutation};
 
 /// The time for which an operation waits for moving slots.
@@ -193,6 +193,9 @@ impl Members {
         let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
         if !is_dry_run {
             let core = self.shard.core.live_connection().await?;
+            if deliveries::is_delayed(&core, msg_id).await? {
+                return deliveries::cancel(&core, message_id).await;
+            }
             core.update_durably(move |core, turn| core.route_operators_cancellation(msg_id, turn)).await?;
             let deadline = clock::instant() + QUEUE_WAIT_MAX;
             while core.query(Core::has_routed_cancellations).await? && clock::instant() < deadline {
