@@ -106,8 +106,8 @@ impl DeliveryCounts {
 impl DeliveryReport {
     pub(crate) fn new(view: &DeliveryView, counts: CopyCounts) -> Self {
         let state = match view {
-            DeliveryView { is_scheduled: true, .. } => "scheduled",
             DeliveryView { rollout: Some(rollout), .. } if rollout.pause().is_some() => "paused",
+            DeliveryView { is_scheduled: true, .. } => "scheduled",
             DeliveryView { rollout: Some(rollout), .. } if rollout.ending().is_none() => "rolling-out",
             DeliveryView { is_copying: true, .. } => "copying",
             DeliveryView { is_cancelling: true, .. } => "cancelling",

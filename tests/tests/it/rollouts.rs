@@ -1,9 +1,11 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::mqtt::{self, Client, Packet, QoS};
 use integration_tests::peers::Peers;
+use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::shards::{Layout, Shards};
 use integration_tests::{remote, wait};
@@ -17,7 +19,7 @@ use crate::written_bytes::pull;
 use crate::{GATEWAY, http, run_tool};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const LISTED: &str = "[devices]\nonboarding = 'listed'\n";
+pub(crate) const LISTED: &str = "[devices]\nonboarding = 'listed'\n";
 const RETAIN: &str = "--property mqe_replace=list --property mqe_retain=true";
 const RESULT: &str = "--property mqe_result=true";
 const SUMMARY: &str = "--property mqe_summary=true --reply-to DEV.QUEUE.1";
@@ -29,12 +31,29 @@ fn add_shops(gateway: &Service, count: usize) -> Vec<String> {
     shops
 }
 
+/// Adds eight devices, whose slots are spread over two members.
+fn add_tills(hub: &Service) -> Vec<String> {
+    let tills = Vec::from_iter((0..8).map(|number| format!("TILL{}", 3 * number)));
+    succeeds(hub, &format!("devices add {}", tills.join(" ")), "");
+    tills
+}
+
 #[track_caller]
-fn wait_for_report(gateway: &Service, id: &str, pointer: &str, expected: impl Into<Value>) {
+pub(crate) fn wait_for_report(gateway: &Service, id: &str, pointer: &str, expected: impl Into<Value>) {
     let expected = expected.into();
-    wait::until(&format!("{pointer} to be {expected}"), TIMEOUT, || {
+    wait_for_value(gateway, id, pointer, |value| *value == expected);
+}
+
+#[track_caller]
+pub(crate) fn wait_for_value(
+    gateway: &Service,
+    id: &str,
+    pointer: &str,
+    is_expected: impl Fn(&Value) -> bool,
+) {
+    wait::until(pointer, TIMEOUT, || {
         let report: Value = serde_json::from_str(&gateway.get(&format!("/deliveries/{id}")).1).ok()?;
-        (report.pointer(pointer) == Some(&expected)).then_some(())
+        is_expected(report.pointer(pointer)?).then_some(())
     });
 }
 
@@ -269,4 +288,206 @@ fn rollout_and_current_message_span_a_resize() {
     wait_for_state(hub, &second, "finished");
     succeeds(hub, "deliveries list --current | grep -c current", "1");
     assert_eq!(report(hub, &first)["copies"], 18);
+}
+
+/// Leaves a current message, a scheduled one, and a rollout that is paused because SHOP1 has failed.
+fn begin_rollout(gateway: &Service) {
+    add_shops(gateway, 3);
+    put(gateway, "PRICES%/all", "first", RETAIN);
+    wait_for_copies(gateway, 3);
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| http::receive(gateway, shop)), ["first"; 2]);
+    let id = put(
+        gateway,
+        "PRICES%/all",
+        "second",
+        &format!("{RETAIN} {RESULT} {SUMMARY} --property mqe_waves=pilot,100%"),
+    );
+    wait_for_report(gateway, &id, "/copies", 2);
+    http::receive(gateway, "SHOP1");
+    assert_eq!(report_result(gateway, "SHOP1", &id, "failed: line 7"), 204);
+    assert_eq!(replies(gateway, 1)[0]["rollout"]["state"], "paused");
+    succeeds(gateway, "send SHOP3 NEWS --empty --delay 365d", "");
+}
+
+/// Checks that a store has what [`begin_rollout`] has left, and completes the rollout. The scheduled message may be due.
+fn finish_rollout(gateway: &Service) {
+    let listed: Value = serde_json::from_str(&run_tool(gateway, &["deliveries", "list", "--json"])).unwrap();
+    let listed = listed.as_array().unwrap();
+    let rollout = listed.iter().find(|report| report["state"] == "paused").unwrap();
+    assert_eq!(rollout["results"]["failures"], json!([{ "text": "line 7", "count": 1 }]));
+    let id = rollout["message_id"].as_str().unwrap();
+    let due_ms = listed.iter().find_map(|report| report["not_before_ms"].as_u64());
+    let is_scheduled = due_ms.map(Duration::from_millis) > SystemTime::UNIX_EPOCH.elapsed().ok();
+    succeeds(gateway, "devices add SHOP4", "");
+    assert_eq!(["SHOP3", "SHOP4"].map(|shop| http::receive(gateway, shop)), ["first"; 2]);
+    if !is_scheduled {
+        assert_eq!(http::receive(gateway, "SHOP3"), "");
+    }
+    succeeds(gateway, &format!("deliveries retry {id}"), "again");
+    for shops in [["SHOP1", "SHOP2"], ["SHOP3", "SHOP4"]] {
+        wait_for_report(gateway, id, "/counts/waiting", 2);
+        assert_eq!(answer_waiting(gateway, |_| gateway, id, "applied").len(), shops.len());
+    }
+    assert_eq!(replies(gateway, 1)[0]["results"]["applied"], 4);
+}
+
+#[test]
+fn rollout_continues_from_a_backup() {
+    let mut gateway = start(&[LISTED]);
+    begin_rollout(&gateway);
+    succeeds(&gateway, "store backup backup", "");
+    gateway.stop().assert_success();
+    let mut restored = Service::prepare(GATEWAY).with_protocols().with_config(LISTED);
+    succeeds(&restored, &format!("store restore {}/backup", gateway.folder().display()), "");
+    restored.restart();
+    finish_rollout(&restored);
+}
+
+#[test]
+fn stored_rollout_opens_whole() {
+    let mut gateway = Service::prepare(GATEWAY).with_protocols().with_config(LISTED);
+    crate::upgrade::extract_fixture("rollouts-1", &gateway.data());
+    gateway.restart();
+    finish_rollout(&gateway);
+}
+
+#[test]
+fn rollout_continues_after_a_takeover() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, LISTED);
+    let mut nodes = Nodes::start_all(["a", "b"].map(node));
+    let first = nodes.active();
+    begin_rollout(&nodes[first]);
+    nodes[first].destroy();
+    nodes[1 - first].wait_until(Role::Active);
+    finish_rollout(&nodes[1 - first]);
+}
+
+#[test]
+fn recovery_of_lost_writes_keeps_held_and_current_messages() {
+    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut nodes =
+        Nodes::start_all([Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, "a", LISTED)]);
+    add_shops(&nodes[0], 3);
+    nodes[0].stop().assert_success();
+    cluster.stop_server(0);
+    let backup = cluster.backup(0);
+    cluster.start_server(0);
+    nodes[0].start();
+    nodes[0].wait_until(Role::Active);
+    put(&nodes[0], "RULES%/pilot", "rules", RETAIN);
+    let rollout = put(&nodes[0], "PRICES%/all", "list", "--property mqe_waves=pilot,100%");
+    succeeds(&nodes[0], "send SHOP3 NEWS --empty --delay 1d", "");
+    wait_for_copies(&nodes[0], 4);
+    nodes[0].stop().assert_success();
+    cluster.stop_server(0);
+    cluster.restore(0, &backup);
+    cluster.start_server(0);
+    nodes[0].ha(&["recover"]).assert_success();
+    nodes[0].start();
+    nodes[0].wait_until(Role::Active);
+    let gateway = &nodes[0];
+    assert_eq!(
+        ["mqe_messages_current", "mqe_messages_scheduled", "mqe_rollouts"].map(|name| gateway.metric(name)),
+        [1.0; 3]
+    );
+    wait_for_report(gateway, &rollout, "/waves/0/copies", 2);
+    assert_eq!(gateway.device("SHOP3").unwrap()["waiting"], 0);
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| gateway.device(shop).unwrap()["waiting"].take()), [2; 2]);
+}
+
+#[test]
+fn kept_messages_have_limits() {
+    let gateway = start(&[LISTED, "total_bytes_max = 100000"]);
+    add_shops(&gateway, 2);
+    std::fs::write(gateway.folder().join("long"), [b'x'; 60_000]).unwrap();
+    succeeds(&gateway, "send SHOP1 NEWS --file long --delay 1d", "");
+    fails(&gateway, &format!("send /all PRICES --file long {RETAIN}"), "mqe_retain");
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 2);
+    let line = "seq 101 | gw amqsput --persistent --property mqe_waves=pilot,100% PRICES%/all GATE1";
+    crate::inputs::assert_shell(&gateway, line, true, "");
+    let letters = dead_letters(&gateway, 1);
+    assert!(matches!(&letters[..], [(Reason::Q_FULL, data)] if data.ends_with(b">101")), "{letters:?}");
+}
+
+#[test]
+fn retry_keeps_the_earlier_result_until_it_is_delivered() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 3);
+    let id = put(&gateway, "PRICES%/all", "list", &format!("{RESULT} --property mqe_waves=pilot,100%"));
+    wait_for_report(&gateway, &id, "/copies", 2);
+    fails(&gateway, &format!("deliveries retry {id}"), "no device has a failed or missing result");
+    answer_waiting(&gateway, |_| &gateway, &id, "failed: busy");
+    succeeds(&gateway, &format!("deliveries show {id} --csv"), "SHOP1,delivered,failed,busy");
+    succeeds(&gateway, &format!("deliveries retry {id}"), "to 2 devices");
+    wait_for_report(&gateway, &id, "/counts/waiting", 2);
+    assert_eq!(report_result(&gateway, "SHOP1", &id, "failed: busy"), 204);
+    assert_eq!(report_result(&gateway, "SHOP2", &id, "applied"), 204);
+    succeeds(&gateway, "devices purge SHOP1 --yes", "");
+    wait_for_report(&gateway, &id, "/results/failed", 1);
+    succeeds(&gateway, &format!("deliveries cancel {id} --yes"), "too late: 2 delivered");
+    let results = report(&gateway, &id)["results"].take();
+    assert_eq!([&results["applied"], &results["failed"]], [1, 1]);
+}
+
+#[test]
+fn pilot_that_lost_its_storage_ends_with_the_new_version() {
+    let gateway = start(&[LISTED]);
+    begin_rollout(&gateway);
+    succeeds(&gateway, "deliveries resend SHOP1", "again");
+    assert_eq!(http::receive(&gateway, "SHOP1"), "first");
+    let line = "deliveries resume $(gw deliveries list | grep paused | cut -d ' ' -f 1)";
+    succeeds(&gateway, line, "resumed");
+    wait::until("the next wave", TIMEOUT, || (gateway.device("SHOP1")?["waiting"] == 1).then_some(()));
+    assert_eq!(http::receive(&gateway, "SHOP1"), "second");
+}
+
+#[test]
+fn current_message_of_an_emptied_group_can_be_replaced() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 3);
+    succeeds(
+        &gateway,
+        &format!("send /pilot PRICES --empty {RETAIN} && gw groups remove pilot SHOP1 SHOP2"),
+        "",
+    );
+    let id = put(&gateway, "PRICES%/pilot", "new", RETAIN);
+    wait_for_report(&gateway, &id, "/is_current", true);
+    succeeds(&gateway, "groups add pilot SHOP3", "");
+    assert_eq!(http::receive(&gateway, "SHOP3"), "new");
+}
+
+#[test]
+fn returning_member_has_only_what_is_still_current() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    shards.add(1);
+    let hub = &shards[0];
+    let ids = ["PRICES%/all", "RULES%/all"].map(|address| put(hub, address, address, RETAIN));
+    wait_for_report(&shards[1], &ids[1], "/is_current", true);
+    shards.members("drain M1").assert_success();
+    succeeds(hub, &format!("deliveries cancel {} --yes", ids[0]), "");
+    shards.add(1);
+    let shops = add_tills(hub);
+    let shop = shops.iter().find(|shop| shards.owner(shop) == 1).unwrap();
+    assert_eq!(http::receive(&shards[1], shop), "RULES%/all");
+}
+
+#[test]
+fn failure_can_be_corrected_at_another_member() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let hub = &shards[0];
+    let shops = add_tills(hub);
+    let id = put(hub, "PRICES%/all", "list", &format!("{RESULT} {SUMMARY}"));
+    wait_for_report(hub, &id, "/copies", 8);
+    answer_waiting(hub, |_| hub, &id, "failed: busy");
+    assert_eq!(replies(hub, 1)[0]["results"]["failed"], 8);
+    shards.add(1);
+    assert_eq!(report(hub, &id)["results"]["failures"], json!([{ "text": "busy", "count": 8 }]));
+    assert!(shops.iter().any(|shop| shards.owner(shop) == 1));
+    for shop in &shops {
+        assert_eq!(report_result(&shards[shards.owner(shop)], shop, &id, "applied"), 204);
+    }
+    let report = report(hub, &id);
+    assert_eq!([&report["copies"], &report["results"]["applied"], &report["results"]["failed"]], [8, 8, 0]);
 }

@@ -183,7 +183,9 @@ impl Core {
                 || DeliveryReport::from_counts(now.counts).copies
                     != DeliveryReport::from_counts(counts).copies
         } else {
-            now.finished_ms.is_none()
+            // A result that is on its way to another member would be counted by both.
+            (now.results.is_some() && self.is_giving_slots())
+                || now.finished_ms.is_none()
                 || now.is_copying
                 || now.counts != counts
                 || counts[CopyState::Waiting] > 0
@@ -204,7 +206,9 @@ impl Core {
         let summary = self.area.next_summary()?;
         let first = if self.sharding.is_some() { summary.first } else { CopyRef::MIN };
         let (_, filter) = listed_copies(summary.is_cancellation);
-        Some(SummaryScan { scan: CopyScan::new(summary.msg_id, first, Some((filter, LISTED_MAX))), summary })
+        let mut scan = CopyScan::new(summary.msg_id, first, Some((filter, LISTED_MAX)));
+        scan.is_summary = !summary.is_cancellation;
+        Some(SummaryScan { summary, scan })
     }
 
     /// Puts a summary, or sends this member's part of it to the hub.

@@ -121,22 +121,23 @@ impl Core {
         }
         self.releases.next_check = Some(now + CHECK_INTERVAL);
         self.releases.is_active = false;
+        if self.is_leaving() {
+            self.area.forget_current(&mut turn.batch);
+        }
         if self.is_remote_member() || !self.context.serving.load(Ordering::Acquire) {
             return;
         }
         self.releases.delayed.retain(|_, due| *due > now);
         self.review_rollouts(turn);
         self.finish_supply(turn);
-        let stats = self.area.kept_stats();
         let due = self.due_work(turn);
+        let soon = mqe::Now { wall_ms: turn.now.wall_ms + WAKE_INTERVAL_MS, ..turn.mqe_now() };
         self.releases.is_active = !due.is_empty()
-            || stats.rollouts > stats.paused
+            || self.area.rollouts().any(|(id, rollout)| {
+                rollout.deadline_ms().is_some() || self.area.rollout_step(soon, id).is_some()
+            })
             || self.member_to_supply().is_some()
-            || self
-                .area
-                .scheduled()
-                .next()
-                .is_some_and(|(at_ms, _)| at_ms < turn.now.wall_ms + WAKE_INTERVAL_MS);
+            || self.area.scheduled().next().is_some_and(|(at_ms, _)| at_ms < soon.wall_ms);
         // A relocated message is readable only after its batch is submitted.
         if !due.is_empty() && !turn.has_relocations {
             self.read_kept(due, turn);

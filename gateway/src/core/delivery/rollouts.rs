@@ -12,7 +12,8 @@ use store::{Commit, Id};
 
 use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn};
-use crate::schema::{DeliveryReport, WaveReport};
+use crate::core::operator::operate::OperationError;
+use crate::schema::{DeliveryReport, WaveReport, human};
 
 /// The queues at the gateway to which applications put their requests, with the action in the audit trail.
 const REQUEST_QUEUES: [(&str, RolloutRequest, &str); 3] = [
@@ -115,10 +116,19 @@ impl Core {
                 format!("the rollout of message {msg_id} {verb} paused; released copies are still delivered")
             }
             RolloutRequest::Resume => format!("the rollout of message {msg_id} {verb} resumed"),
-            _ => format!(
-                "message {msg_id} {verb} sent again to the devices that have failed or given no result"
-            ),
+            _ => format!("message {msg_id} {verb} sent again to {}", self.describe_failed_devices(msg_id)?),
         }])
+    }
+
+    /// Names the devices that a retry reaches, or fails if there are none. A hub does not have the latest counts.
+    fn describe_failed_devices(&self, msg_id: MsgId) -> Result<String, OperationError> {
+        let results = self.area.delivery(msg_id)?.results.ok_or(OperationError::NothingToRetry(msg_id))?;
+        let devices = match results.missing + results.failed.values().sum::<u64>() {
+            _ if self.sharding.is_some() => "the devices".to_owned(),
+            0 => return Err(OperationError::NothingToRetry(msg_id)),
+            count => human::count(count, "device"),
+        };
+        Ok(format!("{devices} that reported a failure, or no result in time"))
     }
 
     fn version_report(&self, msg_id: MsgId, version: Version) -> Option<DeliveryReport> {

@@ -26,6 +26,8 @@ pub(crate) struct CopyScan {
     /// The number of them that came with their devices from another gateway or member.
     pub(crate) imported: u64,
     pub(crate) listed: Vec<CopyReport>,
+    /// Whether it leaves out the copies that another member has counted in its part of a summary.
+    pub(in crate::core) is_summary: bool,
     /// The copies to list, and the number at which the scan stops.
     selection: Option<(CopyFilter, usize)>,
 }
@@ -38,6 +40,7 @@ impl CopyScan {
             counts: CopyCounts::default(),
             imported: 0,
             listed: Vec::new(),
+            is_summary: false,
             selection,
         }
     }
@@ -100,6 +103,9 @@ impl Core {
             if examined == STEP_COPIES_MAX || scan.is_full() {
                 scan.next = Some(copy.at);
                 break;
+            }
+            if scan.is_summary && copy.is_summarized {
+                continue;
             }
             scan.counts[copy.state] += 1;
             scan.imported += u64::from(copy.is_imported);

@@ -112,7 +112,8 @@ fn describe(mistake: &SenderMistake) -> Option<(IncidentKind, String)> {
             IncidentKind::IgnoredProperty,
             format!(
                 "message {msg_id} to {to} was accepted, but its property {name:?} has no effect: the gateway reads \
-                 mqe_replace, mqe_summary and mqe_track, in a folder of properties"
+                 mqe_replace, mqe_summary, mqe_track, mqe_retain, mqe_not_before, mqe_result, mqe_waves and their settings, \
+                 in a folder of properties"
             ),
         ),
         SenderMistake::UnreadableHeader { to, msg_id } => (

@@ -189,7 +189,7 @@ impl Core {
                 let is_stored = stored.map_err(refusal)?;
                 // Only a new message can be refused, and only if no member has its group.
                 let is_unknown =
-                    release.is_summarized && release.wave.is_none() && self.area.group(device).is_none();
+                    release.is_summarized && release.wave.is_none() && !self.area.may_keep_for(device);
                 let refused = is_unknown.then(|| unknown_group(transfer, *device, *origin, turn));
                 self.send_receipt(*stub, is_stored && !is_unknown, refused, unit, turn);
                 return Ok(Disposition::Moved);

@@ -122,11 +122,29 @@ impl Core {
         })
     }
 
+    pub(in crate::core) fn is_giving_slots(&self) -> bool {
+        self.sharding
+            .as_ref()
+            .is_some_and(|it| it.topology.step.as_ref().is_some_and(|step| step.from == it.name))
+    }
+
+    /// Returns whether this member has given up its slots to be removed. It would then miss cancellations and newer versions.
+    pub(in crate::core) fn is_leaving(&self) -> bool {
+        self.sharding.as_ref().is_some_and(|Sharding { topology, name, is_hub, .. }| {
+            let is_drained =
+                topology.member(*name).is_some_and(|member| member.is_draining && member.slots.is_empty());
+            is_drained && !is_hub && !topology.is_in_step(*name)
+        })
+    }
+
     /// Returns a member that lacks the current messages, and can be given them now.
     pub(in crate::core) fn member_to_supply(&self) -> Option<MemberName> {
-        let topology = &self.sharding.as_ref().filter(|sharding| sharding.is_hub)?.topology;
-        let lacking = topology.members.iter().filter(|member| member.lacks_current);
-        lacking.map(|member| member.name).find(|name| !topology.is_in_step(*name))
+        let sharding = self.sharding.as_ref().filter(|sharding| sharding.is_hub)?;
+        let topology = &sharding.topology;
+        let lacking = topology.members.iter().filter(|member| member.lacks_current && !member.is_draining);
+        // With an older topology, it may believe that it is leaving.
+        let is_informed = |name| sharding.status_since(name, topology.version).is_some();
+        lacking.map(|member| member.name).find(|name| !topology.is_in_step(*name) && is_informed(*name))
     }
 
     /// Returns the next current message that a member lacks.

@@ -103,7 +103,6 @@ impl Sharding {
 
     fn is_ready(&self, name: MemberName) -> bool {
         self.status_since(name, 0).is_some_and(|status| status.obstacle.is_none())
-            && self.topology.member(name).is_some_and(|member| !member.lacks_current)
     }
 }
 
@@ -116,7 +115,7 @@ impl Core {
         let pending = self.area.pending_report_count() as u64 + self.area.tracking_stats().requests;
         // Its counts are part of the rollouts.
         let rollouts = self.running_reports();
-        let pending = pending + rollouts.len() as u64;
+        let pending = pending + rollouts.len() as u64 + self.area.kept_stats().current;
         Ok(MemberStatus {
             store: sharding.store,
             version: sharding.topology.version,
@@ -188,8 +187,7 @@ impl Core {
                 return Err(ShardingError::OtherStore(name));
             }
             (Some(member), found) => {
-                member.lacks_current |=
-                    std::mem::take(&mut member.is_draining) && self.keeps_messages() && name != hub;
+                member.lacks_current |= std::mem::take(&mut member.is_draining) && name != hub;
                 found.into_iter().for_each(|(address, _)| member.address = address);
             }
             (None, None) => return Err(ShardingError::NotAdded(name)),
@@ -198,7 +196,7 @@ impl Core {
             (None, Some((address, status))) => {
                 topology.version = topology.version.max(status.version);
                 topology.members.push(Member {
-                    lacks_current: self.keeps_messages(),
+                    lacks_current: self.keeps_messages() || status.version > 0,
                     ..Member::new(name, address, status.store)
                 });
                 self.forget_store_of(name, turn);
@@ -386,7 +384,8 @@ impl Core {
 /// Chooses the next slots to move, between two members that are ready.
 fn plan_step(sharding: &Sharding, topology: &Topology, now_ms: u64) -> Option<Step> {
     let [givers, takers] = topology.imbalance();
-    let (deficit, to) = takers.into_iter().find(|(_, name)| sharding.is_ready(*name))?;
+    let may_take = |name| topology.member(name).is_some_and(|member| !member.lacks_current);
+    let (deficit, to) = takers.into_iter().find(|(_, name)| sharding.is_ready(*name) && may_take(*name))?;
     givers.into_iter().filter(|(_, name)| sharding.is_ready(*name)).find_map(|(excess, from)| {
         let owned = topology.member(from)?.slots;
         let MemberStatus { devices, messages, bytes, .. } = *sharding.status_since(from, 0)?;

@@ -85,7 +85,7 @@ impl Release {
 }
 
 impl Deferral {
-    /// Returns a deferral that lasts until the step `last_epoch` has ended, or until the version is released without one.
+    /// Returns a deferral that lasts until the step `last_epoch` has ended, or until the version has been copied to those slots.
     pub fn new(slots: SlotSet, last_epoch: u64) -> Self {
         Self { slots, last_epoch }
     }

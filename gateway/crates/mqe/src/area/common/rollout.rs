@@ -84,7 +84,7 @@ pub enum Pause {
     Requested,
     #[error("{failed} of the {copies} devices in wave {wave} failed")]
     Failures { wave: u8, failed: u64, copies: u64 },
-    #[error("only {succeeded} of the {copies} devices in wave {wave} succeeded in time")]
+    #[error("only {succeeded} of the {copies} devices in wave {wave} had succeeded when it ended")]
     TooFewSucceeded { wave: u8, succeeded: u64, copies: u64 },
     #[error("wave {wave} has no devices")]
     NoDevices { wave: u8 },

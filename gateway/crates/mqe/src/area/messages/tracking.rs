@@ -134,7 +134,9 @@ impl Tracking {
                 copy.state = state;
                 copy.is_uncollected = is_uncollected;
             });
+            self.restore_retried(at.record, number, state);
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
+            self.end_deferral(id);
             self.records.end_copying(id, Some((number, state)));
             self.forget_kept(id, now_ms);
         }

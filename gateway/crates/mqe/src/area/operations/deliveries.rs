@@ -127,7 +127,7 @@ impl Area {
     /// Describes the records that a summary covers.
     #[doc(hidden)]
     pub fn summarized(&self, summary: &DueSummary) -> Result<DeliveryView, TrackingError> {
-        self.messages.tracking().delivery_from(summary.msg_id, summary.first)
+        self.messages.tracking().summarized(summary)
     }
 
     /// Completes a request in the unit that puts its summary.

@@ -45,7 +45,7 @@ impl Area {
         // Only all members together know whether a group exists.
         if treatment != Treatment::Ordinary && !self.messages.is_sharded() {
             self.check_routing(to, message)?;
-            if to.is_class() && self.groups.get(&to).is_none() {
+            if to.is_class() && !self.may_keep_for(&to) {
                 return Err(EnqueueError::UnknownClass { address: to });
             }
             if let Some(group) =
@@ -55,6 +55,13 @@ impl Area {
             }
         }
         Ok(treatment)
+    }
+
+    /// Returns whether a group exists, or has lost its members but still has a current message that must stay replaceable.
+    #[doc(hidden)]
+    pub fn may_keep_for(&self, group: &DeviceName) -> bool {
+        self.groups.get(group).is_some()
+            || self.messages.tracking().current().any(|(_, address)| address == *group)
     }
 
     /// Returns a version that no store has used.
@@ -113,6 +120,12 @@ impl Area {
         self.messages.tracking().is_kept(id)
     }
 
+    /// Returns whether a message is kept, and has no copying in progress.
+    #[doc(hidden)]
+    pub fn is_only_kept(&self, id: Id) -> bool {
+        self.messages.reports().is_kept(id)
+    }
+
     /// Returns whether any message is held or current.
     #[doc(hidden)]
     pub fn has_kept(&self) -> bool {
@@ -141,6 +154,14 @@ impl Area {
     #[doc(hidden)]
     pub fn current(&self) -> impl Iterator<Item = Id> {
         self.messages.tracking().current().map(|(id, _)| id)
+    }
+
+    /// Deletes the current messages of a member that is leaving. The hub sends them again if it returns.
+    #[doc(hidden)]
+    pub fn forget_current(&mut self, batch: &mut Batch) {
+        let mut tx = Transaction::default();
+        self.messages.forget_current(&mut tx);
+        self.messages.commit(tx, batch);
     }
 
     /// Iterates over the rollouts whose messages are held here, oldest first.

@@ -28,6 +28,9 @@ pub(super) struct Extras {
     pub(super) rollout: Option<Rollout>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept: Option<Kept>,
+    /// Whether its copies have moved here from a member that owed no summary for them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_summarized: bool,
     #[serde(skip)]
     pub(super) results: ResultTotals,
 }

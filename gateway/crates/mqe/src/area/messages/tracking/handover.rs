@@ -1,4 +1,4 @@
-//! What a moving device takes along besides its messages: the copies whose results are awaited, and between the members of a
+//! What a moving device takes along besides its messages: the copies for which it may still report a result, and between the members of a
 //! sharded gateway, the versions that it has had.
 
 use bytes::{Buf, BufMut, Bytes};
@@ -6,7 +6,7 @@ use store::{Batch, NewMessage};
 
 use super::intake::NewRecord;
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
-use super::results::StoredResult;
+use super::results::{ResultState, StoredResult};
 use super::versions::{Head, Mark};
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
@@ -15,14 +15,16 @@ use crate::area::registry::{Recipient, Registry};
 
 /// The maximum number of awaited results that move. Older ones time out where they are.
 const AWAITED_MAX: usize = 1_000;
+/// The maximum number of other results that move, so that the device can correct or repeat them.
+const SETTLED_MAX: usize = 16;
 const MARK: u8 = 0;
-const AWAITED: u8 = 1;
+const RESULT: u8 = 1;
 
 /// A device's state in the delivery records of its previous gateway.
 #[derive(Default)]
 pub(crate) struct ImportedDeliveries {
     versions: Vec<(Version, Head, Mark)>,
-    awaited: Vec<(NewRecord, StoredResult)>,
+    results: Vec<(NewRecord, StoredResult)>,
 }
 
 impl ImportedDeliveries {
@@ -37,11 +39,10 @@ impl ImportedDeliveries {
                     Mark::from_bits(bytes.try_get_u8().ok()?),
                 ));
             } else {
-                let result =
-                    Some(StoredResult(bytes.try_get_u32().ok()?)).filter(|it| it.deadline_s().is_some())?;
+                let result = StoredResult(bytes.try_get_u32().ok()?);
                 let length = bytes.try_get_u32().ok()? as usize;
                 let reply = Bytes::copy_from_slice(bytes.split_off(..length)?);
-                imported.awaited.push((NewRecord::new(Record::read(&mut bytes)?, reply), result));
+                imported.results.push((NewRecord::new(Record::read(&mut bytes)?, reply), result));
             }
         }
         Some(imported)
@@ -62,18 +63,22 @@ impl Messages {
                 out.put_u8(mark as u8);
             }
         }
-        for (at, copy) in self.awaited_copies(number).into_iter().rev() {
+        for (at, copy) in self.moving_results(number).into_iter().rev() {
             let Some(record) = tracking.records.get(at.record) else { continue };
-            let reply =
-                tracking.requests.summary_reply(record.msg_id, at.record).filter(|_| tracking.is_sharded);
+            let reply = tracking
+                .requests
+                .summary_reply(record.msg_id, at.record)
+                .filter(|_| tracking.is_sharded && !record.is_summarized());
             let reply = reply.map_or(&[][..], |reply| reply);
             let mut moved =
                 Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
             let extras = moved.extras.get_or_insert_default();
             extras.result_s = record.result_s();
+            extras.failures.extend(tracking.failure_text(at).map(Into::into));
+            extras.is_summarized = tracking.is_sharded && reply.is_empty();
             extras.version = record.version().filter(|_| tracking.is_sharded);
             extras.wave = record.wave().filter(|_| tracking.is_sharded);
-            out.put_u8(AWAITED);
+            out.put_u8(RESULT);
             out.put_u32(copy.result.0);
             out.put_u32(reply.len() as u32);
             out.put_slice(reply);
@@ -84,7 +89,7 @@ impl Messages {
 
     /// Records that the peer has taken over what [`Self::export_deliveries`] has encoded.
     pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber) {
-        for (at, _) in self.awaited_copies(number) {
+        for (at, _) in self.moving_results(number) {
             self.tracking.records.update(at, |copy| {
                 copy.state = CopyState::Moved;
                 copy.result = StoredResult::NONE;
@@ -108,7 +113,9 @@ impl Messages {
             }
             self.tracking.versions.set_mark(version, to.number, mark);
         }
-        for (new, result) in imported.awaited {
+        for (mut new, result) in imported.results {
+            let text =
+                new.record.extras.as_mut().and_then(|extras| extras.failures.pop()).unwrap_or_default();
             // A record needs the id of a message, so an empty one is written and deleted in one unit.
             let unit = *tx.unit.get_or_insert_with(|| batch.new_unit());
             let placed = batch.message(NewMessage {
@@ -125,6 +132,8 @@ impl Messages {
             });
             tx.delete(placed.id, placed.place);
             if let Some(record) = self.add_record(registry, to, placed.id, new, tx) {
+                let result =
+                    if result.text_index().is_some() { self.tracking.failure(record, &text) } else { result };
                 let copy = DeviceCopy {
                     number: to.number,
                     state: CopyState::Delivered,
@@ -136,11 +145,20 @@ impl Messages {
         }
     }
 
-    /// Returns a device's copies whose results are awaited, newest first.
-    fn awaited_copies(&self, number: DeviceNumber) -> Vec<(CopyRef, DeviceCopy)> {
+    /// Returns a device's copies whose results move with it, newest first. A separate gateway keeps its successes, because
+    /// the sender would no longer see them.
+    fn moving_results(&self, number: DeviceNumber) -> Vec<(CopyRef, DeviceCopy)> {
         let records = &self.tracking.records;
         let own = records.reporting.range((number, CopyRef::MIN)..=(number, CopyRef::MAX)).rev();
         let own = own.filter_map(|(_, at)| Some((*at, records.copy_at(*at)?)));
-        own.filter(|(_, copy)| copy.result.deadline_s().is_some()).take(AWAITED_MAX).collect()
+        let mut awaited = 0..AWAITED_MAX;
+        let mut settled = 0..SETTLED_MAX;
+        let is_moving = |(_, copy): &(CopyRef, DeviceCopy)| match copy.result.state() {
+            _ if copy.has_returned || copy.state != CopyState::Delivered => false,
+            Some(ResultState::Awaited) => awaited.next().is_some(),
+            Some(state) if state.is_failure() || self.tracking.is_sharded => settled.next().is_some(),
+            _ => false,
+        };
+        own.filter(is_moving).collect()
     }
 }

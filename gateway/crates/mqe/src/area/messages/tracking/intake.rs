@@ -6,6 +6,7 @@ use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
 
 use super::Tracking;
 use super::credit::Credits;
+use super::extras::Extras;
 use super::options::Options;
 use super::record::{
     CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, put_packed, read_id, read_msg_id, read_packed,
@@ -157,6 +158,11 @@ impl Tracking {
 
     pub(super) fn stage(&mut self, change: Staged, unit: UnitId) {
         self.staged.entry(unit).or_default().changes.push(change);
+    }
+
+    pub(super) fn staged_extras(&self) -> impl Iterator<Item = &Extras> {
+        let records = self.staged.keys().flat_map(|unit| self.staged_messages(Some(*unit)));
+        records.filter_map(|(.., record)| record.extras.as_deref())
     }
 
     pub(crate) fn has_staged_rollout(&self, msg_id: MsgId, unit: Option<UnitId>) -> bool {
@@ -420,6 +426,7 @@ impl Messages {
         let state = outcome.copy_state().unwrap_or(CopyState::Discarded);
         self.tracking.records.append(original, None, DeviceCopy { number, state, ..DeviceCopy::default() });
         self.tracking.withdrawn[state] += 1;
+        self.tracking.restore_retried(original, number, state);
     }
 
     /// Deletes a group's original after its last copy. If the group has no members, or has been removed from the
@@ -431,6 +438,7 @@ impl Messages {
         has_copies: bool,
         tx: &mut Transaction,
     ) {
+        self.tracking.end_deferral(original);
         if has_copies {
             self.tracking.records.end_copying(original, None);
             if !self.keep(original) {

@@ -33,7 +33,7 @@ pub(super) struct KeptIndex {
     pub(super) current: BTreeSet<Id>,
     bytes: u64,
     /// The current messages whose groups may have members that lack them.
-    unchecked: BTreeSet<Id>,
+    pub(super) unchecked: BTreeSet<Id>,
 }
 
 /// A kept message.
@@ -189,21 +189,31 @@ impl Tracking {
                 .filter_map(|id| self.records.get(*id))
                 .any(|old| old.subject().is_some() && old.subject() == record.subject())
         };
+        // The messages of an open unit of work count too.
+        let staged = Vec::from_iter(self.staged_extras().filter(|extras| extras.kept.is_some()));
+        let count =
+            |is_counted: fn(&Extras) -> bool| staged.iter().filter(|extras| is_counted(extras)).count();
+        let current = self.kept.current.len() + count(|extras| !extras.is_held());
+        let rollouts = self.kept_stats().rollouts as usize + count(|extras| extras.rollout.is_some());
+        let scheduled =
+            self.kept.scheduled.len() + count(|extras| extras.is_held() && extras.rollout.is_none());
+        let bytes = self.kept.bytes
+            + staged.iter().flat_map(|extras| &extras.kept).map(|kept| kept.bytes).sum::<u64>();
         let is_retained =
             kept.is_current || extras.rollout.as_ref().is_some_and(|rollout| rollout.is_retained);
         let full = |name, max: usize| Err(TrackingError::TooManyKept { name, max });
-        if is_retained && self.kept.current.len() >= CURRENT_MAX && !is_replaced(&self.kept.current) {
+        if is_retained && current >= CURRENT_MAX && !is_replaced(&self.kept.current) {
             return full(RETAIN, CURRENT_MAX);
         }
         let name = match extras.rollout {
-            Some(_) if self.kept_stats().rollouts >= ROLLOUTS_MAX as u64 => return full(WAVES, ROLLOUTS_MAX),
+            Some(_) if rollouts >= ROLLOUTS_MAX => return full(WAVES, ROLLOUTS_MAX),
             Some(_) => WAVES,
             None if kept.is_current => RETAIN,
-            None if self.kept.scheduled.len() >= SCHEDULED_MAX => return full(NOT_BEFORE, SCHEDULED_MAX),
+            None if scheduled >= SCHEDULED_MAX => return full(NOT_BEFORE, SCHEDULED_MAX),
             None => NOT_BEFORE,
         };
         let max = BYTES_MAX.min(total_bytes_max);
-        if self.kept.bytes + kept.bytes > max && !(kept.is_current && is_replaced(&self.kept.current)) {
+        if bytes + kept.bytes > max && !(kept.is_current && is_replaced(&self.kept.current)) {
             return Err(TrackingError::KeptTooLarge { name, max });
         }
         Ok(())
@@ -239,6 +249,20 @@ impl Messages {
     /// Returns a current message whose group may have members that lack it, and counts it as checked.
     pub(crate) fn take_unchecked_current(&mut self) -> Option<Id> {
         self.tracking.kept.unchecked.pop_first()
+    }
+
+    /// Stops keeping the current messages, in such a way that they can become current again.
+    pub(crate) fn forget_current(&mut self, tx: &mut Transaction) {
+        for id in self.tracking.kept.current.clone() {
+            if let Some((version, msg_id)) =
+                self.tracking.records.get(id).and_then(|it| Some((it.version()?, it.msg_id)))
+            {
+                self.tracking
+                    .versions
+                    .update(version, msg_id, self.now.wall_ms, |head| head.was_current = false);
+            }
+            self.stop_keeping(id, tx);
+        }
     }
 
     /// Has the members of every current message's group checked again.

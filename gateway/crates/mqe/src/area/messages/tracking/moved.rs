@@ -63,14 +63,14 @@ impl Tracking {
             return None;
         }
         let identity = |record: &Record| {
-            let release = (record.version(), record.wave(), record.result_s());
+            let release = (record.version(), record.wave(), record.result_s(), record.is_summarized());
             (record.address, record.queue, record.origin, record.put_at, record.is_cancelled, release)
         };
         let mut newest = self.records.with_msg_id(new.msg_id, FIRST_ID).rev().take(SEARCHED_MAX);
         let found = newest.find(|(id, old)| {
             identity(old) == identity(new)
                 && old.key == new.key
-                && self.requests.summary_covers(new.msg_id, *id) == awaits_summary
+                && (new.is_summarized() || self.requests.summary_covers(new.msg_id, *id) == awaits_summary)
         });
         found.map(|(id, _)| id)
     }

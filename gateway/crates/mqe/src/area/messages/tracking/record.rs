@@ -208,6 +208,10 @@ impl Record {
         self.extras.as_ref()?.wave
     }
 
+    pub(super) fn is_summarized(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.is_summarized)
+    }
+
     pub(super) fn result_s(&self) -> Option<u32> {
         self.extras.as_ref()?.result_s
     }

@@ -327,8 +327,11 @@ impl Records {
     /// Adds a copy to the totals and indexes, or removes it from them.
     fn index(&mut self, at: CopyRef, copy: DeviceCopy, is_added: bool) {
         let Some(record) = self.all.get_mut(&at.record) else { return };
-        let totals = &mut record.totals;
         let change = if is_added { 1 } else { -1 };
+        if record.result_s().is_some() {
+            set_member(&mut self.reporting, (copy.number, at), is_added);
+        }
+        let totals = &mut record.totals;
         totals.next_position = totals.next_position.max(at.offset(1).position);
         if copy.has_returned {
             return;
@@ -336,7 +339,6 @@ impl Records {
         totals.counts[copy.state] = totals.counts[copy.state].saturating_add_signed(i64::from(change));
         if let Some(extras) = record.extras.as_mut().filter(|extras| extras.result_s.is_some()) {
             extras.results.count(copy.result, change.into());
-            set_member(&mut self.reporting, (copy.number, at), is_added);
             copy.result
                 .deadline_s()
                 .into_iter()

@@ -15,7 +15,7 @@ use super::requests::reply_envelope;
 use super::results::ResultState;
 use super::versions::Mark;
 use crate::area::common::{
-    Audience, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
+    Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Plan;
@@ -72,6 +72,28 @@ impl Tracking {
         self.versions.running()
     }
 
+    /// Ends the deferral of a current message, if the original whose copying has ended was its release to the deferred slots.
+    /// Until then, a copy of the current message would overtake the earlier ones in those slots.
+    pub(super) fn end_deferral(&mut self, original: Id) {
+        let Some(record) = self.records.get(original).filter(|record| record.version().is_some()) else {
+            return;
+        };
+        let is_released = |deferral: &Deferral| {
+            record.scope.as_ref().is_none_or(|scope| deferral.slots.without(scope).is_empty())
+        };
+        let is_deferred = |id: &Id| {
+            self.records.get(*id).is_some_and(|current| {
+                current.version() == record.version()
+                    && current.kept().and_then(|kept| kept.deferral.as_deref()).is_some_and(is_released)
+            })
+        };
+        if let Some(id) = self.kept.current.iter().copied().find(is_deferred) {
+            self.records
+                .change_extras(id, |extras| extras.kept.iter_mut().for_each(|kept| kept.deferral = None));
+            self.kept.unchecked.insert(id);
+        }
+    }
+
     /// Leaves a version's failed copies out of the counts, because new ones will stand for them.
     fn hide_failures(&mut self, msg_id: MsgId, version: Version) {
         let records = self
@@ -79,7 +101,10 @@ impl Tracking {
             .with_msg_id(msg_id, FIRST_ID)
             .filter(|(_, record)| record.version() == Some(version));
         let copies = records.flat_map(|(id, _)| self.records.copies(CopyRef::all_in(id)));
-        let failed = copies.filter(|(.., copy)| copy.result.state().is_some_and(ResultState::is_failure));
+        let failed = copies.filter(|(.., copy)| {
+            copy.result.state().is_some_and(ResultState::is_failure)
+                && self.mark(version, copy.number) == Mark::Failed
+        });
         for at in Vec::from_iter(failed.map(|(at, ..)| at)) {
             self.records.update(at, |copy| copy.has_returned = true);
         }
@@ -204,15 +229,11 @@ impl Messages {
 
     /// Makes a new record's message the current one, unless its version has been before or a newer one is.
     pub(super) fn make_current(&mut self, record: &mut Record) {
-        let Some((version, kept)) = record.version().zip(record.kept()) else { return };
+        let Some(version) = record.version().filter(|_| record.kept().is_some()) else { return };
         let Tracking { kept: index, records, versions, .. } = &mut self.tracking;
-        let mut current = index.current.iter().filter_map(|id| Some((*id, records.get(*id)?)));
-        let other =
-            current.find(|(_, other)| other.has_subject_of(record)).map(|(id, other)| (id, other.version()));
-        if let Some((id, _)) = other.filter(|(_, other)| *other == Some(version) && kept.deferral.is_none()) {
-            records.change_extras(id, |extras| extras.kept.iter_mut().for_each(|kept| kept.deferral = None));
-            self.recheck_current();
-        } else if other.is_none() && versions.get(version).is_none_or(|head| !head.was_current) {
+        let mut current = index.current.iter().filter_map(|id| records.get(*id));
+        let has_other = current.any(|other| other.has_subject_of(record));
+        if !has_other && versions.get(version).is_none_or(|head| !head.was_current) {
             return versions.update(version, record.msg_id, self.now.wall_ms, |head| {
                 head.is_current = true;
                 head.was_current = true;
@@ -242,10 +263,16 @@ impl Messages {
         newer.any(|(at, _)| self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.is_pending()))
     }
 
-    /// Makes a device lack a current message, and forgets the newer versions that it has had.
+    /// Makes a device lack a current message, and forgets the newer versions that it has had. A rollout of one that is still
+    /// in progress then sends it again.
     pub(crate) fn forget_served(&mut self, to: &Recipient, current: Id) {
         let Some(record) = self.tracking.records.get(current) else { return };
-        let version = record.version();
+        let is_newer = |&(msg_id, version): &(MsgId, Version)| {
+            let mut releases = self.tracking.records.with_msg_id(msg_id, FIRST_ID);
+            releases.any(|(_, other)| other.version() == Some(version) && other.has_subject_of(record))
+        };
+        let running = self.tracking.running_versions().filter(is_newer).map(|(_, version)| version);
+        let versions = Vec::from_iter(running.chain(record.version()));
         let had =
             Vec::from_iter(self.versions(to, record).map(|(at, other)| (Slot::new(to.number, other), at)));
         for (slot, at) in had {
@@ -254,9 +281,9 @@ impl Messages {
                 self.tracking.records.update(at, |copy| copy.is_replaceable = false);
             }
         }
-        version
-            .into_iter()
-            .for_each(|version| self.tracking.versions.set_mark(version, to.number, Mark::Unserved));
+        for version in versions {
+            self.tracking.versions.set_mark(version, to.number, Mark::Unserved);
+        }
     }
 }
 

@@ -1,9 +1,10 @@
 //! The results that devices report for their copies, and the time that they have for it.
 
 use mq_wire::MsgId;
+use store::Id;
 
 use super::Tracking;
-use super::extras::ResultTotals;
+use super::extras::{ResultTotals, Selection};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::versions::Mark;
 use crate::area::common::{DeviceNumber, TrackingError};
@@ -112,7 +113,7 @@ impl Tracking {
         let new = match (copy.result.state(), result) {
             (Some(ResultState::Applied), _) | (Some(ResultState::Failed), DeviceResult::Failed(_)) => return,
             (_, DeviceResult::Applied) => StoredResult::APPLIED,
-            (_, DeviceResult::Failed(text)) => StoredResult(FIRST_TEXT + self.text_index(at, text)),
+            (_, DeviceResult::Failed(text)) => self.failure(at.record, text),
         };
         self.store_result(at, copy.number, new);
     }
@@ -142,23 +143,56 @@ impl Tracking {
 
     fn store_result(&mut self, at: CopyRef, number: DeviceNumber, result: StoredResult) {
         self.records.update(at, |copy| copy.result = result);
-        if let Some(version) = self.records.get(at.record).and_then(Record::version) {
-            let has_failed = result.state().is_some_and(ResultState::is_failure);
-            self.versions.set_mark(version, number, if has_failed { Mark::Failed } else { Mark::Served });
+        let Some(version) = self.records.get(at.record).and_then(Record::version) else { return };
+        let has_failed = result.state().is_some_and(ResultState::is_failure);
+        if self.records.copy_at(at).is_some_and(|copy| copy.has_returned) {
+            // A retry stands for this copy, unless a success makes it unnecessary in time.
+            if has_failed || self.versions.mark(version, number) != Mark::Failed {
+                return;
+            }
+            self.records.update(at, |copy| copy.has_returned = false);
+        }
+        self.versions.set_mark(version, number, if has_failed { Mark::Failed } else { Mark::Served });
+    }
+
+    /// Counts a device's earlier copy again, if the retry that stood for it has ended without a delivery.
+    pub(super) fn restore_retried(&mut self, retry: Id, number: DeviceNumber, state: CopyState) {
+        if matches!(self.selection(retry), Some((_, Selection::Failed)))
+            && !matches!(state, CopyState::Delivered | CopyState::Moved)
+            && let Some(msg_id) = self.records.get(retry).map(|record| record.msg_id)
+            && let Some((at, copy)) =
+                { self.reporting_copies(number, msg_id).find(|(_, copy)| copy.result != StoredResult::NONE) }
+        {
+            self.records.update(at, |copy| copy.has_returned = false);
+            self.store_result(at, number, copy.result);
         }
     }
 
-    fn text_index(&mut self, at: CopyRef, text: &str) -> u32 {
-        let texts = self.records.get(at.record).and_then(|record| record.extras.as_ref());
+    /// Iterates over a device's copies of a message that requests a result, newest first, including the retried ones.
+    fn reporting_copies(
+        &self,
+        number: DeviceNumber,
+        msg_id: MsgId,
+    ) -> impl Iterator<Item = (CopyRef, DeviceCopy)> {
+        let own = self.records.with_msg_id(msg_id, FIRST_ID).rev().flat_map(move |(id, _)| {
+            let (first, last) = CopyRef::all_in(id).into_inner();
+            self.records.reporting.range((number, first)..=(number, last)).rev()
+        });
+        own.filter_map(|(_, at)| Some((*at, self.records.copy_at(*at)?)))
+    }
+
+    /// Returns the result for a failure, and adds its text to the record.
+    pub(super) fn failure(&mut self, id: Id, text: &str) -> StoredResult {
+        let texts = self.records.get(id).and_then(|record| record.extras.as_ref());
         let texts = texts.map_or(&[][..], |extras| &extras.failures);
         let find = |text: &str| texts.iter().position(|known| **known == *text);
         let text = if find(text).is_none() && texts.len() >= TEXTS_MAX { OTHER_TEXTS } else { text };
         let known = find(text);
         let count = texts.len();
         if known.is_none() {
-            self.records.change_extras(at.record, |extras| extras.failures.push(text.into()));
+            self.records.change_extras(id, |extras| extras.failures.push(text.into()));
         }
-        known.unwrap_or(count) as u32
+        StoredResult(FIRST_TEXT + known.unwrap_or(count) as u32)
     }
 }
 
@@ -172,17 +206,12 @@ impl Messages {
         result: &DeviceResult,
     ) -> Result<CopyRef, TrackingError> {
         let records = &self.tracking.records;
-        let ids = records.with_msg_id(msg_id, FIRST_ID).rev().map(|(id, _)| id);
-        let own = ids.flat_map(|id| {
-            let (first, last) = CopyRef::all_in(id).into_inner();
-            records.reporting.range((number, first)..=(number, last)).rev()
-        });
         let has_arrived = |at: CopyRef, copy: DeviceCopy| match copy.state {
             CopyState::Delivered | CopyState::InDoubt => true,
             CopyState::Waiting => records.copy(at).is_some_and(|(id, _)| self.may_have_message(number, id)),
             _ => false,
         };
-        let mut own = own.filter_map(|(_, at)| Some((*at, records.copy_at(*at)?)));
+        let mut own = self.tracking.reporting_copies(number, msg_id);
         let (at, copy) =
             own.find(|(at, copy)| has_arrived(*at, *copy)).ok_or(TrackingError::NoCopy(msg_id))?;
         if copy.result == StoredResult::APPLIED && *result != DeviceResult::Applied {

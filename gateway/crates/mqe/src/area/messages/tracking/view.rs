@@ -7,6 +7,7 @@ use store::Id;
 
 use super::Tracking;
 use super::record::{CopyCounts, CopyRef, CopyState, FIRST_ID, LAST_ID, Origin, Record};
+use super::requests::DueSummary;
 use super::results::ResultState;
 use crate::DeviceName;
 use crate::area::common::{Rollout, TrackingError, Version, WaveCounts};
@@ -84,6 +85,8 @@ pub struct CopyView {
     pub state: CopyState,
     /// Whether it came with its device from another gateway or member.
     pub is_imported: bool,
+    /// Whether its previous member has already counted it in any summary.
+    pub is_summarized: bool,
     /// Its result, once it has been delivered with a request for one.
     pub result: Option<ResultState>,
 }
@@ -138,11 +141,13 @@ impl Tracking {
     }
 
     pub(crate) fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
-        self.delivery_from(msg_id, CopyRef::MIN)
+        self.view(self.records.with_msg_id(msg_id, FIRST_ID)).ok_or_else(|| self.missing_record(msg_id))
     }
 
-    pub(crate) fn delivery_from(&self, msg_id: MsgId, first: CopyRef) -> Result<DeliveryView, TrackingError> {
-        self.view(self.records.with_msg_id(msg_id, first.record)).ok_or_else(|| self.missing_record(msg_id))
+    pub(crate) fn summarized(&self, summary: &DueSummary) -> Result<DeliveryView, TrackingError> {
+        let records = self.records.with_msg_id(summary.msg_id, summary.first.record);
+        let covered = records.filter(|(_, record)| summary.is_cancellation || !record.is_summarized());
+        self.view(covered).ok_or_else(|| self.missing_record(summary.msg_id))
     }
 
     pub(crate) fn delivery_of_version(&self, msg_id: MsgId, version: Version) -> Option<DeliveryView> {
@@ -263,16 +268,17 @@ impl Messages {
         let records = &self.tracking.records;
         let copies = records.with_msg_id(msg_id, from.record).flat_map(move |(id, record)| {
             let (first, last) = CopyRef::all_in(id).into_inner();
-            records.copies(first.max(from)..=last).map(|copy| (copy, record.origin == Origin::Imported))
+            records.copies(first.max(from)..=last).map(move |copy| (copy, record))
         });
-        copies.map(|((at, id, copy), is_imported)| {
+        copies.map(|((at, id, copy), record)| {
             let is_in_flight =
                 copy.state.is_pending() && id.is_some_and(|id| self.may_have_message(copy.number, id));
             CopyView {
                 at,
                 number: copy.number.0,
                 state: if is_in_flight { CopyState::InDoubt } else { copy.state },
-                is_imported,
+                is_imported: record.origin == Origin::Imported,
+                is_summarized: record.is_summarized(),
                 result: copy.result.state(),
             }
         })
