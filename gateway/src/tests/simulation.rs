@@ -121,6 +121,8 @@ fn outcomes(run: &Run) -> Vec<String> {
         Event::Stored { .. } => Some("Stored".to_owned()),
         Event::Presence { event, .. } => Some(format!("Presence({event})")),
         Event::Recorded { state, .. } => Some(format!("Recorded({state})")),
+        Event::RecordedResult { result, .. } => Some(format!("RecordedResult({result})")),
+        Event::ResultRefused { .. } => Some("ResultRefused".to_owned()),
         Event::Stall { blocks, .. } => Some(format!("Stall({blocks:?})")),
         Event::Remedy(command) => Some(format!("Remedy({command})")),
         Event::Restart { .. } => Some("Restart".to_owned()),
@@ -129,6 +131,8 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::Retrieved
         | Event::Report(_)
         | Event::Summary
+        | Event::PauseReport
+        | Event::ResultLetter
         | Event::StoppedByExit
         | Event::Recounted
         | Event::MoveRequested

@@ -61,7 +61,7 @@ impl Core {
             } else if let Some(number) = device_of_owner(record.owner) {
                 recount.records += 1;
                 if self.area.pending_report(record.id).is_some() {
-                    counted.add("pending reports".to_owned(), 1);
+                    counted.add("pending reports".to_owned(), u64::from(!self.area.is_only_kept(record.id)));
                     continue;
                 }
                 recount.limited.push(*record);

@@ -24,6 +24,7 @@ use super::operator::DEAD_LETTER_QUEUE;
 use super::run::Run;
 use super::scenario::{REMOVED_DEVICE, device_name};
 use super::workload::{Message, Route, find_tag};
+use super::world::EPOCH;
 
 /// The property that some messages carry. Its value is the message's number.
 pub(super) const PROPERTY: &str = "number";
@@ -31,6 +32,7 @@ pub(super) const PROPERTY: &str = "number";
 /// The CorrelId of a control message.
 const CANCELLATION: CorrelId = CorrelId([b'X'; 24]);
 const SUMMARY: Feedback = Feedback(70_001);
+const PAUSED: Feedback = Feedback(70_003);
 const RECONNECT_MS_MAX: u64 = 2_000;
 const READ_INTERVAL_MS_MAX: u64 = 2_000;
 const UNIT_MESSAGES_MAX: u64 = 12;
@@ -222,6 +224,10 @@ impl Application {
         if md.msg_type == MsgType::REPORT {
             return self.interpret_report(&md, &data);
         }
+        // A result has the MsgId of its message as the CorrelId.
+        if let [b'M', high, low, ..] = md.correl_id.0 {
+            return (u16::from_be_bytes([high, low]).into(), Event::ResultLetter);
+        }
         let (number, data) = find_tag(&data).expect("every message has a tag");
         let message = &self.run.scenario.messages[number];
         let Some(header) = header else {
@@ -248,6 +254,7 @@ impl Application {
         let message = &self.run.scenario.messages[number];
         let (kind, with_data, with_full_data) = match md.feedback {
             SUMMARY => return (number, Event::Summary),
+            PAUSED => return (number, Event::PauseReport),
             Feedback::COA => (ReportKind::Arrival, R::COA_WITH_DATA, R::COA_WITH_FULL_DATA),
             Feedback::COD => (ReportKind::Delivery, R::COD_WITH_DATA, R::COD_WITH_FULL_DATA),
             Feedback::EXPIRATION => {
@@ -292,6 +299,7 @@ pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     let address = match message.route {
         Route::ToDevice(device) => device_name(device),
         Route::ToGroup => "/north".to_owned(),
+        Route::ToTills => "/tills".to_owned(),
         Route::ToCrowd => "/crowd".to_owned(),
         _ => "/shops".to_owned(),
     };
@@ -325,6 +333,15 @@ pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
         // Clients differ in the folder that they use.
         (["mqe_replace", "own.mqe_replace"][message.number % 2], message.key.map(PropertyValue::Int32)),
         ("mqe_summary", message.wants_summary.then_some(PropertyValue::Boolean(true))),
+        ("mqe_retain", message.is_retained.then_some(PropertyValue::Boolean(true))),
+        (
+            "mqe_not_before",
+            message.not_before.map(|at| PropertyValue::Int64((EPOCH + at).as_millis() as i64 + 1)),
+        ),
+        ("mqe_result", message.result_seconds.map(|_| PropertyValue::Boolean(true))),
+        ("mqe_result_timeout", message.result_seconds.map(PropertyValue::Int32)),
+        ("mqe_waves", message.has_waves.then(|| "shops,50%,100%".to_owned().into())),
+        ("mqe_wave_timeout", message.has_waves.then_some(PropertyValue::Int32(6))),
     ];
     let mut properties = Properties::default();
     for (name, value) in values {

@@ -4,6 +4,7 @@
 mod http;
 mod mqtt;
 mod native;
+mod results;
 
 use std::cell::RefCell;
 use std::io;
@@ -39,6 +40,8 @@ pub(super) struct Device {
     run: Arc<Run>,
     index: usize,
     native: RefCell<mqe::device_end::DeviceState>,
+    /// The put that has each sequence number of the native protocol.
+    native_puts: RefCell<Vec<native::Put>>,
     mqtt: RefCell<mqtt::State>,
     http: RefCell<http::State>,
 }
@@ -54,8 +57,8 @@ struct IncomingMessage<'a> {
 
 impl Device {
     pub(super) fn new(run: &Arc<Run>, index: usize) -> Rc<Self> {
-        let (native, mqtt, http) = Default::default();
-        Rc::new(Self { run: Arc::clone(run), index, native, mqtt, http })
+        let (native, native_puts, mqtt, http) = Default::default();
+        Rc::new(Self { run: Arc::clone(run), index, native, native_puts, mqtt, http })
     }
 
     /// Runs until the host crashes.
@@ -73,7 +76,12 @@ impl Device {
                 self.reconnect(|| http::receive(device)).await;
             }
         };
-        tokio::join!(biased; main_protocol, second_receiver, self.reconnect(|| http::put(device)));
+        let results = async {
+            if self.config().protocol == Protocol::Http {
+                self.reconnect(|| http::report_results(device)).await;
+            }
+        };
+        tokio::join!(biased; main_protocol, second_receiver, results, self.reconnect(|| http::put(device)));
     }
 
     fn name(&self) -> String {
@@ -156,6 +164,7 @@ impl Device {
 
     fn record_stored(&self, message: usize) {
         self.run.record(message, Event::Stored { device: self.index });
+        self.store_result(message);
     }
 
     fn record_put_outcome(&self, message: usize, is_accepted: bool) {
@@ -185,8 +194,7 @@ struct Link {
 impl Link {
     async fn connect(device: &Device, port: u16) -> io::Result<Self> {
         // The roaming device tries both gateways until one admits it.
-        let may_have_moved =
-            device.run.scenario.has(Feature::Moves) && device.index == scenario::ROAMING_DEVICE;
+        let may_have_moved = device.run.scenario.may_roam(device.index);
         let host = match device.run.scenario.has(Feature::Sharding) {
             // The proxy may be out of date.
             true if !device.run.faults_have_stopped() && chance(15) => pick(&scenario::SHARDS).0,

@@ -24,7 +24,8 @@ features! {
         Priorities Expiry Reports Properties Groups LargeMessages ClassMessages GroupMessages DeviceLimit GatewayLimit
         BlockedReplyQueue BlockedDeadLetterQueue ByteRate SlowLink Native Mqtt Http TwoProtocols PoisonMessages
         ExitRetries ExitSplits ExitPerCopy Reloads Presence Replacements Cancellations OperatorActions Crashes BrokenLinks
-        Templates OperatorSends LetterRetries Backlog InvalidMessages Moves Blockers SetAside Sharding Resizing;
+        Templates OperatorSends LetterRetries Backlog InvalidMessages Moves Blockers SetAside Sharding Resizing
+        Scheduling Results CurrentMessages Rollouts;
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo FirmwareClass
         NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases

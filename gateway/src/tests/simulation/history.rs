@@ -62,6 +62,30 @@ pub(super) enum Event {
         device: Option<usize>,
         state: String,
     },
+    /// The result in a copy's record, at the end of the run.
+    RecordedResult {
+        device: Option<usize>,
+        result: String,
+    },
+    /// A device began to report a result.
+    ResultSent {
+        device: usize,
+        is_applied: bool,
+    },
+    ResultAcknowledged {
+        device: usize,
+        is_applied: bool,
+    },
+    ResultRefused {
+        device: usize,
+    },
+    /// The application retrieved the dead letter of a result.
+    ResultLetter,
+    PauseReport,
+    /// The operator tried to resume the rollout.
+    ResumeRequested,
+    /// The operator tried to retry the rollout, or to send a device the message again.
+    RepeatRequested,
     /// The operator tried to set the message aside while faults were injected.
     SetAsideEarly,
     /// The operator set aside the message's dead letter in an outbox. If that parks it, a release retries the message.
@@ -108,6 +132,16 @@ pub(super) enum Event {
     Recounted,
     /// The gateway acknowledged the addition of the members to the group.
     GroupFilled,
+    /// The operator asked to add a device to the tills.
+    JoinRequested {
+        device: usize,
+    },
+    Joined {
+        device: usize,
+    },
+    LeaveRequested {
+        device: usize,
+    },
     /// The application retrieved a presence event.
     Presence {
         device: String,

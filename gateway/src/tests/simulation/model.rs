@@ -7,8 +7,9 @@
 //! 4. Nothing is acknowledged before it is durable.
 //! 5. Each device's presence events form an unbroken chain.
 //! 6. Delivery records agree with the devices, and a copy is withdrawn only for a cause.
-//!
 //! 7. A message is refused permanently, or set aside, only if it could never succeed or the operator chose to.
+//! 8. Nothing is delivered before its time or its wave, every member gets the last version, and the recorded results are
+//!    those that the devices reported.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
@@ -18,6 +19,7 @@ mod order;
 mod outcome;
 mod presence;
 mod records;
+mod releases;
 #[cfg(test)]
 mod tests;
 
@@ -82,6 +84,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
     model.check_durability();
     model.check_order();
     model.check_discards();
+    model.check_releases();
     model.check_presence();
     let observed: Vec<_> = observed.collect();
     // A run that has stopped early has messages without an outcome.
@@ -90,6 +93,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
         model.check_refused_splits();
         model.check_outcomes(counters);
         model.check_records(counters);
+        model.check_results();
         model.check_backlog(counters);
     }
     [observed, model.violations].concat()

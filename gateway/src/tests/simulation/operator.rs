@@ -4,6 +4,7 @@
 
 mod members;
 mod remedies;
+mod rollouts;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -69,6 +70,7 @@ impl Operator<'_> {
             }
             if self.host.is_gateway() {
                 self.resize_at_random().await;
+                self.steer_at_random().await;
                 self.act_at_random().await;
             } else if self.host.is_shard() && chance(30) {
                 self.control_sources(SourceAct::Start).await;
@@ -80,9 +82,13 @@ impl Operator<'_> {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
+        let mut keeps_versions = self.host.is_gateway();
         loop {
             if let Some(status) = self.read_status().await {
                 self.fix_reported_problems(&status).await;
+                if keeps_versions {
+                    keeps_versions = self.finish_rollouts(&status).await;
+                }
                 if run.is_settled() && crowd_copies(&status.report) > 0 {
                     for device in crowd() {
                         self.operate(Operation::PurgeDevice { device }).await;

@@ -9,7 +9,7 @@ use mqe::slots::Slot;
 
 use super::history::{Event, History};
 use super::model::Counters;
-use super::scenario::{Scenario, device_name, shard_host};
+use super::scenario::{Scenario, TILLS, device_name, shard_host};
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
 use crate::core::sharding::Topology;
@@ -26,7 +26,17 @@ pub(super) struct Run {
     pub(super) counters: Mutex<Counters>,
     /// The topology that the hub has published last, which the devices' proxy follows.
     pub(super) topology: Mutex<Arc<Topology>>,
+    /// The results that the devices have stored, and report in this order.
+    pub(super) results: Mutex<Vec<StoredResult>>,
     is_settled: AtomicBool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StoredResult {
+    pub(super) message: usize,
+    pub(super) device: usize,
+    pub(super) is_applied: bool,
+    pub(super) is_decided: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -49,6 +59,15 @@ impl Run {
             && !self.history().entries.iter().any(|entry| entry.event == Event::GroupFilled)
     }
 
+    /// Returns the devices that the operator has yet to add to the tills, now that the faults have stopped.
+    pub(super) fn missing_tills(&self) -> Vec<usize> {
+        let history = self.history();
+        let recent = || history.entries.iter().rev().take_while(|entry| entry.at >= FAULT_PERIOD);
+        let is_missing = |&device: &usize| !recent().any(|entry| entry.event == Event::Joined { device });
+        let has_tills = self.scenario.versions().next().is_some();
+        TILLS.filter(|device| has_tills && !self.scenario.may_roam(*device)).filter(is_missing).collect()
+    }
+
     pub(super) fn new(scenario: Scenario) -> Self {
         Self {
             scenario,
@@ -56,6 +75,7 @@ impl Run {
             status: Mutex::default(),
             counters: Mutex::default(),
             topology: Mutex::default(),
+            results: Mutex::default(),
             is_settled: AtomicBool::new(false),
         }
     }
@@ -103,13 +123,15 @@ impl Run {
         self.is_settled.load(Ordering::Relaxed)
     }
 
-    /// Returns how often a message may have passed the exits. A dead letter that was parked and released passes them again.
+    /// Returns how often a message may have passed the exits. A dead letter that was parked and released passes them again,
+    /// and so does a scheduled message that was refused when it was due.
     pub(super) fn exit_passes_max(&self, message: usize) -> usize {
-        1 + self
-            .history()
-            .events_for_message(message)
-            .filter(|event| **event == Event::LetterSetAside)
-            .count()
+        let history = self.history();
+        let count = |counted| history.events_for_message(message).filter(|event| **event == counted).count();
+        let may_be_put_again = count(Event::LetterRetried) > 0
+            || history.entries.iter().any(|entry| entry.event == Event::ParkedReleased);
+        1 + count(Event::LetterSetAside)
+            + usize::from(self.scenario.messages[message].not_before.is_some() && may_be_put_again)
     }
 
     /// Takes the services' final counters, and adds their delivery records to the history.
@@ -126,12 +148,15 @@ impl Run {
             counters.crowd_copies += crowd_copies(report);
             let records = self.scenario.messages.iter().zip(records);
             for (message, copies) in records.filter(|(message, _)| !message.recipients().is_empty()) {
-                for CopyReport { name, state, .. } in copies {
+                for CopyReport { name, state, result, .. } in copies {
                     // A removed device has no name, and is in no group.
                     let device = message
                         .recipients()
                         .find(|device| name.as_ref().is_none_or(|name| *name == device_name(*device)));
                     self.record(message.number, Event::Recorded { device, state: state.clone() });
+                    if let Some(result) = result.clone() {
+                        self.record(message.number, Event::RecordedResult { device, result });
+                    }
                 }
             }
         }

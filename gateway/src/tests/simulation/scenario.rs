@@ -10,7 +10,7 @@ use std::path::Path;
 use super::application::PROPERTY;
 use super::context::{chance, pick, random_below};
 use super::feature::Feature::{self, *};
-use super::workload::{self, Message};
+use super::workload::{self, Message, Route};
 
 /// The number of class members, which are the first devices.
 pub(super) const MEMBERS: usize = 3;
@@ -22,6 +22,9 @@ pub(super) const UNKNOWN_DEVICE: usize = 6;
 pub(super) const REMOVED_DEVICE: usize = 7;
 /// A device in no group, which the operator moves between the gateways.
 pub(super) const ROAMING_DEVICE: usize = 5;
+/// The devices that the operator adds to the group `tills` and removes from it. One matches its pattern.
+pub(super) const TILLS: std::ops::Range<usize> = 0..UNKNOWN_DEVICE;
+pub(super) const FIRST_TILL: usize = 2;
 /// The number of devices in the class `crowd`. They never connect, so their copies outlive the other messages.
 pub(super) const CROWD: u64 = 40;
 /// The password that MQTT devices send. It is ignored until the operator imports it.
@@ -160,6 +163,15 @@ impl Scenario {
         self.features.contains(&feature)
     }
 
+    pub(super) fn may_roam(&self, device: usize) -> bool {
+        self.has(Moves) && device == ROAMING_DEVICE
+    }
+
+    /// Iterates over the versions of the message to the tills.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Message> {
+        self.messages.iter().filter(|message| message.route == Route::ToTills)
+    }
+
     /// Returns the host of the queue manager that the applications use.
     pub(super) fn source_host(&self) -> &'static str {
         if self.has(RemoteSource) { "hq" } else { "gateway" }
@@ -191,7 +203,7 @@ impl Scenario {
         let events_queue = if self.has(Presence) { "EVENTS" } else { "" };
         format!(
             "{}{}{}{}{}listed = {listed:?}\nevents_queue = '{events_queue}'\nevents_http_idle_seconds = 3\n\
-             [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
+             [[group]]\nname = 'north'\npattern = 'SHOP1'\n[[group]]\nname = 'tills'\npattern = 'SHOP{FIRST_TILL}'\n\
              [[class]]\nname = 'crowd'\npattern = 'CROWD*'\nmessages_max = 1000\nbytes_max = 100000000\n\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
             service_config("QM1", folder),
@@ -276,6 +288,10 @@ impl Scenario {
             Blockers,
             SetAside,
             Ignoring,
+            Scheduling,
+            Results,
+            CurrentMessages,
+            Rollouts,
         ];
         let rare = [
             ExitStopsSource,

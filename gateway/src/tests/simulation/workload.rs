@@ -7,7 +7,7 @@ use mq_wire::ReportOptions;
 
 use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
-use super::scenario::{GROUP_MEMBERS, MEMBERS, Protocol, REMOVED_DEVICE, Scenario, SecondaryHttp};
+use super::scenario::{GROUP_MEMBERS, MEMBERS, Protocol, REMOVED_DEVICE, Scenario, SecondaryHttp, TILLS};
 use super::world::FAULT_PERIOD;
 
 const TAG: &[u8] = b"<message ";
@@ -25,6 +25,8 @@ pub(super) enum Route {
     #[default]
     ToClass,
     ToGroup,
+    /// To the group whose members change. All its messages are versions of one.
+    ToTills,
     /// To the devices that never connect.
     ToCrowd,
     FromDevice {
@@ -99,6 +101,14 @@ pub(super) struct Message {
     /// The value of `mqe_replace`.
     pub(super) key: Option<i32>,
     pub(super) wants_summary: bool,
+    pub(super) not_before: Option<Duration>,
+    /// The seconds that a device has for its result, if one is requested.
+    pub(super) result_seconds: Option<i32>,
+    /// Whether no device can apply it.
+    pub(super) is_bad: bool,
+    pub(super) is_retained: bool,
+    /// Whether it goes to the class first, and then to half of the group.
+    pub(super) has_waves: bool,
     /// A message that the sender cancels right after it has put this one.
     pub(super) cancels: Option<usize>,
     pub(super) exit: ExitAction,
@@ -122,6 +132,11 @@ impl Message {
     /// Returns whether the message is refused for a temporary reason that never ends.
     pub(super) fn is_blocker(&self) -> bool {
         self.exit == ExitAction::RetryForever || self.is_for_closed_queue
+    }
+
+    /// Returns whether the gateway keeps the message outside any queue.
+    pub(super) fn is_kept(&self) -> bool {
+        self.not_before.is_some() || self.is_retained || self.has_waves
     }
 
     /// Returns the device that puts the message, if any.
@@ -162,6 +177,7 @@ impl Message {
             (_, ExitAction::Redirect(device)) | (Route::ToDevice(device), _) => device..device + 1,
             (Route::ToClass, _) => 0..MEMBERS,
             (Route::ToGroup, _) => GROUP_MEMBERS,
+            (Route::ToTills, _) => TILLS,
         }
     }
 }
@@ -181,7 +197,8 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
         let (due, favourite) = (random_duration(FAULT_PERIOD.as_millis() as u64), recipient(scenario));
         for _ in 0..=random_below(8) {
             let route = if chance(60) { favourite } else { recipient(scenario) };
-            messages.push(Message { route, due, ..random_device_message(scenario) });
+            let not_before = random_schedule(scenario, due);
+            messages.push(Message { route, due, not_before, ..random_device_message(scenario) });
             if scenario.has(ExitSplits) && chance(12) {
                 add_split(scenario, due, &mut messages);
             }
@@ -224,6 +241,9 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     }
     if scenario.has(Backlog) {
         add_backlog(scenario, &mut messages);
+    }
+    if scenario.has(CurrentMessages) || scenario.has(Rollouts) {
+        messages.extend((0..2 + random_below(4)).map(|_| random_version(scenario)));
     }
     messages.sort_by_key(|message| message.due);
     for (number, message) in messages.iter_mut().enumerate() {
@@ -295,6 +315,28 @@ fn add_split(scenario: &Scenario, due: Duration, messages: &mut Vec<Message>) {
     }
 }
 
+fn random_schedule(scenario: &Scenario, due: Duration) -> Option<Duration> {
+    (scenario.has(Scheduling) && chance(15)).then(|| due + random_duration(15_000))
+}
+
+fn random_version(scenario: &Scenario) -> Message {
+    let due = random_duration(FAULT_PERIOD.as_millis() as u64);
+    let message = random_device_message(scenario);
+    Message {
+        route: Route::ToTills,
+        due,
+        key: Some(3),
+        is_grouped: false,
+        wants_summary: chance(60),
+        not_before: random_schedule(scenario, due),
+        result_seconds: (scenario.has(Results) && chance(80)).then(|| pick(&[3, 40])),
+        is_retained: scenario.has(CurrentMessages) && chance(85),
+        has_waves: scenario.has(Rollouts) && chance(60),
+        exit: if let ExitAction::Redirect(_) = message.exit { ExitAction::Pass } else { message.exit },
+        ..message
+    }
+}
+
 fn recipient(scenario: &Scenario) -> Route {
     match random_below(8) {
         0 if scenario.has(ClassMessages) => Route::ToClass,
@@ -322,6 +364,8 @@ fn random_device_message(scenario: &Scenario) -> Message {
         is_grouped,
         key: (sometimes(Replacements, 50) && !is_grouped).then(|| pick(&[1, 2])),
         wants_summary: sometimes(Cancellations, 50) || sometimes(Replacements, 20),
+        result_seconds: sometimes(Results, 30).then(|| pick(&[3, 40])),
+        is_bad: sometimes(Results, 25),
         exit: exit_action(scenario, true),
         reaction,
         ..Message::default()

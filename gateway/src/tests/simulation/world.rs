@@ -336,6 +336,12 @@ impl World<'_> {
         {
             return Some(format!("the put of message {unsent} has no outcome"));
         }
+        if let Some(result) = self.run.results.lock().unwrap().iter().find(|result| !result.is_decided) {
+            return Some(format!("{result:?} has no outcome"));
+        }
+        if let Some(device) = self.run.missing_tills().first() {
+            return Some(format!("device {device} cannot join the tills"));
+        }
         if self.applications.iter().any(|application| application.is_in_doubt()) {
             return Some("an application's commit has no outcome".to_owned());
         }
@@ -389,7 +395,9 @@ fn backlog(Status { report, health, .. }: &Status, is_idle_member: bool) -> Opti
             "{} messages for devices, {} parked, {} pending reports",
             area.messages, area.parked, area.owed
         )),
-        () if health.deliveries.requests > 0 || health.deliveries.pending > 0 && area.messages == 0 => {
+        () if health.deliveries.requests + health.deliveries.scheduled + health.deliveries.rollouts > 0
+            || health.deliveries.pending > 0 && area.messages == 0 =>
+        {
             Some(format!("{:?}", health.deliveries))
         }
         () if area.states.get("moving").is_some_and(|count| *count > 0) => {

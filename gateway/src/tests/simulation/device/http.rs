@@ -108,6 +108,17 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) async fn report_results(device: &Device) -> io::Result<()> {
+    loop {
+        let index = device.next_result(|_| true).await;
+        let link = &mut Link::connect(device, HTTP_PORT).await?;
+        let (msg_id, data) = device.begin_result(index);
+        let response =
+            request(device, link, "POST", &format!("results/{msg_id}"), "", data.as_bytes()).await?;
+        device.end_result(index, Some(response.expect(&[204, 404, 409])?.status == 204));
+    }
+}
+
 async fn request(
     device: &Device,
     link: &mut Link,

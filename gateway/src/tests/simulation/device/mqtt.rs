@@ -22,6 +22,8 @@ const LATE_FILTER_MS_MAX: u64 = 12_000;
 /// How long a client stays connected after it has ignored a message.
 const LEAVE_AFTER: Duration = Duration::from_millis(500);
 const PUTS_IN_FLIGHT_MAX: usize = 4;
+/// The packet id of the run's first result.
+const FIRST_RESULT: u16 = 0x4000;
 
 // The first byte of each packet, without the flags of PUBLISH.
 const CONNECT: u8 = 0x10;
@@ -81,6 +83,7 @@ pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<(
             last_write = now();
         }
         let put = connection.next_put();
+        let is_new = |index| !device.mqtt.borrow().in_flight.contains_key(&(FIRST_RESULT + index as u16));
         tokio::select! {
             biased;
             read = connection.link.read() => {
@@ -98,6 +101,7 @@ pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<(
                 connection.subscribe("$cfg/+/#");
             }
             Some(put) = async { device.run.sleep_until_due(put?).await; put } => connection.publish(put, false),
+            index = device.next_result(is_new), if connection.is_accepted => connection.publish_result(index, false),
         }
     }
 }
@@ -171,6 +175,8 @@ impl<'a> Connection<'a> {
         for (id, has_pubrec) in in_flight {
             if has_pubrec {
                 self.acknowledge(PUBREL, id, 0);
+            } else if let Some(index) = id.checked_sub(FIRST_RESULT) {
+                self.publish_result(index.into(), true);
             } else {
                 self.publish(&self.device.run.scenario.messages[usize::from(id - 1)], true);
             }
@@ -208,17 +214,36 @@ impl<'a> Connection<'a> {
     }
 
     fn publish(&mut self, message: &Message, is_resend: bool) {
-        let (qos, id) = (self.client.qos, message.number as u16 + 1);
-        let mut body = string(&format!("devices/{}/out/{}", self.device.name(), destination_queue(message)));
-        if qos == 0 {
+        if self.client.qos == 0 {
             self.device.run.record(message.number, Event::SentAtQos0);
-        } else {
+        }
+        let topic = format!("out/{}", destination_queue(message));
+        self.send_publication(&topic, message.number as u16 + 1, &message.data(), is_resend);
+    }
+
+    fn publish_result(&mut self, index: usize, is_resend: bool) {
+        let (msg_id, data) = self.device.begin_result(index);
+        if self.client.qos == 0 {
+            self.device.end_result(index, None);
+        }
+        self.send_publication(
+            &format!("result/{msg_id}"),
+            FIRST_RESULT + index as u16,
+            data.as_bytes(),
+            is_resend,
+        );
+    }
+
+    fn send_publication(&mut self, topic: &str, id: u16, data: &[u8], is_resend: bool) {
+        let qos = self.client.qos;
+        let mut body = string(&format!("devices/{}/{topic}", self.device.name()));
+        if qos > 0 {
             body.put_u16(id);
             self.device.mqtt.borrow_mut().in_flight.insert(id, false);
         }
         self.send(
             PUBLISH | u8::from(is_resend) << 3 | qos << 1,
-            &[&body, self.no_properties(), &message.data()].concat(),
+            &[&body, self.no_properties(), data].concat(),
         );
     }
 
@@ -233,7 +258,10 @@ impl<'a> Connection<'a> {
                     state.borrow_mut().in_flight.remove(&id).is_some(),
                     "packet id {id} is not in flight"
                 );
-                self.device.record_put_outcome(usize::from(id - 1), is_accepted);
+                match id.checked_sub(FIRST_RESULT) {
+                    Some(index) => self.device.end_result(index.into(), Some(is_accepted)),
+                    None => self.device.record_put_outcome(usize::from(id - 1), is_accepted),
+                }
                 if first == PUBREC && is_accepted {
                     state.borrow_mut().in_flight.insert(id, true);
                     self.acknowledge(PUBREL, id, 0);

@@ -7,16 +7,24 @@ use mq_wire::{FormatName, MsgType, Persistence, QMgrName};
 use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings};
 use mqe::fields::Value;
 use mqe::frame::PutOutcome;
-use mqe::{DeviceMessage, DeviceName, Sequence};
+use mqe::result::DeviceResult;
+use mqe::{DeviceMessage, DeviceName};
 
 use super::{CONNECT_TIMEOUT, Device, IncomingMessage, Link, REJECTED, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::context::{chance, pick, random_below, random_duration};
 use crate::tests::simulation::host::NATIVE_PORT;
-use crate::tests::simulation::workload::{Defect, Message, Reaction};
+use crate::tests::simulation::workload::{Defect, Reaction};
 
 const WRITE_MS_MAX: u64 = 3;
+
+/// A put, by its index among the run's messages or results.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Put {
+    Message(usize),
+    Result(usize),
+}
 
 pub(super) async fn run_forever(device: &Device) {
     let mut machine = start(device);
@@ -58,7 +66,10 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
         while let Some(bytes) = machine.poll_output() {
             link.write(&bytes).await?;
         }
-        let put = put_for_sequence(device, machine.state().next_sequence);
+        // The device may have crashed before it stored its last puts.
+        device.native_puts.borrow_mut().truncate(machine.state().next_sequence.0 as usize - 1);
+        let is_new = |put| !device.native_puts.borrow().contains(&put);
+        let put = device.puts(false).find(|put| is_new(Put::Message(put.number)));
         tokio::select! {
             biased;
             read = link.read() => machine.handle_bytes(now(), &read.map(|()| link.input.split())?),
@@ -72,14 +83,17 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
                     Some(Defect::MissingHeader) => message.descriptor.format = FormatName::RF_HEADER_2,
                     None => {}
                 }
+                device.native_puts.borrow_mut().push(Put::Message(put.number));
+                machine.put(now(), message.queue, QMgrName::BLANK, &message);
+            }
+            index = device.next_result(|index| is_new(Put::Result(index))) => {
+                let (msg_id, data) = device.begin_result(index);
+                let message = DeviceResult::parse(data.as_bytes()).unwrap().to_message(msg_id);
+                device.native_puts.borrow_mut().push(Put::Result(index));
                 machine.put(now(), message.queue, QMgrName::BLANK, &message);
             }
         }
     }
-}
-
-fn put_for_sequence(device: &Device, sequence: Sequence) -> Option<&Message> {
-    device.puts(false).nth(sequence.0 as usize - 1)
 }
 
 /// Performs the state machine's actions. Returns whether the connection is still open.
@@ -113,10 +127,11 @@ async fn perform_actions(device: &Device, machine: &mut Machine) -> io::Result<b
                 }
             }
             Action::PutDecided { sequence, outcome } => {
-                device.record_put_outcome(
-                    put_for_sequence(device, sequence).unwrap().number,
-                    outcome == PutOutcome::Taken,
-                );
+                let is_taken = outcome == PutOutcome::Taken;
+                match device.native_puts.borrow()[sequence.0 as usize - 1] {
+                    Put::Message(number) => device.record_put_outcome(number, is_taken),
+                    Put::Result(index) => device.end_result(index, Some(is_taken)),
+                }
             }
             Action::Empty => {}
             Action::Ended { why, .. } => {

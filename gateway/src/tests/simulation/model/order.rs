@@ -66,8 +66,11 @@ impl Model<'_> {
             let may_be_unmatched = self.scenario.has(Feature::Templates)
                 && message.is_setting()
                 && matches!(stream, Stream::ToDevice(device) if self.scenario.devices[device].mqtt().is_some());
-            let is_allowed =
-                |later: &Message| may_overtake(later, message) || may_be_unmatched && !later.is_setting();
+            let is_allowed = |later: &Message| {
+                may_overtake(later, message)
+                    || may_be_unmatched && !later.is_setting()
+                    || matches!(stream, Stream::ToDevice(device) if self.may_be_released_after(message, later, device))
+            };
             if let Some(later) = later.find(|later| !is_allowed(later)) {
                 let text =
                     format!("{stream:?}: message {} overtook message {}", later.number, message.number);

@@ -9,7 +9,7 @@ use crate::tests::simulation::exits::final_action;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Event, ReportKind};
 use crate::tests::simulation::scenario::{MEMBERS, RELEASES_MAX, REMOVED_DEVICE, Session, UNKNOWN_DEVICE};
-use crate::tests::simulation::workload::{ExitAction, Message, Reaction};
+use crate::tests::simulation::workload::{ExitAction, Message, Reaction, Route};
 
 bitflags::bitflags! {
     /// The counters that can account for an outcome that no application saw.
@@ -61,7 +61,8 @@ impl Model<'_> {
                 unobserved.extend(std::iter::repeat_n((message.number, counted), unexplained));
             }
             delivered_min += if message.is_non_persistent { 0 } else { copies.confirmed as u64 };
-            delivered_max += (copies.confirmed + copies.unconfirmed + copies.maybe_sent) as u64;
+            let sent = copies.confirmed + copies.unconfirmed + copies.maybe_sent;
+            delivered_max += (sent * (1 + self.repeats(message))) as u64;
         }
         if !(delivered_min..=delivered_max).contains(&counters.delivered) {
             let text = format!(
@@ -110,10 +111,15 @@ impl Model<'_> {
         let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
         let anonymous = self.count(message, &Event::ReportedDelivered { device: None });
         self.require(message, anonymous == 0, "a delivery report names no device");
+        let repeats = self.repeats(message);
         for device in 0..=REMOVED_DEVICE {
             let stored = self.count(message, &Event::Stored { device });
             let reported = self.count(message, &Event::ReportedDelivered { device: Some(device) });
-            self.require(message, reported <= stored.min(1), "a delivery report names the wrong device");
+            self.require(
+                message,
+                reported <= stored.min(1 + repeats),
+                "a delivery report names the wrong device",
+            );
             if !message.recipients().contains(&device) {
                 self.require(
                     message,
@@ -129,18 +135,23 @@ impl Model<'_> {
             let may_repeat = guarantee != Guarantee::ExactlyOnce;
             self.require(
                 message,
-                stored <= 1 || may_repeat,
+                stored <= 1 + repeats || may_repeat,
                 format!("device {device} stored it {stored} times"),
             );
-            self.require(message, reasons.len() <= 1, "it has several dead letters");
-            let is_exclusive = stored == 0 || reasons.iter().all(|reason| *reason == Reason::OUTCOME_PENDING);
+            self.require(message, reasons.len() <= 1 + repeats, "it has several dead letters");
+            let is_exclusive =
+                stored == 0 || repeats > 0 || reasons.iter().all(|reason| *reason == Reason::OUTCOME_PENDING);
             self.require(message, is_exclusive, "it was both delivered and dead-lettered");
             match (stored, reasons.len()) {
                 (0, letters) if self.is_withdrawn(message, device) => {
-                    self.require(message, letters == 0, "it was both withdrawn and dead-lettered");
+                    self.require(
+                        message,
+                        letters == 0 || repeats > 0,
+                        "it was both withdrawn and dead-lettered",
+                    );
                 }
                 (0, 0) if guarantee == Guarantee::AtMostOnce => copies.maybe_sent += 1,
-                (0, 0) => copies.missing += 1,
+                (0, 0) => copies.missing += usize::from(self.is_owed(message, device)),
                 (0, _) => {}
                 _ if self.may_stay_unconfirmed(message, device) => copies.unconfirmed += 1,
                 _ => copies.confirmed += 1,
@@ -152,7 +163,9 @@ impl Model<'_> {
     /// Checks that no report is unrequested or repeated, and returns how many are missing.
     fn check_reports(&mut self, message: &Message, copies: &CopyCounts) -> usize {
         let CopyCounts { confirmed, unconfirmed, maybe_sent, dead_letters, missing } = *copies;
-        let unknown = missing + maybe_sent + unconfirmed;
+        // A kept message, or one to the tills, can have one outcome before it has any copy.
+        let unknown = (missing + maybe_sent + unconfirmed)
+            .max(usize::from(message.route == Route::ToTills || message.is_kept()));
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
         let may_fail = self.may_be_refused(message) || self.scenario.has(WhenFullDropOldest);
@@ -171,6 +184,7 @@ impl Model<'_> {
         let mut dropped = 0;
         for (kind, option, least, most) in expected {
             let (least, most) = if message.report.contains(option) { (least, most) } else { (0, 0) };
+            let most = if kind == ReportKind::Arrival { most } else { most * (1 + self.repeats(message)) };
             let count = self.count(message, &Event::Report(kind));
             self.require(
                 message,
@@ -236,8 +250,17 @@ impl Model<'_> {
         match reason {
             _ if self.may_be_set_aside_for(message, reason) => true,
             Reason::MSG_TOO_BIG_FOR_Q => self.may_never_fit(message),
+            // The gateway's size also limits the messages that it keeps.
+            Reason::Q_FULL if message.is_kept() && has(GatewayLimit) => true,
+            Reason::PROPERTY_TYPE_ERROR => message.not_before.is_some() && self.may_expire(message),
             Reason::Q_FULL => {
                 has(DeviceLimit) || has(ClassLimit) && device.is_some_and(|device| device < MEMBERS)
+            }
+            // A scheduled message has left its source, so it cannot wait there for room in the park area.
+            Reason::Q_SPACE_NOT_AVAILABLE
+                if message.not_before.is_some() && device >= Some(UNKNOWN_DEVICE) =>
+            {
+                true
             }
             // The fleet and compat rules wait for space.
             Reason::Q_SPACE_NOT_AVAILABLE => has(GatewayLimit) && (has(DlqRule) || has(CustomRule)),
@@ -277,6 +300,7 @@ impl Model<'_> {
             Reason::UNKNOWN_REMOTE_Q_MGR,
             Reason::SEGMENTS_NOT_SUPPORTED,
             Reason::MSG_TOO_BIG_FOR_Q,
+            Reason::PROPERTY_TYPE_ERROR,
             STOPPED_BY_MSG_EXIT,
         ];
         self.has_any_cause(message, &reasons)
@@ -309,7 +333,7 @@ impl Model<'_> {
         self.may_be_discarded(message) || self.may_expire(message)
     }
 
-    fn may_expire(&self, message: &Message) -> bool {
+    pub(super) fn may_expire(&self, message: &Message) -> bool {
         message.expiry.is_some() || message.exit == ExitAction::SetExpiry || self.scenario.has(AgeLimit)
     }
 

@@ -14,9 +14,13 @@ impl Model<'_> {
             let (summaries, due) =
                 (self.count(message, &Event::Summary), usize::from(message.wants_summary && has_record));
             let may_be_lost = counters.reports_dropped > 0 || self.may_be_lost_in_restart(message);
+            // A kept message has a summary even if it is withdrawn or refused before it has a copy.
+            let may_be_empty = message.wants_summary
+                && message.is_kept()
+                && (1..=1 + self.released_letters(message)).contains(&summaries);
             self.require(
                 message,
-                summaries == due || summaries < due && may_be_lost,
+                may_be_empty || summaries == due || summaries < due && may_be_lost,
                 format!("it has {summaries} summaries"),
             );
         }
@@ -38,7 +42,10 @@ impl Model<'_> {
     }
 
     fn has_successor(&self, message: &Message, device: usize) -> bool {
-        let mut later = self.scenario.messages[message.number + 1..].iter();
+        let is_later = |other: &&Message| {
+            other.number > message.number || other.number < message.number && other.not_before.is_some()
+        };
+        let mut later = self.scenario.messages.iter().filter(is_later);
         message.key.is_some()
             && later.any(|other| other.key == message.key && other.recipients().contains(&device))
     }
@@ -46,10 +53,13 @@ impl Model<'_> {
     fn check_record(&mut self, message: &Message, device: usize) {
         let is = |state| self.is_recorded(message, device, state);
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
-        let is_tracked = message.key.is_some() || message.wants_summary;
+        let is_tracked = message.key.is_some() || message.wants_summary || message.result_seconds.is_some();
         let has_successor = self.has_successor(message, device);
         let faults = [
-            (is_stored && self.is_withdrawn(message, device), "the device stored a withdrawn copy"),
+            (
+                is_stored && self.is_withdrawn(message, device) && self.repeats(message) == 0,
+                "the device stored a withdrawn copy",
+            ),
             (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),
             (is("cancelled") && self.count(message, &Event::CancelRequested) == 0, "nobody cancelled it"),
             (
