@@ -16,6 +16,7 @@
 //! | `fleet` | One message to 16,000 devices against a put for each |
 //! | `interleaved` | 100 messages to 16,000 devices and 10,000 direct ones, interleaved against separately |
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
+//! | `rollouts` | Current messages for 10,000 new devices, and five waves to 100,000, against plain group messages |
 //! | `presence` | The cost of presence events in a reconnect storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
 //! | `operators` | With 100,000 devices: pausing against enrolling, and the cost of consoles and a follower |
@@ -32,6 +33,7 @@ mod fleet;
 mod jms;
 mod operators;
 mod rates;
+mod rollouts;
 mod space;
 mod table;
 
@@ -42,7 +44,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 14] = [
+const PARTS: [&str; 15] = [
     "mqtt",
     "templates",
     "native",
@@ -54,6 +56,7 @@ const PARTS: [&str; 14] = [
     "fleet",
     "interleaved",
     "withdrawal",
+    "rollouts",
     "presence",
     "exits",
     "operators",
@@ -82,6 +85,7 @@ fn main() {
                 "fleet" => fleet::group(&mut table).await,
                 "interleaved" => fleet::interleaved(&mut table).await,
                 "withdrawal" => fleet::withdrawal(&mut table).await,
+                "rollouts" => rollouts::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
                 "exits" => exits::run(&mut table).await,
                 "operators" => operators::run(&mut table).await,

@@ -82,7 +82,7 @@ fn command(service: &Service, line: &str) -> Command {
     command
 }
 
-fn shell(service: &Service, line: &str) {
+pub(crate) fn shell(service: &Service, line: &str) {
     let output = command(service, line).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
 }

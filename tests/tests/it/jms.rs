@@ -1,6 +1,7 @@
 //! IBM's JMS clients against the service. The checks themselves are the Java programs in `interop`.
 
 mod price_lists;
+mod rollout;
 mod spring;
 
 use std::path::Path;
@@ -13,9 +14,11 @@ use integration_tests::jms::{self, Api};
 use integration_tests::service::Service;
 use integration_tests::tls::Pki;
 use integration_tests::tools;
+use serde_json::Value;
 
+use crate::groups::succeeds;
 use crate::interop::java;
-use crate::{DEVICE_SIM, GATEWAY, mqsc, set_user};
+use crate::{DEVICE_SIM, GATEWAY, mqsc, run_tool, set_user};
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 const PASSWORD: &str = "longer-than-twelve-characters";
@@ -210,6 +213,17 @@ fn delayed_device_messages_survive_crash() {
     pulled.sort_by_key(|message| message["payload"].to_string());
     assert_eq!([&pulled[0]["payload"], &pulled[1]["payload"]], ["delay 0", "delay 1000"]);
     assert_eq!(service.depth("GATE1"), 1, "the third still waits on the transmission queue");
+
+    succeeds(&service, "queues browse GATE1", "delayed until");
+    let listed: Value =
+        serde_json::from_str(&run_tool(&service, &["deliveries", "list", "--scheduled", "--json"])).unwrap();
+    assert_eq!(listed[0]["address"], "ORDERS%//DEV00042@GATE1");
+    let id = listed[0]["message_id"].as_str().unwrap();
+    succeeds(&service, &format!("deliveries show {id}"), "scheduled for");
+    succeeds(&service, &format!("deliveries cancel {id}"), "before any copy");
+    service.kill();
+    service.restart();
+    assert_eq!(service.depth("GATE1"), 0);
 }
 
 /// Without shared conversations the client runs in migration mode, in which it evaluates selectors itself and
