@@ -418,6 +418,10 @@ fn retry_keeps_the_earlier_result_until_it_is_delivered() {
     let id = put(&gateway, "PRICES%/all", "list", &format!("{RESULT} --property mqe_waves=pilot,100%"));
     wait_for_report(&gateway, &id, "/copies", 2);
     fails(&gateway, &format!("deliveries retry {id}"), "no device has a failed or missing result");
+    let copy = http::call(&gateway, "GET /v1/devices/SHOP1/messages/next", &[], "");
+    assert!(copy.head.contains("mqe_result") && !copy.head.contains("mqe_waves"), "{}", copy.head);
+    http::receive(&gateway, "SHOP1");
+    assert_eq!(report_result(&gateway, "SHOP1", &id, "failed: busy"), 204);
     answer_waiting(&gateway, |_| &gateway, &id, "failed: busy");
     succeeds(&gateway, &format!("deliveries show {id} --csv"), "SHOP1,delivered,failed,busy");
     succeeds(&gateway, &format!("deliveries retry {id}"), "to 2 devices");

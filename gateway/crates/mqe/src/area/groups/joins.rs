@@ -48,13 +48,17 @@ impl Groups {
             Audience::Percent(percent) => usize::from(percent),
         };
         let group = self.get(address)?;
+        let has_all_slots = *scope == SlotSet::ALL;
         let mut members = 0;
         let mut lots = Vec::new();
         for device in registry.iter() {
-            if group.contains(device, None) && !device.is_retiring() && scope.covers(&device.name) {
+            if group.contains(device, None)
+                && !device.is_retiring()
+                && (has_all_slots || scope.covers(&device.name))
+            {
                 members += 1;
                 if messages.tracking().mark(release.version, device.number) == Mark::Unserved {
-                    lots.push(release.version.lot(&device.name));
+                    lots.push(release.version.lot(device.number));
                 }
             }
         }
@@ -74,7 +78,7 @@ impl Groups {
                 (Selection::Group(group), _) => {
                     self.get(&group).is_some_and(|group| group.contains(device, None))
                 }
-                (Selection::Lots(last), _) => version.lot(&device.name) <= last,
+                (Selection::Lots(last), _) => version.lot(device.number) <= last,
             }
         });
         is_selected && tracking.is_in_scope(original, &device.name)

@@ -129,11 +129,12 @@ impl Area {
     ) {
         let unit = batch.new_unit();
         let mut tx = Transaction::for_unit(unit);
+        let shortened = self.messages.without_waves(id, message);
         let released = self.groups.copy(CopyStep {
             now,
             original: id,
             address,
-            message,
+            message: shortened.as_ref().unwrap_or(message),
             prepare,
             is_busy: self.sessions.connected().len() > 0,
             unit,

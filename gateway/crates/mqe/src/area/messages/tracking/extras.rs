@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::DeviceName;
-use crate::area::common::{Deferral, Rollout, Version};
+use crate::area::common::{Deferral, DeviceNumber, Rollout, Version};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -79,7 +79,7 @@ impl Extras {
 impl Version {
     /// Returns a device's place in the order in which percentages are filled. It differs for each version, so that the same
     /// devices are not always first.
-    pub(crate) fn lot(self, device: &DeviceName) -> u32 {
-        ((crate::digest(device.trimmed()) ^ self.0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as u32
+    pub(crate) fn lot(self, device: DeviceNumber) -> u32 {
+        ((u64::from(device.0) ^ self.0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as u32
     }
 }

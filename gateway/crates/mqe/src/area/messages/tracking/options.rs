@@ -190,6 +190,10 @@ fn resembles_option(name: &str) -> bool {
     })
 }
 
+pub(super) fn is_wave_option(name: &str) -> bool {
+    [WAVES, WAVE_SUCCESS, WAVE_FAILURES, WAVE_TIMEOUT].contains(&without_folder(name))
+}
+
 /// Returns a string or an integer as text.
 fn scalar_text(value: &Value) -> Option<String> {
     match value {

@@ -8,7 +8,7 @@ use store::{Id, UnitId};
 use super::Tracking;
 use super::extras::{Kept, Selection};
 use super::intake::{NewRecord, Staged};
-use super::options::Options;
+use super::options::{Options, is_wave_option};
 use super::record::{CopyRef, FIRST_ID, Origin, Record};
 use super::replace::Slot;
 use super::requests::reply_envelope;
@@ -240,6 +240,17 @@ impl Messages {
             });
         }
         record.extras.iter_mut().for_each(|extras| extras.kept = None);
+    }
+
+    /// Returns the message that a wave copies, which lacks the properties that steer the rollout. The original keeps them, so
+    /// that its dead letter cannot reach the whole group at once.
+    pub(crate) fn without_waves(&self, original: Id, message: &DeviceMessage) -> Option<DeviceMessage> {
+        self.tracking.records.get(original)?.wave()?;
+        let mut properties = message.flat_properties();
+        properties.retain(|(name, _)| !is_wave_option(name));
+        let mut message = message.clone();
+        message.set_flat_properties(&properties).ok()?;
+        Options::read(&message).is_ok().then_some(message)
     }
 
     /// Records that a device has had its turn in a release.
