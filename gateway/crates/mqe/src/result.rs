@@ -14,7 +14,7 @@ pub const RESULT_QUEUE: &str = "SYSTEM.MQE.RESULT";
 /// The maximum length of a failure's text. A longer one is truncated, because a refusal would hide the failure.
 pub const TEXT_BYTES_MAX: usize = 200;
 
-/// What a device has done with a message.
+/// The outcome that a device reports for a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DeviceResult {

@@ -42,7 +42,7 @@ pub(in crate::core) struct Releases {
     pub(super) reviews: Reviews,
 }
 
-/// What is due for a kept message.
+/// The action that is due for a kept message.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Work {
     /// Its scheduled time has come.

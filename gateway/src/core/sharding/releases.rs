@@ -61,7 +61,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), EnqueueError> {
         let sharding = self.sharding.as_ref().ok_or(EnqueueError::NotRouting)?;
-        // The message has passed the checks that can refuse it for good.
+        // Permanent refusals were checked when the message was accepted.
         if let Err(error) = self.check_route(sharding, (to, message), Sender::Application)
             && error.is_temporary()
         {

@@ -229,7 +229,7 @@ pub enum TrackingError {
     InvalidValue {
         /// The property.
         name: &'static str,
-        /// What it must be.
+        /// A description of the valid values.
         expected: &'static str,
     },
     /// A property has no meaning for this message.
@@ -237,7 +237,7 @@ pub enum TrackingError {
     Needs {
         /// The property.
         name: &'static str,
-        /// What the message lacks.
+        /// A description of the missing requirement.
         needed: &'static str,
     },
     /// A wave names this group, which does not exist.

@@ -21,7 +21,7 @@ use crate::{DeviceMessage, DeviceName, Now, digest};
 /// The group under whose name held messages are stored. They never enter its queue.
 const HOLDER: &str = "held";
 
-/// What an operator's request to send a current message again does.
+/// The effect of an operator's request to send a current message again.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! What a moving device takes along besides its messages: the copies for which it may still report a result, and between the members of a
+//! The delivery state that moves with a device: the copies for which it may still report a result, and between the members of a
 //! sharded gateway, the versions that it has had.
 
 use bytes::{Buf, BufMut, Bytes};

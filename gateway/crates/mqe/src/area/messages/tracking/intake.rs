@@ -62,7 +62,7 @@ pub(super) enum Staged {
         request_id: MsgId,
         reply: Bytes,
     },
-    /// What a release, or an ordinary group message without recipients here, does besides making copies.
+    /// The effect on versions and kept messages of a release, or of a group message without recipients here.
     Release {
         record: Box<Record>,
         release: Option<Box<Release>>,

@@ -19,7 +19,7 @@ const GRACE_MS: u64 = 3_600_000;
 /// Two bits for each device.
 type Chunk = [u8; CHUNK as usize / 4];
 
-/// What a version has done at a device. The order is part of the stored format.
+/// The state of a version for one device. The order is part of the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
     Unserved,
