@@ -84,7 +84,7 @@ impl Peers {
         let (address_one, address_two) = (one.devices(), two.devices());
         let gateways = [(one, "GATE1", "GATE2", address_two), (two, "GATE2", "GATE1", address_one)].map(|(service, own, other, address)| {
             std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
-            let mut service = service.with_names("QM1", own).with_config(&format!(
+            let mut service = service.with_protocols().with_names("QM1", own).with_config(&format!(
                 "[gateway]\nname = '{own}'\n[store]\nsegment_bytes = 1048576\n[[peer]]\nname = '{other}'\naddress = '{}'\n\
                  address_for_devices = '{address}'\nsecret_file = '{SECRET_FILE}'\n{config}",
                 proxy.forward_to(address)

@@ -40,6 +40,7 @@ pub(in crate::core) use member::empty_message;
 pub(crate) use member::{Presence, RoutedBatch, RoutedNote, RoutedNotes};
 use merge::Merges;
 pub(crate) use note::{Routed, Upstream, parse_note};
+pub(in crate::core) use original::{take_trailer, to_trailer};
 use queues::AppliedEntries;
 pub(in crate::core) use queues::HUB_QUEUE;
 pub(crate) use queues::{Pull, PullOutcome, Queue, Refused};

@@ -119,10 +119,11 @@ impl Exits {
             |message| address::resolve_delivery(message, addressing, &fetched.message, fetched.expiry_ms);
         match outcome {
             Some(ChainOutcome::Passed { message, emitted }) => {
-                let is_changed = self.is_sharded
-                    && message.as_ref().is_some_and(|passed| is_changed(&fetched.message, passed));
+                let passed = message.clone();
                 let mut transfer =
                     to_transfer(core, fetched, message.map_or(Delivery::DiscardedByExit, resolve)).await?;
+                let is_changed = self.may_be_refused_later(&transfer.delivery)
+                    && passed.is_some_and(|passed| is_changed(&fetched.message, &passed));
                 transfer.before_exits =
                     is_changed.then(|| Box::new(address::to_parkable(&fetched.message, addressing.q_mgr)));
                 transfers.push(transfer);
@@ -165,6 +166,12 @@ impl Exits {
             _ => return Err(Interruption::Stop("the exits returned no outcome".to_owned())),
         }
         Ok(())
+    }
+
+    /// Returns whether a message can be refused after its source has let go of it: by a member, or at its scheduled time.
+    fn may_be_refused_later(&self, delivery: &Delivery) -> bool {
+        self.is_sharded
+            || matches!(delivery, Delivery::Device { message, .. } | Delivery::Queue { message } if message.is_scheduled())
     }
 
     /// Returns the address through which any queue manager reaches a device's queue, unless it is too long.

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use integration_tests::ha::{Node, Nodes, Role};
+use integration_tests::linked::app;
 use integration_tests::mqtt::{self, Client, Packet, QoS};
 use integration_tests::peers::Peers;
 use integration_tests::postgres::Cluster;
@@ -494,4 +495,61 @@ fn failure_can_be_corrected_at_another_member() {
     }
     let report = report(hub, &id);
     assert_eq!([&report["copies"], &report["results"]["applied"], &report["results"]["failed"]], [8, 8, 0]);
+}
+
+#[test]
+fn refused_scheduled_message_is_a_dead_letter_without_the_changes_of_the_exits() {
+    let config = format!("[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'header-stamp'\n{LISTED}");
+    let check = |gateway: &Service| {
+        add_shops(gateway, 2);
+        succeeds(gateway, "devices disable SHOP2 --intake refuse", "");
+        let due_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() + 2_000;
+        for shop in ["SHOP1", "SHOP2"] {
+            put(gateway, &format!("NEWS%{shop}"), "news", &format!("--property mqe_not_before={due_ms}"));
+        }
+        let letter = crate::ibm_mq::receive(&mut app(gateway), "DEV.DEAD.LETTER.QUEUE", 1).remove(0);
+        assert!(letter.md.appl_identity_data.is_blank(), "{:?}", letter.md);
+        assert!(letter.data.ends_with(b"news"));
+        assert_eq!(pull(gateway, "SHOP1", 1), ["news"]);
+    };
+    check(&start(&[&config]));
+    check(&Shards::start(GATEWAY, Layout { members: 0, config: &config, ..Layout::default() })[0]);
+}
+
+#[test]
+fn scheduled_message_without_room_holds_up_only_its_own_device() {
+    let gateway = start(&[LISTED, "total_bytes_max = 100000"]);
+    add_shops(&gateway, 3);
+    std::fs::write(gateway.folder().join("long"), [b'x'; 60_000]).unwrap();
+    succeeds(&gateway, "send SHOP3 NEWS --file long && gw send SHOP1 NEWS --file long --delay 1s", "");
+    succeeds(&gateway, "send SHOP1 NEWS --empty --delay 1s && gw send SHOP2 NEWS --empty --delay 1s", "");
+    assert_eq!(pull(&gateway, "SHOP2", 1), [""]);
+    assert_eq!(gateway.device("SHOP1").unwrap()["waiting"], 0);
+    http::receive(&gateway, "SHOP3");
+    assert_eq!(Vec::from_iter(pull(&gateway, "SHOP1", 2).iter().map(String::len)), [60_000, 0]);
+}
+
+#[test]
+fn results_survive_a_move_and_can_be_repeated_after_it() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    succeeds(old, "devices add SHOP1", "");
+    let [applied, failed] = ["first", "second"].map(|text| put(old, "PRICES%SHOP1", text, RESULT));
+    wait_for_report(old, &failed, "/copies", 1);
+    http::receive(old, "SHOP1");
+    assert_eq!(report_result(old, "SHOP1", &applied, "applied"), 204);
+    // This result overtakes the confirmation.
+    assert_eq!(http::call(old, "GET /v1/devices/SHOP1/messages/next", &[], "").body, "second");
+    assert_eq!(report_result(old, "SHOP1", &failed, "failed: no paper"), 204);
+
+    peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
+    http::receive(new, "SHOP1");
+    assert_eq!(report(new, &failed)["results"]["failures"], json!([{ "text": "no paper", "count": 1 }]));
+    assert_eq!(["applied", "failed"].map(|result| report_result(new, "SHOP1", &applied, result)), [204, 409]);
+    assert_eq!(new.get(&format!("/deliveries/{applied}")).0, 404);
+
+    peers.move_device(1, &format!("SHOP1 --to {}", old.names().1)).assert_success();
+    assert_eq!(report_result(old, "SHOP1", &applied, "applied"), 204);
+    let report = report(old, &applied);
+    assert_eq!([&report["copies"], &report["results"]["applied"]], [1, 1]);
 }

@@ -11,6 +11,7 @@ use bytes::{BufMut, Bytes};
 use crate::fields::{Fields, Value, ValueRef};
 use crate::frame::FRAME_BYTES_MAX;
 use crate::message::ENVELOPE_BYTES_MAX;
+use crate::result::DeviceResult;
 use crate::wire::Cursor;
 use crate::{
     DecodeError, DecodeErrorKind, DeviceMessage, DeviceName, Incarnation, SessionId, StoreIdentity, Uid,
@@ -23,6 +24,7 @@ pub use crate::released::peer::*;
 const VERSION: u8 = 1;
 const RECORD_FIELD: &str = "record";
 const VERSION_FIELD: &str = "record_version";
+const RESULT_FIELD: &str = "record_result";
 const CONTEXT: &str = "frame between gateways";
 /// The maximum size of a refusal reason, an encoded put history or an encoded access state.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
@@ -71,7 +73,7 @@ pub struct DeliveryState {
 
 /// The part of a message's delivery record that moves with it. It is a field of the envelope, which older gateways ignore.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MovedRecord {
     /// The device or group to which the message was sent.
@@ -81,8 +83,8 @@ pub struct MovedRecord {
     pub(crate) awaits_summary: bool,
     /// The version of a retained message or rollout, with the index of the copy's wave.
     pub(crate) version: Option<(u64, Option<u8>)>,
-    /// Whether the device has applied the message, if it has reported that before its confirmation.
-    pub(crate) has_applied: Option<bool>,
+    /// The result that the device has reported before its confirmation.
+    pub(crate) result: Option<DeviceResult>,
 }
 
 /// The records in a list of requests, by the uid of their message.
@@ -261,14 +263,15 @@ pub fn decode_responses(bytes: &[u8]) -> Result<Vec<Response>, DecodeError> {
 impl MovedRecord {
     /// Returns an envelope with the record added, unless that would be too long.
     pub fn add_to(self, envelope: Bytes) -> Bytes {
-        let flags = u8::from(self.is_cancelled)
-            | u8::from(self.awaits_summary) << 1
-            | self.has_applied.map_or(0, |yes| if yes { 4 } else { 8 });
+        let flags = u8::from(self.is_cancelled) | u8::from(self.awaits_summary) << 1;
         let value = Value::Bytes([&[flags], self.address.trimmed()].concat().into());
         let Ok(mut fields) = Fields::from_bytes(&envelope) else { return envelope };
         if let Some((version, wave)) = self.version {
             _ = fields
                 .set(VERSION_FIELD, Value::Bytes(version.to_be_bytes().into_iter().chain(wave).collect()));
+        }
+        if let Some(result) = self.result {
+            _ = fields.set(RESULT_FIELD, Value::Bytes(result.to_string().into()));
         }
         let extended = fields.set(RECORD_FIELD, value).map(|()| fields.to_bytes());
         extended.ok().filter(|extended| extended.len() <= ENVELOPE_BYTES_MAX).unwrap_or(envelope)
@@ -277,23 +280,24 @@ impl MovedRecord {
     fn from_envelope(envelope: &[u8]) -> Option<Self> {
         let mut found = None;
         let mut version = None;
+        let mut result = None;
         let visit = Fields::visit(envelope, |name, value| {
-            if let (RECORD_FIELD, ValueRef::Bytes([flags, address @ ..])) = (name, &value) {
-                found = DeviceName::from_stored(address).map(|address| Self {
-                    address,
-                    is_cancelled: flags & 1 != 0,
-                    awaits_summary: flags & 2 != 0,
-                    version: None,
-                    has_applied: (flags & 12 != 0).then_some(flags & 4 != 0),
-                });
-            } else if let (VERSION_FIELD, ValueRef::Bytes(bytes)) = (name, value) {
-                version = bytes
-                    .split_first_chunk()
-                    .map(|(number, wave)| (u64::from_be_bytes(*number), wave.first().copied()));
+            match (name, value) {
+                (RECORD_FIELD, ValueRef::Bytes([flags, address @ ..])) => {
+                    found = DeviceName::from_stored(address).map(|address| (address, *flags));
+                }
+                (VERSION_FIELD, ValueRef::Bytes(bytes)) => {
+                    version = bytes
+                        .split_first_chunk()
+                        .map(|(number, wave)| (u64::from_be_bytes(*number), wave.first().copied()));
+                }
+                (RESULT_FIELD, ValueRef::Bytes(bytes)) => result = DeviceResult::parse(bytes).ok(),
+                _ => {}
             }
             Ok(())
         });
-        visit.ok().and(found).map(|found| Self { version, ..found })
+        let (address, flags) = visit.ok().and(found)?;
+        Some(Self { address, is_cancelled: flags & 1 != 0, awaits_summary: flags & 2 != 0, version, result })
     }
 }
 

@@ -18,7 +18,7 @@ use super::admit::{RequestedReport, requested_report};
 use super::rollouts::Reviews;
 use crate::core::DeadLetter;
 use crate::core::event_loop::{Core, Turn};
-use crate::core::sharding::{MemberName, Sender};
+use crate::core::sharding::{MemberName, Sender, take_trailer, to_trailer};
 
 /// The interval between checks, while a rollout is in progress or a scheduled message is nearly due.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,6 +37,8 @@ pub(in crate::core) struct Releases {
     is_active: bool,
     /// The messages that have failed for a reason of their own, with the time of their next attempt.
     delayed: BTreeMap<Id, Instant>,
+    /// The devices and groups whose next scheduled message has no room yet, with the time of its next attempt.
+    without_room: BTreeMap<DeviceName, Instant>,
     /// The last message that could not be released, and why.
     refusal: Option<(Id, MsgId, Reason)>,
     pub(super) reviews: Reviews,
@@ -56,8 +58,13 @@ enum Work {
 enum Obstacle {
     /// It would stop the next message too.
     General(Reason),
+    /// A message to another address may have room. Those to the same one must stay behind it.
+    Address(Reason),
     Own(Reason),
 }
+
+/// A kept message, with its original if it is scheduled and the exits have changed it.
+type Content = (DeviceMessage, Option<DeviceMessage>);
 
 impl From<EnqueueError> for Obstacle {
     fn from(error: EnqueueError) -> Self {
@@ -88,10 +95,13 @@ impl Core {
         }
         match treatment {
             Treatment::Held { has_waves } => {
+                // Nothing refuses a wave.
+                let before_exits = before_exits.filter(|_| !has_waves);
                 if self.sharding.is_some() {
-                    self.route_hold((to, message), unit, turn);
+                    self.route_hold((to, message), before_exits, unit, turn);
                 } else {
-                    self.area.hold(now, (to, message), unit, &mut turn.batch)?;
+                    let trailer = to_trailer(message, before_exits);
+                    self.area.hold(now, (to, message), &trailer, unit, &mut turn.batch)?;
                 }
                 // A message that is only scheduled arrives when it is released.
                 Ok(requested_report(ReportKind::Arrival, message, turn).filter(|_| has_waves))
@@ -128,6 +138,7 @@ impl Core {
             return;
         }
         self.releases.delayed.retain(|_, due| *due > now);
+        self.releases.without_room.retain(|_, due| *due > now);
         self.review_rollouts(turn);
         self.finish_supply(turn);
         let due = self.due_work(turn);
@@ -188,6 +199,7 @@ impl Core {
 
     fn may_perform(&self, kept: &KeptMessage, work: &Work) -> bool {
         match work {
+            Work::Send if self.releases.without_room.contains_key(&kept.address) => false,
             Work::Rollout(RolloutStep::Report) => true,
             // A device that is between two members is in neither's share.
             Work::Rollout(_) if self.topology().step.is_some() => false,
@@ -230,9 +242,9 @@ impl Core {
             };
             let unit = turn.batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            let message = self.decode_kept(&kept, &work, record, turn);
+            let content = self.decode_kept(&kept, &work, record, turn);
             let Err(obstacle) =
-                message.and_then(|message| self.perform(&kept, work, &message, (unit, &mut commit), turn))
+                content.and_then(|content| self.perform(&kept, work, &content, (unit, &mut commit), turn))
             else {
                 self.releases.refusal.take_if(|(refused, ..)| *refused == id);
                 self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
@@ -240,13 +252,17 @@ impl Core {
                 continue;
             };
             self.back_out_unit(unit, turn);
-            let (Obstacle::General(reason) | Obstacle::Own(reason)) = obstacle;
+            let (Obstacle::General(reason) | Obstacle::Address(reason) | Obstacle::Own(reason)) = obstacle;
             self.releases.refusal = Some((id, kept.msg_id, reason));
-            if let Obstacle::General(_) = obstacle {
-                self.releases.next_check = Some(turn.now.instant + RETRY_DELAY);
-                return;
+            let next_attempt = turn.now.instant + RETRY_DELAY;
+            match obstacle {
+                Obstacle::General(_) => {
+                    self.releases.next_check = Some(next_attempt);
+                    return;
+                }
+                Obstacle::Address(_) => _ = self.releases.without_room.insert(kept.address, next_attempt),
+                Obstacle::Own(_) => _ = self.releases.delayed.insert(id, next_attempt),
             }
-            self.releases.delayed.insert(id, turn.now.instant + RETRY_DELAY);
         }
     }
 
@@ -256,21 +272,22 @@ impl Core {
         work: &Work,
         record: Result<ShareableRecord, StoreError>,
         turn: &mut Turn,
-    ) -> Result<DeviceMessage, Obstacle> {
-        let message = record.map_err(|error| error.to_string()).and_then(|record| {
+    ) -> Result<Content, Obstacle> {
+        let content = record.map_err(anyhow::Error::from).and_then(|record| {
             let (record, shared_body) = record.into_parts();
             turn.batch.share_body(shared_body);
-            let message = DeviceMessage::from_envelope(&record.envelope, record.body)
-                .map_err(|error| error.to_string())?;
-            Ok(message.with_file(record.file))
+            let mut message =
+                DeviceMessage::from_envelope(&record.envelope, record.body)?.with_file(record.file);
+            let original = take_trailer(&mut message, kept.trailer_bytes)?;
+            Ok((message, original))
         });
-        match (message, work) {
-            (Ok(message), _) => Ok(message),
+        match (content, work) {
+            (Ok(content), _) => Ok(content),
             // The early end of a rollout needs no content, so a damaged one can be cancelled.
             (Err(_), Work::Rollout(RolloutStep::Release(release))) if release.is_early_end() => {
                 let mut message = crate::core::sharding::empty_message();
                 message.descriptor.msg_id = kept.msg_id;
-                Ok(message)
+                Ok((message, None))
             }
             (Err(error), _) => {
                 self.record_damaged(
@@ -286,7 +303,7 @@ impl Core {
         &mut self,
         kept: &KeptMessage,
         work: Work,
-        message: &DeviceMessage,
+        (message, before_exits): &Content,
         (unit, commit): (UnitId, &mut Commit),
         turn: &mut Turn,
     ) -> Result<(), Obstacle> {
@@ -296,7 +313,7 @@ impl Core {
                 return Ok(());
             }
             Work::Send => {
-                self.send_scheduled((kept.address, message), (unit, commit), turn)?;
+                self.send_scheduled((kept.address, message), before_exits.as_ref(), (unit, commit), turn)?;
                 None
             }
             Work::Rollout(step @ RolloutStep::Release(release)) => {
@@ -317,10 +334,11 @@ impl Core {
     fn send_scheduled(
         &mut self,
         (to, message): (DeviceName, &DeviceMessage),
+        before_exits: Option<&DeviceMessage>,
         (unit, commit): (UnitId, &mut Commit),
         turn: &mut Turn,
     ) -> Result<(), Obstacle> {
-        let mut outcome = self.accept((to, message), None, Sender::Application, unit, turn);
+        let mut outcome = self.accept((to, message), before_exits, Sender::Application, unit, turn);
         if let Err(EnqueueError::UnknownDevice { .. }) = outcome {
             outcome = self.store_here(to, message, Intake::Park, unit, turn);
         }
@@ -332,10 +350,16 @@ impl Core {
                 _ = self.put_report(Some(&to), origin, kind, (&md, &data), commit, turn);
                 Ok(())
             }
-            Err(error) if error.is_temporary() => Err(error.into()),
+            Err(
+                error @ (EnqueueError::TooMany { .. }
+                | EnqueueError::NoRoom { .. }
+                | EnqueueError::NotRouting),
+            ) => Err(error.into()),
+            Err(error) if error.is_temporary() => Err(Obstacle::Address(error.reason())),
             Err(error) => {
+                let original = before_exits.unwrap_or(message);
                 let mut letter =
-                    DeadLetter::of_message(message, message.address(&to), error.reason(), turn.now.wall_ms);
+                    DeadLetter::of_message(original, message.address(&to), error.reason(), turn.now.wall_ms);
                 letter.explanation = Some(error.to_string());
                 self.dead_letter_to_origin(Some(&to), origin, letter, commit, turn).map_err(Obstacle::Own)
             }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mq_wire::QMgrName;
-use mqe::area::{Area, AreaSettings, PendingReport, device_of_owner};
+use mqe::area::{Area, AreaSettings, KeptMessage, PendingReport, device_of_owner};
 use mqe::outbox::{Outbox, is_outbox};
 use mqe::{DeviceName, StoreIdentity};
 use qmgr::{QueueOrigin, StoredQueues};
@@ -36,8 +36,8 @@ pub(in crate::core) enum Owner {
         is_parked: bool,
         pending: Option<PendingReport>,
     },
-    /// A message that was held, or current, for this device or group.
-    Kept(DeviceName),
+    /// A message that was held or current.
+    Kept(KeptMessage),
     Queue(QueueOrigin),
     Outbox(String),
 }
@@ -102,7 +102,7 @@ impl StoreCopy {
                 );
             let kept = self.area.kept_message(message.id).filter(|_| !is_removed);
             if let Some(kept) = kept {
-                return Ok(Owner::Kept(kept.address));
+                return Ok(Owner::Kept(kept));
             }
             let name = if is_removed { None } else { self.area.name_of(number) };
             name.map(|name| Owner::Device { name, is_parked: self.area.device(&name).is_none(), pending })

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use mq_wire::{Coding, Mqmd, Persistence, QMgrName, Reader, Reason};
 use mqe::DeviceMessage;
-use mqe::area::PendingReport;
+use mqe::area::{KeptMessage, PendingReport};
 use mqe::outbox::OutboxEntry;
 use qmgr::TransactionalPut;
 use store::{Commit, Record, UnitId};
@@ -13,7 +13,7 @@ use super::MergeUnit;
 use super::copy::{LostMessage, Owner};
 use super::report::Outcome;
 use crate::core::event_loop::{Core, Turn};
-use crate::core::sharding::Sender;
+use crate::core::sharding::{Sender, take_trailer};
 use crate::core::{DeadLetter, dead_letter_message, to_mq_even_if_expired};
 
 impl Core {
@@ -69,13 +69,16 @@ impl Core {
                 let address = message.address(&name);
                 (message, reason, address)
             }
-            Owner::Kept(to) => {
-                let message = DeviceMessage::from_envelope(&envelope, body)?.with_file(file);
-                let Err(error) = self.accept((to, &message), None, Sender::Application, unit, turn) else {
+            Owner::Kept(KeptMessage { address: to, trailer_bytes, .. }) => {
+                let mut message = DeviceMessage::from_envelope(&envelope, body)?.with_file(file);
+                let original = take_trailer(&mut message, trailer_bytes)?;
+                let Err(error) =
+                    self.accept((to, &message), original.as_ref(), Sender::Application, unit, turn)
+                else {
                     return Ok(Outcome::Device);
                 };
                 let address = message.address(&to);
-                (message, error.reason(), address)
+                (original.unwrap_or(message), error.reason(), address)
             }
             Owner::Outbox(source) => {
                 let mut entry = OutboxEntry::from_record(&envelope, body)?;

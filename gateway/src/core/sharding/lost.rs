@@ -1,11 +1,13 @@
 //! Queues again the entries of a lost history, for `ha recover`. The slots may have moved since, and its tickets are gone.
 
+use mqe::DeviceMessage;
 use mqe::outbox::OutboxEntry;
 use store::UnitId;
 
 use super::member::lane_of;
 use super::merge::Ticket;
 use super::note::{Routed, Upstream};
+use super::original::Original;
 use super::queues::HUB_QUEUE;
 use super::{Queue, parse_note};
 use crate::core::event_loop::{Core, Turn};
@@ -59,12 +61,15 @@ impl Core {
                 );
             }
             Routed::Hold { .. } => {
-                entry.device.into_iter().for_each(|to| self.route_hold((to, &entry.message), unit, turn));
+                let Some(to) = entry.device else { return Ok(Some(false)) };
+                let (message, before_exits) = detach(entry, original)?;
+                self.route_hold((to, &message), before_exits.as_ref(), unit, turn);
             }
             // The marks keep a device from getting it twice.
             Routed::Release { release, .. } if release.wave.is_none() => {
                 let Some(to) = entry.device else { return Ok(Some(false)) };
-                self.route_release((to, &entry.message), None, *release, unit, turn)?;
+                let (message, before_exits) = detach(entry, original)?;
+                self.route_release((to, &message), before_exits.as_ref(), *release, unit, turn)?;
             }
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
@@ -78,4 +83,14 @@ impl Core {
         }
         Ok(Some(true))
     }
+}
+
+/// Returns an entry's message without the data of its original, and that original.
+fn detach(
+    entry: &OutboxEntry,
+    original: Option<&Original>,
+) -> anyhow::Result<(DeviceMessage, Option<DeviceMessage>)> {
+    let mut entry = entry.clone();
+    let before_exits = Routed::Plain.with_original(original).take_original(&mut entry)?;
+    Ok((entry.message, before_exits))
 }

@@ -174,7 +174,10 @@ impl Core {
                 return Ok(Disposition::Moved);
             }
             (Delivery::Device { device, message }, Routed::Hold { .. }) => {
-                self.area.hold(turn.mqe_now(), (*device, message), unit, &mut turn.batch).map_err(refusal)?;
+                let trailer = super::to_trailer(message, before_exits.as_deref());
+                self.area
+                    .hold(turn.mqe_now(), (*device, message), &trailer, unit, &mut turn.batch)
+                    .map_err(refusal)?;
                 (Disposition::Moved, true)
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {

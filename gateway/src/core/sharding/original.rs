@@ -1,9 +1,9 @@
-//! Sends a member the original of a message that the exits have changed. A dead letter must hold the original, because its
-//! retry runs the exits again.
+//! Keeps the original of a message that the exits have changed, while it waits for its member or its time. A dead letter must
+//! hold the original, because its retry runs the exits again.
 
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use mqe::DeviceMessage;
 use mqe::frame::FRAME_BYTES_MAX;
 use mqe::outbox::OutboxEntry;
@@ -60,4 +60,37 @@ impl Routed {
         *self = std::mem::take(&mut **note);
         Ok(Some(original.message))
     }
+}
+
+/// Encodes an original for storage after the data of its held message: the length of its envelope, the envelope, and a flag
+/// that its data follows because it differs.
+pub(in crate::core) fn to_trailer(message: &DeviceMessage, original: Option<&DeviceMessage>) -> Vec<u8> {
+    let mut trailer = Vec::new();
+    if let Some(original) = original.filter(|original| original.payload.len() <= FRAME_BYTES_MAX) {
+        let envelope = to_entry(None, original).envelope(&[]);
+        let has_own_data = original.payload != message.payload;
+        trailer.put_u32(envelope.len() as u32);
+        trailer.put_slice(&envelope);
+        trailer.put_u8(has_own_data.into());
+        trailer.put_slice(if has_own_data { &original.payload } else { &[] });
+    }
+    trailer
+}
+
+/// Removes the trailer from a held message, and returns the original in it.
+pub(in crate::core) fn take_trailer(
+    message: &mut DeviceMessage,
+    trailer_bytes: u32,
+) -> anyhow::Result<Option<DeviceMessage>> {
+    if trailer_bytes == 0 {
+        return Ok(None);
+    }
+    let start = message.payload.len().checked_sub(trailer_bytes as usize).context("its data is truncated")?;
+    let mut trailer = message.payload.split_off(start);
+    message.file = None;
+    let length = trailer.try_get_u32()? as usize;
+    anyhow::ensure!(length < trailer.len(), "its original is truncated");
+    let envelope = trailer.split_to(length);
+    let data = if trailer.get_u8() == 0 { message.payload.clone() } else { trailer };
+    Ok(Some(OutboxEntry::from_record(&envelope, data)?.message))
 }

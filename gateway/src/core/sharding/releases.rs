@@ -37,18 +37,16 @@ impl Core {
     pub(in crate::core) fn route_hold(
         &mut self,
         (to, message): (DeviceName, &DeviceMessage),
+        before_exits: Option<&DeviceMessage>,
         unit: UnitId,
         turn: &mut Turn,
     ) {
+        let mut entry = to_entry(Some(to), message);
+        let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
         let ticket = self.ticket_for((to, message), true, true);
-        let entries = self.own_queue().map(|hub| (hub, |stub| Routed::Hold { stub }));
-        self.route_with_ticket(
-            (message.descriptor.msg_id, ticket),
-            entries,
-            &to_entry(Some(to), message),
-            unit,
-            turn,
-        );
+        let note = |stub| Routed::Hold { stub }.with_original(original.as_ref());
+        let entries = self.own_queue().map(|hub| (hub, note));
+        self.route_with_ticket((message.descriptor.msg_id, ticket), entries, &entry, unit, turn);
     }
 
     /// Routes a release to every member.

@@ -185,7 +185,8 @@ fn stored(directory: &TempDir) -> Vec<Stored> {
     let read = |entry: &RecoveredMessage| {
         let owner = match copy.owner(entry).ok()? {
             Owner::Device { name, is_parked: true, .. } => format!("parked {name}"),
-            Owner::Device { name, .. } | Owner::Kept(name) => name.to_string(),
+            Owner::Device { name, .. } => name.to_string(),
+            Owner::Kept(kept) => kept.address.to_string(),
             Owner::Queue(origin) => origin.queue.to_string(),
             Owner::Outbox(source) => source,
         };

@@ -123,15 +123,13 @@ impl Run {
         self.is_settled.load(Ordering::Relaxed)
     }
 
-    /// Returns how often a message may have passed the exits. A dead letter that was parked and released passes them again,
-    /// and so does a scheduled message that was refused when it was due.
+    /// Returns how often a message may have passed the exits. A dead letter that was parked and released passes them again.
     pub(super) fn exit_passes_max(&self, message: usize) -> usize {
-        let history = self.history();
-        let count = |counted| history.events_for_message(message).filter(|event| **event == counted).count();
-        let may_be_put_again = count(Event::LetterRetried) > 0
-            || history.entries.iter().any(|entry| entry.event == Event::ParkedReleased);
-        1 + count(Event::LetterSetAside)
-            + usize::from(self.scenario.messages[message].not_before.is_some() && may_be_put_again)
+        1 + self
+            .history()
+            .events_for_message(message)
+            .filter(|event| **event == Event::LetterSetAside)
+            .count()
     }
 
     /// Takes the services' final counters, and adds their delivery records to the history.

@@ -137,10 +137,6 @@ impl Model<'_> {
     }
 
     fn may_refuse_result(&self, message: &Message, device: usize) -> bool {
-        // A separate gateway keeps a success, so the other one refuses its repeat.
-        let is_repeated = self.count(message, &Event::ResultSent { device, is_applied: true }) > 1;
-        self.may_stay_unconfirmed(message, device)
-            || self.repeats(message) > 0
-            || self.scenario.may_roam(device) && is_repeated
+        self.may_stay_unconfirmed(message, device) || self.repeats(message) > 0
     }
 }

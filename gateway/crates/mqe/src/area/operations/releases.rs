@@ -70,18 +70,28 @@ impl Area {
         Version(digest(&[&self.settings.identity.0[..], &batch.new_unit().0.as_u64().to_be_bytes()].concat()))
     }
 
-    /// Accepts a message with [`Treatment::Held`] as part of `unit`.
+    /// Accepts a message with [`Treatment::Held`] as part of `unit`. The trailer is stored after its data.
     #[doc(hidden)]
     pub fn hold(
         &mut self,
         now: Now,
         (to, message): (DeviceName, &DeviceMessage),
+        trailer: &[u8],
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
         let holder = DeviceName::of_class(HOLDER).map_err(|_| EnqueueError::UnknownDevice { device: to })?;
-        let mut admission = self.plan_for_group(now, holder, message)?;
-        self.messages.plan_hold(now, &mut admission.plan, to, self.new_version(batch));
+        let extended = (!trailer.is_empty()).then(|| {
+            let payload = [&message.payload[..], trailer].concat().into();
+            DeviceMessage { payload, file: None, ..message.clone() }
+        });
+        let mut admission = self.plan_for_group(now, holder, extended.as_ref().unwrap_or(message))?;
+        self.messages.plan_hold(
+            now,
+            (&mut admission.plan, trailer.len() as u32),
+            to,
+            self.new_version(batch),
+        );
         self.apply(now, admission, unit, batch);
         Ok(())
     }

@@ -56,6 +56,9 @@ pub(super) struct Kept {
     pub(super) bytes: u64,
     pub(super) expiry_ms: Option<u64>,
     pub(super) deferral: Option<Box<Deferral>>,
+    /// See `KeptMessage::trailer_bytes`.
+    #[serde(default)]
+    pub(super) trailer_bytes: u32,
 }
 
 /// The number of a record's copies with each result.

@@ -19,12 +19,14 @@ const AWAITED_MAX: usize = 1_000;
 const SETTLED_MAX: usize = 16;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
+/// A result that does not count at the new gateway, which needs it only to accept a repeat.
+const UNCOUNTED_RESULT: u8 = 2;
 
 /// A device's state in the delivery records of its previous gateway.
 #[derive(Default)]
 pub(crate) struct ImportedDeliveries {
     versions: Vec<(Version, Head, Mark)>,
-    results: Vec<(NewRecord, StoredResult)>,
+    results: Vec<(NewRecord, DeviceCopy)>,
 }
 
 impl ImportedDeliveries {
@@ -42,7 +44,13 @@ impl ImportedDeliveries {
                 let result = StoredResult(bytes.try_get_u32().ok()?);
                 let length = bytes.try_get_u32().ok()? as usize;
                 let reply = Bytes::copy_from_slice(bytes.split_off(..length)?);
-                imported.results.push((NewRecord::new(Record::read(&mut bytes)?, reply), result));
+                let copy = DeviceCopy {
+                    state: CopyState::Delivered,
+                    result,
+                    has_returned: kind == UNCOUNTED_RESULT,
+                    ..DeviceCopy::default()
+                };
+                imported.results.push((NewRecord::new(Record::read(&mut bytes)?, reply), copy));
             }
         }
         Some(imported)
@@ -65,10 +73,12 @@ impl Messages {
         }
         for (at, copy) in self.moving_results(number).into_iter().rev() {
             let Some(record) = tracking.records.get(at.record) else { continue };
+            let is_counted = self.takes_count_along(copy);
+            let is_in_fleet = is_counted && tracking.is_sharded;
             let reply = tracking
                 .requests
                 .summary_reply(record.msg_id, at.record)
-                .filter(|_| tracking.is_sharded && !record.is_summarized());
+                .filter(|_| is_in_fleet && !record.is_summarized());
             let reply = reply.map_or(&[][..], |reply| reply);
             let mut moved =
                 Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
@@ -76,9 +86,9 @@ impl Messages {
             extras.result_s = record.result_s();
             extras.failures.extend(tracking.failure_text(at).map(Into::into));
             extras.is_summarized = tracking.is_sharded && reply.is_empty();
-            extras.version = record.version().filter(|_| tracking.is_sharded);
-            extras.wave = record.wave().filter(|_| tracking.is_sharded);
-            out.put_u8(RESULT);
+            extras.version = record.version().filter(|_| is_in_fleet);
+            extras.wave = record.wave().filter(|_| is_in_fleet);
+            out.put_u8(if is_counted { RESULT } else { UNCOUNTED_RESULT });
             out.put_u32(copy.result.0);
             out.put_u32(reply.len() as u32);
             out.put_slice(reply);
@@ -89,7 +99,9 @@ impl Messages {
 
     /// Records that the peer has taken over what [`Self::export_deliveries`] has encoded.
     pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber) {
-        for (at, _) in self.moving_results(number) {
+        let mut results = self.moving_results(number);
+        results.retain(|(_, copy)| self.takes_count_along(*copy));
+        for (at, _) in results {
             self.tracking.records.update(at, |copy| {
                 copy.state = CopyState::Moved;
                 copy.result = StoredResult::NONE;
@@ -113,7 +125,12 @@ impl Messages {
             }
             self.tracking.versions.set_mark(version, to.number, mark);
         }
-        for (mut new, result) in imported.results {
+        for (mut new, mut copy) in imported.results {
+            let is_known = |(_, own): (CopyRef, DeviceCopy)| own.result.state() == copy.result.state();
+            if copy.has_returned && self.tracking.reporting_copies(to.number, new.record.msg_id).any(is_known)
+            {
+                continue;
+            }
             let text =
                 new.record.extras.as_mut().and_then(|extras| extras.failures.pop()).unwrap_or_default();
             // A record needs the id of a message, so an empty one is written and deleted in one unit.
@@ -131,34 +148,41 @@ impl Messages {
                 file: None,
             });
             tx.delete(placed.id, placed.place);
-            if let Some(record) = self.add_record(registry, to, placed.id, new, tx) {
-                let result =
-                    if result.text_index().is_some() { self.tracking.failure(record, &text) } else { result };
-                let copy = DeviceCopy {
-                    number: to.number,
-                    state: CopyState::Delivered,
-                    result,
-                    ..DeviceCopy::default()
-                };
-                self.tracking.records.append(record, None, copy);
+            // An uncounted copy is not the return of one that has moved away.
+            let record = if copy.has_returned {
+                Some(self.tracking.join_or_insert_record(placed.id, new, tx))
+            } else {
+                self.add_record(registry, to, placed.id, new, tx)
+            };
+            let Some(record) = record else { continue };
+            if copy.result.text_index().is_some() {
+                copy.result = self.tracking.failure(record, &text);
             }
+            self.tracking.records.append(record, None, DeviceCopy { number: to.number, ..copy });
         }
     }
 
-    /// Returns a device's copies whose results move with it, newest first. A separate gateway keeps its successes, because
-    /// the sender would no longer see them.
+    /// Returns a device's copies whose results move with it, newest first.
     fn moving_results(&self, number: DeviceNumber) -> Vec<(CopyRef, DeviceCopy)> {
         let records = &self.tracking.records;
         let own = records.reporting.range((number, CopyRef::MIN)..=(number, CopyRef::MAX)).rev();
         let own = own.filter_map(|(_, at)| Some((*at, records.copy_at(*at)?)));
         let mut awaited = 0..AWAITED_MAX;
         let mut settled = 0..SETTLED_MAX;
+        let mut uncounted = 0..SETTLED_MAX;
         let is_moving = |(_, copy): &(CopyRef, DeviceCopy)| match copy.result.state() {
-            _ if copy.has_returned || copy.state != CopyState::Delivered => false,
+            _ if copy.state != CopyState::Delivered => false,
             Some(ResultState::Awaited) => awaited.next().is_some(),
-            Some(state) if state.is_failure() || self.tracking.is_sharded => settled.next().is_some(),
-            _ => false,
+            Some(_) if self.takes_count_along(*copy) => settled.next().is_some(),
+            Some(_) => uncounted.next().is_some(),
+            None => false,
         };
         own.filter(is_moving).collect()
+    }
+
+    /// Returns whether a moving result counts at the new gateway instead of here. A separate gateway keeps its successes,
+    /// because the sender would no longer see them.
+    fn takes_count_along(&self, copy: DeviceCopy) -> bool {
+        !copy.has_returned && (self.tracking.is_sharded || copy.result.state() != Some(ResultState::Applied))
     }
 }

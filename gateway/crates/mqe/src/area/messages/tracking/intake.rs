@@ -179,6 +179,14 @@ impl Tracking {
         self.records.insert(id, record);
     }
 
+    /// Returns the record that earlier copies of a message got when they moved here, or stores the new one as `id`.
+    pub(super) fn join_or_insert_record(&mut self, id: Id, new: NewRecord, commit: &mut Commit) -> Id {
+        self.record_of_moved_copies(&new.record, !new.reply.is_empty()).unwrap_or_else(|| {
+            self.insert_record(id, new, commit);
+            id
+        })
+    }
+
     pub(crate) fn discard_staged(&mut self, unit: UnitId) {
         self.staged.remove(&unit);
     }
@@ -476,11 +484,8 @@ impl Messages {
                 return Some(at.record);
             }
         }
-        if let Some(shared) = self.tracking.record_of_moved_copies(&record, !reply.is_empty()) {
-            return Some(shared);
-        }
         let is_original = record.is_copying;
-        self.tracking.insert_record(id, NewRecord::new(record, reply), commit);
+        let id = self.tracking.join_or_insert_record(id, NewRecord::new(record, reply), commit);
         (!is_original).then_some(id)
     }
 }

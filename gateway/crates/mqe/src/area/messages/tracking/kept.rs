@@ -55,6 +55,8 @@ pub struct KeptMessage {
     pub version: Option<Version>,
     /// A digest of its address, queue and replacement key, if it has a key.
     pub subject: Option<u64>,
+    /// The number of bytes at the end of its stored data that belong to the caller of `Area::hold`.
+    pub trailer_bytes: u32,
 }
 
 /// The numbers of kept messages.
@@ -243,6 +245,7 @@ impl Messages {
             address: record.address,
             version: record.version(),
             subject: record.subject(),
+            trailer_bytes: record.kept()?.trailer_bytes,
         })
     }
 

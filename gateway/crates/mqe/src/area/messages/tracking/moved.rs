@@ -53,7 +53,10 @@ impl Tracking {
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.is_sharded && self.requests.summary_covers(msg_id, at.record),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
-            has_applied: self.records.copy_at(at)?.result.state().map(|state| state == ResultState::Applied),
+            result: match self.records.copy_at(at)?.result.state() {
+                Some(ResultState::Applied) => Some(DeviceResult::Applied),
+                _ => self.failure_text(at).map(|text| DeviceResult::Failed(text.to_owned())),
+            },
         })
     }
 
@@ -113,9 +116,7 @@ impl Messages {
             extras.version = Some(Version(version));
             extras.wave = wave;
         }
-        let early_result = moved
-            .has_applied
-            .map(|yes| if yes { DeviceResult::Applied } else { DeviceResult::Failed(String::new()) });
+        let early_result = moved.result.clone();
         let reply = if moved.awaits_summary { reply_envelope(message) } else { Bytes::new() };
         plan.record = Some(Box::new(NewRecord { early_result, ..NewRecord::new(record, reply) }));
     }

@@ -196,6 +196,13 @@ impl Record {
             || self.extras.as_ref().is_some_and(|extras| extras.is_held() || extras.results.awaited > 0)
     }
 
+    /// Returns whether it has only results that count at another gateway or member.
+    pub(super) fn is_uncounted(&self) -> bool {
+        self.origin == Origin::Imported
+            && self.version().is_none()
+            && self.totals.counts == CopyCounts::default()
+    }
+
     pub(super) fn kept(&self) -> Option<&Kept> {
         self.extras.as_ref()?.kept.as_ref()
     }

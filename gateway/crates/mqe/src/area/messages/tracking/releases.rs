@@ -154,12 +154,19 @@ impl Messages {
     }
 
     /// Makes a planned message one that is held for `to`.
-    pub(crate) fn plan_hold(&self, now: Now, plan: &mut Plan<'_>, to: DeviceName, version: Version) {
+    pub(crate) fn plan_hold(
+        &self,
+        now: Now,
+        (plan, trailer_bytes): (&mut Plan<'_>, u32),
+        to: DeviceName,
+        version: Version,
+    ) {
         let options = Options::read(plan.message).unwrap_or_default();
         let reply = if options.wants_summary { reply_envelope(plan.message) } else { Bytes::new() };
         let mut record = kept_record(now, to, plan.message, options, true);
         let extras = record.extras.get_or_insert_default();
         extras.version = extras.rollout.is_some().then_some(version);
+        extras.kept.iter_mut().for_each(|kept| kept.trailer_bytes = trailer_bytes);
         plan.expiry_ms = 0;
         plan.record = Some(Box::new(NewRecord::new(record, reply)));
     }
@@ -298,9 +305,17 @@ impl Messages {
     }
 }
 
+impl DeviceMessage {
+    /// Returns whether the message has a valid time before which it is not sent.
+    #[doc(hidden)]
+    pub fn is_scheduled(&self) -> bool {
+        Options::read(self).is_ok_and(|options| options.not_before_ms.is_some())
+    }
+}
+
 fn kept(message: &DeviceMessage, is_current: bool) -> Kept {
     let bytes = (message.envelope().len() + message.payload.len()) as u64;
-    Kept { is_current, bytes, expiry_ms: message.expiry_ms, deferral: None }
+    Kept { is_current, bytes, expiry_ms: message.expiry_ms, deferral: None, trailer_bytes: 0 }
 }
 
 fn kept_record(

@@ -168,17 +168,25 @@ impl Tracking {
         }
     }
 
-    /// Iterates over a device's copies of a message that requests a result, newest first, including the retried ones.
-    fn reporting_copies(
+    /// Iterates over a device's copies of a message that requests a result, newest first, including the uncounted ones.
+    pub(super) fn reporting_copies(
         &self,
         number: DeviceNumber,
         msg_id: MsgId,
     ) -> impl Iterator<Item = (CopyRef, DeviceCopy)> {
-        let own = self.records.with_msg_id(msg_id, FIRST_ID).rev().flat_map(move |(id, _)| {
-            let (first, last) = CopyRef::all_in(id).into_inner();
-            self.records.reporting.range((number, first)..=(number, last)).rev()
-        });
-        own.filter_map(|(_, at)| Some((*at, self.records.copy_at(*at)?)))
+        let own = move || {
+            let own = self.records.with_msg_id(msg_id, FIRST_ID).rev().flat_map(move |(id, _)| {
+                let (first, last) = CopyRef::all_in(id).into_inner();
+                self.records.reporting.range((number, first)..=(number, last)).rev()
+            });
+            own.filter_map(|(_, at)| Some((*at, self.records.copy_at(*at)?)))
+        };
+        // A result that has moved here is stored after the device's waiting messages, although it is older.
+        let is_older = move |(at, copy): &(CopyRef, DeviceCopy)| {
+            copy.result.state().is_some_and(|state| state != ResultState::Awaited)
+                && self.records.copy(*at).is_none()
+        };
+        own().filter(move |copy| !is_older(copy)).chain(own().filter(is_older))
     }
 
     /// Returns the result for a failure, and adds its text to the record.

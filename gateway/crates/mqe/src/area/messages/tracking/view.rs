@@ -141,7 +141,8 @@ impl Tracking {
     }
 
     pub(crate) fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
-        self.view(self.records.with_msg_id(msg_id, FIRST_ID)).ok_or_else(|| self.missing_record(msg_id))
+        let records = self.records.with_msg_id(msg_id, FIRST_ID).filter(|(_, record)| !record.is_uncounted());
+        self.view(records).ok_or_else(|| self.missing_record(msg_id))
     }
 
     pub(crate) fn summarized(&self, summary: &DueSummary) -> Result<DeliveryView, TrackingError> {
@@ -161,13 +162,14 @@ impl Tracking {
     pub(crate) fn group_deliveries(&self, before: Option<Id>) -> impl Iterator<Item = (Id, DeliveryView)> {
         let ids = self.records.to_groups.range(..before.unwrap_or(LAST_ID)).rev();
         ids.filter_map(|id| {
-            let record = self.records.get(*id)?;
+            let record = self.records.get(*id).filter(|record| !record.is_uncounted())?;
             if !record.is_released_in_steps() {
                 return Some((*id, self.view([(*id, record)].into_iter())?));
             }
             // The first record stands for all releases.
-            let is_step =
-                |(_, other): &(Id, &Record)| other.is_released_in_steps() && other.address == record.address;
+            let is_step = |(_, other): &(Id, &Record)| {
+                other.is_released_in_steps() && other.address == record.address && !other.is_uncounted()
+            };
             let mut steps = self.records.with_msg_id(record.msg_id, FIRST_ID).filter(is_step).peekable();
             steps.peek().filter(|(first, _)| first == id)?;
             Some((*id, self.view(steps)?))
