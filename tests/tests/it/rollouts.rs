@@ -553,3 +553,15 @@ fn results_survive_a_move_and_can_be_repeated_after_it() {
     let report = report(old, &applied);
     assert_eq!([&report["copies"], &report["results"]["applied"]], [1, 1]);
 }
+
+#[test]
+fn scheduled_message_takes_no_room_from_a_group_backlog() {
+    let gateway = start(&[LISTED, "total_bytes_max = 100000"]);
+    add_shops(&gateway, 4);
+    for (name, length) in [("long", 60_000), ("short", 30_000)] {
+        std::fs::write(gateway.folder().join(name), vec![b'x'; length]).unwrap();
+    }
+    succeeds(&gateway, "send SHOP1 NEWS --file long --delay 1d && gw send /all NEWS --file short", "");
+    wait_for_copies(&gateway, 4);
+    succeeds(&gateway, "send SHOP2 NEWS --file short", "");
+}

@@ -95,6 +95,32 @@ fn expiry_report_is_retried_and_sent_once() {
     pair.turn(|area, _, _, _| assert!(!area.report_sent(id, &mut Commit::default()), "once"));
 }
 
+#[test]
+fn refused_reports_do_not_back_off_while_others_succeed() {
+    let mut pair = Pair::new();
+    for number in 0..6 {
+        let expiry_ms = Some(pair.wall_ms + 1_000);
+        pair.offer(device_name(0), &DeviceMessage { expiry_ms, ..message_with_reports(number) }).unwrap();
+    }
+    pair.sync_all();
+    pair.advance(Duration::from_secs(40));
+    pair.gateway_timeout();
+    // The destination is full at first, and then has room for one report at a time.
+    for round in 0..7 {
+        pair.gateway_timeout();
+        if round > 0 {
+            assert_eq!(pending_reports(&pair).len(), 7 - round, "round {round}");
+            pair.send_pending_report();
+        }
+        while let Some(AreaEffect::Owes { id, .. }) = pair.pending_reports.pop_front() {
+            pair.turn(|area, now, _, _| area.report_failed(id, now.instant));
+        }
+        pair.sync_all();
+        pair.advance(Duration::from_secs(5));
+    }
+    assert_eq!((reports_created(&pair), pair.area.pending_report_count()), (6, 0));
+}
+
 fn pair_without_enrolment(park: ParkLimits) -> Pair {
     Pair::with(|settings| {
         settings.onboarding = Onboarding::default();

@@ -69,6 +69,8 @@ pub(crate) struct PendingReports {
     by_device: BTreeSet<(DeviceName, Id)>,
     /// The messages that are only kept for later releases or copies. They are never due.
     kept: BTreeSet<Id>,
+    /// When a report last succeeded after a refusal.
+    recovered_at: Option<Instant>,
 }
 
 impl PendingReports {
@@ -202,9 +204,12 @@ impl PendingReports {
 impl Messages {
     /// Completes a pending report, and deletes its message. Returns `false` if none is pending.
     pub(crate) fn report_sent(&mut self, id: Id, commit: &mut Commit) -> bool {
-        let Some(ReportEntry { location: Some(location), .. }) = self.reports.remove(id) else {
+        let Some(ReportEntry { location: Some(location), tries, .. }) = self.reports.remove(id) else {
             return false;
         };
+        if tries > 0 {
+            self.reports.recovered_at = Some(self.now.instant);
+        }
         commit.delete(id, location);
         commit.remove(keys::pending_report(id));
         true
@@ -216,6 +221,10 @@ impl Messages {
             && entry.due.is_none()
             && !self.reports.kept.contains(&id)
         {
+            // Reports that wait together may fill their destination in each round, although it is draining.
+            if self.reports.recovered_at.is_some_and(|at| now < at + RETRY_DELAY_MIN) {
+                entry.tries = 0;
+            }
             let wait = RETRY_DELAY_MIN.saturating_mul(1 << entry.tries.min(10)).min(RETRY_DELAY_MAX);
             entry.tries += 1;
             entry.due = Some(now + wait);

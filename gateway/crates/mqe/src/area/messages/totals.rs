@@ -114,7 +114,8 @@ impl Totals {
 
 impl Messages {
     pub(crate) fn limit_stored_bytes(&mut self, bytes: u64) {
-        self.totals.stored_bytes = Some(bytes);
+        // Held and current messages have a limit of their own.
+        self.totals.stored_bytes = Some(bytes.saturating_sub(self.tracking.kept_bytes()));
     }
 
     /// Sums the messages by category again, after the classes have changed.

@@ -106,6 +106,10 @@ impl Tracking {
         !self.kept.is_empty()
     }
 
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.kept.bytes
+    }
+
     pub(crate) fn is_kept(&self, id: Id) -> bool {
         self.records.get(id).and_then(Record::kept).is_some()
     }
