@@ -11,7 +11,9 @@ mod console;
 mod context;
 mod endpoints;
 pub(crate) mod last_backup;
+mod last_use;
 pub(crate) mod metrics;
+mod oidc;
 mod operators;
 pub(crate) mod params;
 mod relay;
@@ -32,7 +34,7 @@ use axum::http::StatusCode;
 
 use crate::audit::Audit;
 use crate::net::Stream;
-use crate::schema::{self, HaReport, HealthReport, StatusReport};
+use crate::schema::{self, Grant, HaReport, HealthReport, Scope, StatusReport};
 
 pub use crate::report::Problem;
 pub use adapter::{AdminBackend, serve, serve_bounded};
@@ -41,7 +43,9 @@ pub(crate) use api::ApiBuilder;
 pub(crate) use api::openapi;
 pub(crate) use context::RequestContext;
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
-pub(crate) use operators::{Operators, Role};
+pub(crate) use last_use::LastUse;
+pub(crate) use oidc::Provider;
+pub(crate) use operators::{Operators, Time};
 pub(crate) use relay::{LocalApi, RelayedRequest};
 pub use serve::AdminBounds;
 pub(crate) use serve::{AccessConfig, serve_api, serve_monitoring};
@@ -59,6 +63,11 @@ pub(crate) const MQ_UPGRADE: (&str, &str) = ("/mq", "mq-client");
 /// The request header that identifies the operator for the audit trail.
 pub const OPERATOR_HEADER: &str = "Mqe-Operator";
 
+/// The request header with an operator's note on an action, as percent-encoded UTF-8.
+pub(crate) const NOTE_HEADER: &str = "Mqe-Note";
+/// The maximum length of a note.
+pub(crate) const NOTE_BYTES_MAX: usize = 200;
+
 /// The operations that the listener itself needs from the service. Everything else is reached through the
 /// routes that the service declares with [`ApiBuilder`].
 #[async_trait]
@@ -73,6 +82,14 @@ pub(crate) trait AdminService: Send + Sync + 'static {
     /// Returns the groups with their sizes, which can take a pass over all devices.
     async fn groups(&self) -> Result<Vec<schema::GroupReport>, schema::Problem> {
         Ok(Vec::new())
+    }
+    /// Returns the rights of a person in these groups of the provider, if any of them has a role.
+    async fn grant_for(&self, _groups: &[String]) -> Option<Grant> {
+        None
+    }
+    /// Returns whether this process has a device, and it is in a limited scope.
+    async fn is_in_scope(&self, _scope: &Scope, _device: &str) -> Result<bool, schema::Problem> {
+        Ok(false)
     }
     /// Returns whether this is a hub, and [`Self::gather`] may have the answer to a request.
     fn gathers(&self, _target: &str, _is_post: bool) -> bool {

@@ -4,6 +4,7 @@
 //! an operator's action out of the trail. Files are opened for each write, so several processes can append to
 //! them and they can be moved at any time.
 
+pub(crate) mod reader;
 pub(crate) mod replay;
 pub(crate) mod shared;
 
@@ -64,7 +65,7 @@ pub(crate) struct Entry {
 pub struct Actor {
     /// The interface used: `admin-api`, `console`, `command-server`, `data-directory`, `mq` or `device`.
     pub(crate) via: &'static str,
-    /// The named operator whose token was presented.
+    /// The named operator whose token was presented, or the person whom the provider has identified.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) operator: Option<String>,
     /// The user or device name. For admin requests, this is only the unverified name that the client claims.
@@ -72,6 +73,12 @@ pub struct Actor {
     pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<String>,
+    /// The provider's permanent identifier of the person.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) subject: Option<String>,
+    /// The operator's note on the action.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) note: Option<String>,
 }
 
 #[derive(Debug)]
@@ -103,7 +110,11 @@ struct State {
 
 impl Actor {
     pub(crate) fn with_name(via: &'static str, name: impl ToString) -> Self {
-        Self { via, operator: None, name: Some(name.to_string()), address: None }
+        Self { name: Some(name.to_string()), ..Self::unknown(via) }
+    }
+
+    pub(crate) fn unknown(via: &'static str) -> Self {
+        Self { via, operator: None, name: None, address: None, subject: None, note: None }
     }
 
     /// Returns the user who runs this process directly on a data directory.

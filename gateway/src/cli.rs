@@ -20,6 +20,7 @@ mod password;
 mod preflight;
 mod response;
 mod run;
+mod slips;
 mod store;
 mod table;
 mod users;
@@ -117,7 +118,7 @@ enum Command {
     /// The same as `deliveries cancel`
     #[command(hide = true)]
     Cancel(admin::delivery::CancelArgs),
-    /// List, release or purge messages parked for unknown devices
+    /// List, release, redirect or purge messages parked for unknown devices
     Park(admin::park::ParkArgs),
     /// List, reload or sample the receive exits
     Exits(admin::exits::ExitsArgs),
@@ -207,7 +208,9 @@ impl Cli {
             None => definition(),
         };
         let (mut command, args) = links::command_line(named, args);
-        let matches = user_input::args::parse(command.clone(), mq::authority::escape_revocations(args))?;
+        let args = Vec::from_iter(mq::authority::escape_revocations(args));
+        let matches = user_input::args::parse(command.clone(), args.clone())
+            .map_err(|error| slips::add_hint(error, &args))?;
         let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         let subcommands = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
         let only_prints = subcommands.last().is_some_and(|(name, matches)| {

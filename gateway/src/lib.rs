@@ -51,6 +51,7 @@ mod program;
 mod refusal;
 mod released;
 mod remote;
+mod rights;
 mod schema;
 mod service;
 #[allow(unreachable_pub, reason = "`config` exports a part of it")]

@@ -4,6 +4,7 @@
 //! Unless it is `#[non_exhaustive]`, copy it into that module and make it `pub(crate)` here before you extend
 //! it.
 
+mod access;
 pub(crate) mod blocking;
 pub(crate) mod connection;
 pub(crate) mod csv;
@@ -28,6 +29,7 @@ mod registry;
 mod remedy;
 mod rollout;
 mod send;
+pub(crate) mod server;
 mod store;
 
 use std::collections::BTreeMap;
@@ -35,6 +37,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use crate::rights::{Grant, Role, Scope, sender_id};
 pub(crate) use blocking::{Blocked, BlockingMessage};
 pub(crate) use dead_letters::{
     DeadLetter, DeadLetterAction, DeadLetterCause, DeadLetterCauses, DeadLetterFailure, DeadLetterOutcome,
@@ -50,8 +53,8 @@ pub(crate) use exits::{
     RouteRequest, TapRequest,
 };
 pub(crate) use fleet::{
-    BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, DevicePage, DeviceState, Finding,
-    SelectedDevice,
+    AttentionCause, BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, DevicePage, DeviceState,
+    Finding, SelectedDevice,
 };
 pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, PageQuery};
 pub(crate) use ha::node_problems;
@@ -157,6 +160,9 @@ pub(crate) struct StatusReport {
     /// The members that did not respond, and that the figures therefore lack.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) missing_members: Vec<String>,
+    /// The groups to which the operator's role is limited. The report then has only the counts of their devices.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) limited_to: Vec<String>,
 }
 
 impl StatusReport {
@@ -320,6 +326,9 @@ pub(crate) struct AreaReport {
     pub(crate) states: BTreeMap<String, u64>,
     /// Of the devices that need attention, the ten with the most messages.
     pub(crate) attention: Vec<DeviceReport>,
+    /// The devices that need attention, by their cause. A device can have several.
+    #[serde(default)]
+    pub(crate) causes: Vec<AttentionCause>,
 }
 
 /// The state of a device.

@@ -6,11 +6,13 @@
 mod admin;
 mod changes;
 mod class;
+mod description;
 mod exits;
 mod group;
 mod ha;
 mod listener;
 mod nearest;
+mod oidc;
 mod peer;
 mod problem;
 mod protocols;
@@ -41,11 +43,14 @@ use toml::de::{DeTable, DeValue};
 
 pub use admin::Admin;
 pub use class::{Destinations, DeviceClass};
+pub(crate) use description::ConfigSection;
 pub(crate) use group::{GroupSection, InvalidGroupName, group_address, group_or_class_address};
 pub use ha::Ha;
 pub use listener::DeviceListener;
 pub(crate) use listener::is_listed;
 pub use nearest::{nearest, suggestion};
+pub(crate) use oidc::is_private_transport;
+pub use oidc::{Oidc, OidcRole};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
 pub use protocols::{Http, Mqtt, QueueAddress};
@@ -117,6 +122,10 @@ pub struct Config {
     pub sharding: Sharding,
     /// `[admin]`
     pub admin: Admin,
+    /// `[oidc]`
+    pub oidc: Oidc,
+    /// `[[oidc_role]]`
+    pub oidc_roles: Vec<OidcRole>,
     /// `[log]`
     pub log: Log,
     /// `[limits]`
@@ -146,6 +155,8 @@ impl Default for Config {
             ha: Ha::default(),
             sharding: Sharding::default(),
             admin: Admin::default(),
+            oidc: Oidc::default(),
+            oidc_roles: Vec::new(),
             log: Log::default(),
             limits: Limits::default(),
             insecure: false,
@@ -310,6 +321,7 @@ impl Config {
             GroupSection::NAME => self.read_groups(value, source),
             DeviceListener::NAME => self.read_listeners(value, source),
             PeerSection::NAME => self.read_peers(value, source),
+            OidcRole::NAME => self.read_oidc_roles(value, source),
             "auth" => source.problem(
                 key.span(),
                 "[auth] is not supported: manage users with `mqe-gateway users` and permissions with MQSC",
@@ -330,7 +342,7 @@ impl Config {
             .iter()
             .map(|(name, _)| *name)
             .chain(["exit", SourceSection::NAME, DeviceClass::NAME, GroupSection::NAME, PeerSection::NAME])
-            .chain([DeviceListener::NAME])
+            .chain([DeviceListener::NAME, OidcRole::NAME])
             .collect();
         if !known.contains(&name) {
             let hint = suggestion(name, known.iter().copied());
@@ -354,6 +366,7 @@ impl Config {
             Ha::NAME => self.ha = read_section(table, source),
             Sharding::NAME => self.sharding = read_section(table, source),
             Admin::NAME => self.admin = read_section(table, source),
+            Oidc::NAME => self.oidc = read_section(table, source),
             Log::NAME => self.log = read_section(table, source),
             Limits::NAME => self.limits = read_section(table, source),
             _ => {}
@@ -404,6 +417,7 @@ impl Config {
         self.check_tls_conflicts(&mut problems);
         self.check_ha_conflicts(&mut problems);
         self.check_sharding_conflicts(&mut problems);
+        self.check_oidc_conflicts(&mut problems);
         self.check_exit_conflicts(&mut problems);
         problems
     }
@@ -471,6 +485,7 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
         (Ha::NAME, Ha::KEYS),
         (Sharding::NAME, Sharding::KEYS),
         (Admin::NAME, Admin::KEYS),
+        (Oidc::NAME, Oidc::KEYS),
         (Log::NAME, Log::KEYS),
         (Limits::NAME, Limits::KEYS),
     ]

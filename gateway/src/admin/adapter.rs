@@ -99,7 +99,8 @@ pub async fn serve_bounded(
     bounds: AdminBounds,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let access = AccessConfig { token, operators: None, tls: None, socket: None, console: false };
+    let access =
+        AccessConfig { token, operators: None, provider: None, tls: None, socket: None, console: false };
     serve_api(listener, access, Arc::new(Adapter(backend)), routes, bounds, stop).await;
     Ok(())
 }
@@ -206,7 +207,8 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
     api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, |context, request| async move {
         context.authorize_mqsc(&request)?;
         context.backend.0.mqsc(&request, context.actor).await.map_err(refused)
-    });
+    })
+    .needs(schema::Role::ReadOnly);
     api.post(
         BACKUP,
         "backup",

@@ -1,6 +1,7 @@
 //! Builds a router and its OpenAPI description together from the handlers' types, so that the two always
-//! match. The service declares its routes in `service/api/routes.rs`.
+//! match. The router also enforces each route's [`Access`]. The service declares its routes in `service/api/routes.rs`.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -15,10 +16,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::params::MQSC;
+use super::access::note;
 use super::router::{Shared, public_routes};
-use super::{API, AdminService, OPERATOR_HEADER, RequestContext};
-use crate::schema::{Problem, problem};
+use super::{API, AdminService, NOTE_HEADER, OPERATOR_HEADER, RequestContext};
+use crate::schema::{Problem, Role, problem};
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
 
@@ -27,7 +28,72 @@ struct Route<S> {
     path: String,
     /// The maximum size of the body of a POST, or `None` for a GET.
     body_bytes_max: Option<usize>,
+    access: Access,
     handler: Arc<dyn Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync>,
+}
+
+/// The operators who may use a route. By default, a GET needs any role and a POST the admin role, and both are refused to a
+/// role that is limited to groups.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Access {
+    role: Role,
+    reach: Reach,
+    /// The name of a refused request in the audit trail.
+    action: &'static str,
+}
+
+/// The effect of a route for a limited role.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Reach {
+    Refused,
+    /// The device in its path must be in the scope.
+    OwnDevice,
+    /// Its handler applies the scope.
+    Filtered,
+}
+
+impl Access {
+    pub(crate) fn needs(&mut self, role: Role) -> &mut Self {
+        self.role = role;
+        self
+    }
+
+    /// Declares that the response has a message's content.
+    pub(crate) fn reads_content(&mut self) -> &mut Self {
+        self.action = "read-message";
+        self.needs(Role::Admin)
+    }
+
+    /// Opens the route to a limited role, if the `device` in its path is in the scope.
+    pub(crate) fn for_own_device(&mut self) {
+        self.reach = Reach::OwnDevice;
+    }
+
+    /// Opens the route to a limited role. The handler must apply [`RequestContext::scope`] to any device.
+    pub(crate) fn filtered(&mut self) {
+        self.reach = Reach::Filtered;
+    }
+
+    async fn check<S: AdminService>(
+        self,
+        context: &RequestContext<S>,
+        request: Request,
+    ) -> Result<Request, Problem> {
+        context.require(self.role, self.action)?;
+        note(request.headers())?;
+        let (mut parts, body) = request.into_parts();
+        match self.reach {
+            Reach::Refused => context.require_unlimited(self.action)?,
+            Reach::OwnDevice if context.scope().is_limited() => {
+                let path = Path::<BTreeMap<String, String>>::from_request_parts(&mut parts, &()).await;
+                let Path(path) = path.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+                context.require_device(path.get("device").map_or("", String::as_str)).await?;
+            }
+            Reach::OwnDevice | Reach::Filtered => {}
+        }
+        Ok(Request::from_parts(parts, body))
+    }
 }
 
 /// Collects the routes of the service `S`.
@@ -58,10 +124,11 @@ impl<S: AdminService> ApiBuilder<S> {
     pub(crate) fn get<P, Q, A, F>(
         &mut self,
         path: &str,
-        id: &str,
+        id: &'static str,
         summary: &str,
         handler: fn(RequestContext<S>, P, Q) -> F,
-    ) where
+    ) -> &mut Access
+    where
         P: DeserializeOwned + JsonSchema + Send + 'static,
         Q: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + 'static,
@@ -71,7 +138,7 @@ impl<S: AdminService> ApiBuilder<S> {
         let mut operation = operation(id, summary, "application/json", response_schema);
         operation["parameters"] =
             [self.parameters::<P>("path"), self.parameters::<Q>("query")].concat().into();
-        self.add(path, None, operation, move |context, request| {
+        self.add((path, id), None, operation, move |context, request| {
             Box::pin(async move {
                 let (mut parts, _) = request.into_parts();
                 let path = Path::from_request_parts(&mut parts, &()).await;
@@ -80,10 +147,10 @@ impl<S: AdminService> ApiBuilder<S> {
                 let Query(query) = query.map_err(|error| Problem::new(error.status(), error.body_text()))?;
                 Ok(Json(handler(context, path, query).await?).into_response())
             })
-        });
+        })
     }
 
-    /// Adds a POST route that requires the admin role. The handler runs to completion, and is audited, even
+    /// Adds a POST route. The handler runs to completion, and is audited, even
     /// if the client disconnects.
     pub(crate) fn post<B, A, F>(
         &mut self,
@@ -92,7 +159,8 @@ impl<S: AdminService> ApiBuilder<S> {
         summary: &str,
         bytes_max: usize,
         handler: fn(RequestContext<S>, B) -> F,
-    ) where
+    ) -> &mut Access
+    where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
@@ -104,10 +172,8 @@ impl<S: AdminService> ApiBuilder<S> {
             "required": true,
             "content": { "application/json": { "schema": self.schemas.subschema_for::<B>() } },
         });
-        let needs_admin = (path != MQSC).then_some(id);
-        self.add(path, Some(bytes_max), operation, move |context, request| {
+        self.add((path, id), Some(bytes_max), operation, move |context, request| {
             Box::pin(async move {
-                needs_admin.map_or(Ok(()), |action| context.require_admin(action))?;
                 if request.uri().query().is_some_and(|query| !query.is_empty()) {
                     // Otherwise `?dry_run=true` would be taken for the real request.
                     return Err(Problem::malformed(
@@ -120,15 +186,19 @@ impl<S: AdminService> ApiBuilder<S> {
                 let task = context.tracker.clone().spawn(handler(context, body));
                 Ok(Json(task.await.map_err(Problem::unavailable)??).into_response())
             })
-        });
+        })
     }
 
     /// Returns a router that passes `backend` to the handlers.
     pub(super) fn router(&self, backend: &Arc<S>) -> Router<Arc<Shared>> {
         self.routes.iter().fold(Router::new(), |router, route| {
-            let (backend, handler) = (Arc::clone(backend), Arc::clone(&route.handler));
-            let handle = move |State(shared): State<Arc<Shared>>, request: Request| {
-                handler(RequestContext::new(backend, &shared, &request), request)
+            let backend = Arc::clone(backend);
+            let handler = Arc::clone(&route.handler);
+            let access = route.access;
+            let handle = move |State(shared): State<Arc<Shared>>, request: Request| async move {
+                let context = RequestContext::new(backend, &shared, &request);
+                let request = access.check(&context, request).await?;
+                handler(context, request).await
             };
             let method = match route.body_bytes_max {
                 Some(bytes_max) => post(handle).layer(DefaultBodyLimit::max(bytes_max)),
@@ -140,13 +210,20 @@ impl<S: AdminService> ApiBuilder<S> {
 
     /// Returns the OpenAPI document.
     pub(super) fn into_openapi(mut self) -> Value {
+        for Route { path, body_bytes_max, access, .. } in &self.routes {
+            let operation = &mut self.paths[path][if body_bytes_max.is_some() { "post" } else { "get" }];
+            operation["x-role"] = json!(access.role);
+            operation["x-limited-role"] = json!(access.reach);
+        }
         let description = format!(
             "Within {API}, fields, routes and operations are only ever added; clients should ignore \
-             unknown ones. The {OPERATOR_HEADER} header is recorded in the audit trail as a claimed name."
+             unknown ones. The {OPERATOR_HEADER} header is recorded in the audit trail as a claimed name, \
+             and the {NOTE_HEADER} header as a percent-encoded note. A route's x-role is the lowest role that may use it, \
+             and x-limited-role its effect for a role that is limited to groups."
         );
-        let token = json!({ "type": "http", "scheme": "bearer", "description": "An operator's token, or admin.token in the data directory" });
+        let token = json!({ "type": "http", "scheme": "bearer", "description": "An operator's token, admin.token in the data directory, or the identity provider's access token" });
         let problem = json!({
-            "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 403: the token is read-only. \
+            "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 403: the role does not allow it. \
                  404: not found. 409: refused. 503: retry the request; an operation may already have been applied.",
             "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<Problem>() } },
         });
@@ -165,14 +242,18 @@ impl<S: AdminService> ApiBuilder<S> {
 
     fn add(
         &mut self,
-        path: &str,
+        (path, action): (&str, &'static str),
         body_bytes_max: Option<usize>,
         operation: Value,
         handler: impl Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync + 'static,
-    ) {
+    ) -> &mut Access {
         let path = format!("{API}{path}");
         self.paths[&path][if body_bytes_max.is_some() { "post" } else { "get" }] = operation;
-        self.routes.push(Route { path, body_bytes_max, handler: Arc::new(handler) });
+        let role = if body_bytes_max.is_some() { Role::Admin } else { Role::ReadOnly };
+        let access = Access { role, reach: Reach::Refused, action };
+        let index = self.routes.len();
+        self.routes.push(Route { path, body_bytes_max, access, handler: Arc::new(handler) });
+        &mut self.routes[index].access
     }
 
     /// Returns one OpenAPI parameter for each field of `T`.

@@ -11,6 +11,7 @@ mod fields;
 mod history;
 mod job;
 mod list;
+mod login;
 mod pages;
 mod session;
 mod view;
@@ -30,11 +31,9 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::access::identify_operator;
 use super::router::Shared;
 use super::token::same_token;
-use crate::audit::{Actor, Entry};
-use crate::schema::{HaReport, Problem};
+use crate::schema::{HaReport, Problem, Role};
 use action::ActionOutcome;
 use api_client::ApiClient;
 use cache::Cache;
@@ -100,7 +99,9 @@ pub(super) fn router(
     let (history, cache) = (Arc::new(History::default()), Arc::new(Cache::default()));
     let sampler = Arc::clone(&history).record(Arc::clone(&shared.backend), Arc::clone(&cache));
     shared.tracker.spawn(stop.clone().run_until_cancelled_owned(sampler));
-    let sessions = Sessions::new(port, is_tls);
+    // A proxy may end the browser's TLS.
+    let console_url = shared.provider.as_ref().and_then(|provider| provider.console_url());
+    let sessions = Sessions::new(port, is_tls || console_url.is_some_and(|url| url.starts_with("https:")));
     let console =
         Console { shared: Arc::clone(shared), api, sessions, history, cache, view: View::new(), stop };
     let overview = async |console, peer, query, headers| {
@@ -157,14 +158,14 @@ async fn show(
     let query = Fields::parse(query.unwrap_or_default().as_bytes());
     let here = query.to_link(&page);
     match page.as_str() {
-        "login" => {
-            return console.view.render(StatusCode::OK, "login", &json!({ "next": query.link("next") }));
-        }
+        "login" => return console.login_page(StatusCode::OK, query.link("next"), None),
+        "sso" => return console.begin_sso(query.link("next"), peer).await,
+        "sso-return" => return console.finish_sso(&query, &headers, peer).await,
         "act" | "logout" => return Redirect::to("./").into_response(),
         _ => {}
     }
     let Some(mut request) = console.authenticate(&headers, peer).await else {
-        return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "next": here }));
+        return console.ask_for_login(&here, &headers, peer).await;
     };
     if query.has("download") {
         let file = download(&page, &query, &request.api).await;
@@ -222,15 +223,14 @@ async fn submit(
 ) -> Response {
     let (form, is_same_origin) = (Fields::parse(&body), session::is_same_origin(&headers));
     if page == "login" && is_same_origin {
-        return console.log_in(&form, peer).await;
+        return console.log_in_with_token(&form, peer).await;
     }
-    let Some(request) = console.authenticate(&headers, peer).await else {
+    let Some(mut request) = console.authenticate(&headers, peer).await else {
+        if page == "logout" && is_same_origin {
+            return console.log_out(None, &headers).await;
+        }
         let error = "You are not logged in, so nothing was changed.";
-        return console.view.render(
-            StatusCode::UNAUTHORIZED,
-            "login",
-            &json!({ "error": error, "next": form.link("back") }),
-        );
+        return console.login_page(StatusCode::UNAUTHORIZED, form.link("back"), Some(error));
     };
     let csrf = form.get("csrf");
     if !is_same_origin || !same_token(csrf.as_bytes(), request.session.csrf.as_bytes()) {
@@ -238,17 +238,16 @@ async fn submit(
         console.audit_refusal(peer, reason);
         return console.error_page(&request, &Problem::new(StatusCode::FORBIDDEN, reason));
     }
+    request.api.note = form.optional("note").map(str::to_owned);
     match page.as_str() {
-        "logout" => {
-            ([(header::SET_COOKIE, console.sessions.remove(&headers))], Redirect::to("login")).into_response()
-        }
+        "logout" => console.log_out(Some(&request.session), &headers).await,
         "route" => console.page(&request, "route", pages::test_route(&form, &request.api).await),
         "act" => {
             let (notice, next_page) = match (console.act(&form, &request).await, form.link("back")) {
                 (Ok(ActionOutcome::Confirm(data)), _) => return console.page(&request, "confirm", data),
                 (Ok(ActionOutcome::Done { notice, next_page }), _) => (notice, next_page),
                 // The form's own page shows the error, with the input.
-                (Err(problem), Some(back)) if request.api.is_admin() => {
+                (Err(problem), Some(back)) if problem.status != StatusCode::FORBIDDEN.as_u16() => {
                     (json!({ "form": form, "error": problem }), back.to_owned())
                 }
                 (Err(problem), _) => return console.error_page(&request, &problem),
@@ -263,7 +262,7 @@ async fn submit(
 impl Console {
     async fn act(&self, form: &Fields, request: &AuthenticatedRequest) -> Result<ActionOutcome, Problem> {
         let AuthenticatedRequest { session, api } = request;
-        if !api.is_admin() {
+        if api.bearer.grant.role == Role::ReadOnly {
             // The API refuses and audits the attempt.
             api.post("/operate", &json!({})).await?;
         }
@@ -282,11 +281,11 @@ impl Console {
                 let job = session.job(id)?;
                 if job.start(form, api).await? {
                     let (job, api) = (Arc::clone(&job), api.clone());
-                    let (shared, token) = (Arc::clone(&self.shared), session.token.clone());
-                    let work = self
-                        .stop
-                        .clone()
-                        .run_until_cancelled_owned(async move { job.run(api, &shared, &token).await });
+                    let shared = Arc::clone(&self.shared);
+                    let session = Arc::clone(session);
+                    let work = self.stop.clone().run_until_cancelled_owned(async move {
+                        job.run(api, &shared, &session.credential).await;
+                    });
                     let _ = tokio::time::timeout(JOB_WAIT_MAX, self.shared.tracker.spawn(work)).await;
                 }
                 if !job.is_finished() {
@@ -305,44 +304,14 @@ impl Console {
         }
     }
 
-    /// Authenticates a request by its session cookie. The session's token is checked each time, so that
-    /// removing an operator ends their sessions.
+    /// Authenticates a request by its session cookie.
     async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<AuthenticatedRequest> {
         let session = self.sessions.find(headers)?;
-        let bearer = identify_operator(&self.shared, session.token.as_bytes(), AUDIT_INTERFACE).await?;
+        let bearer = session.credential.identify(&self.shared).await.ok()?;
         Some(AuthenticatedRequest {
             session,
             api: ApiClient::new(self.api.clone(), bearer, peer, Arc::clone(&self.cache)),
         })
-    }
-
-    async fn log_in(&self, form: &Fields, peer: SocketAddr) -> Response {
-        let (token, next) = (form.get("token"), form.link("next"));
-        let Some(bearer) = identify_operator(&self.shared, token.as_bytes(), AUDIT_INTERFACE).await else {
-            self.audit_refusal(peer, "invalid token");
-            let context = json!({ "error": "This token is not valid.", "next": next });
-            return self.view.render(StatusCode::UNAUTHORIZED, "login", &context);
-        };
-        let Ok(cookie) = self.sessions.create(token) else {
-            return Problem::unavailable("the system gave no random bytes for a session").into_response();
-        };
-        let actor = Actor {
-            via: AUDIT_INTERFACE,
-            operator: bearer.name,
-            name: None,
-            address: Some(peer.to_string()),
-        };
-        self.shared.backend.audit().record_access(&Entry::new(actor, "log-in", Value::Null));
-        ([(header::SET_COOKIE, cookie)], Redirect::to(next.unwrap_or("./"))).into_response()
-    }
-
-    fn audit_refusal(&self, peer: SocketAddr, reason: &str) {
-        let actor =
-            Actor { via: AUDIT_INTERFACE, operator: None, name: None, address: Some(peer.to_string()) };
-        self.shared
-            .backend
-            .audit()
-            .record_access(&Entry::new(actor, "authenticate", Value::Null).mark_refused(reason));
     }
 
     fn error_page(&self, request: &AuthenticatedRequest, problem: &Problem) -> Response {
@@ -353,9 +322,13 @@ impl Console {
         let status =
             context["problem"]["status"].as_u64().and_then(|status| StatusCode::from_u16(status as u16).ok());
         context["is_refresh"] = request.api.is_refresh.into();
+        let grant = &request.api.bearer.grant;
         context["session"] = json!({
             "operator": request.api.bearer.name,
-            "is_admin": request.api.is_admin(),
+            "role": grant.role,
+            "limited_to": grant.scope,
+            "is_admin": grant.role == Role::Admin,
+            "may_act": grant.role >= Role::Support,
             "csrf": request.session.csrf,
             "gateway": self.history.gateway(),
         });

@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio_util::task::TaskTracker;
 
+use super::AdminService;
 use super::access::{AuthenticatedOperator, request_actor};
 use super::params::DevicePath;
 use super::router::Shared;
-use super::{AdminService, Role};
-use crate::audit::{Actor, Entry};
-use crate::schema::{MessageQuery, MqscRequest, Problem};
+use crate::audit::{Actor, Entry, action_and_details};
+use crate::schema::{Grant, MessageQuery, MqscRequest, Operation, Problem, Role, Scope};
 
 /// A request extension: whether the console repeats a listing that the audit trail already has.
 #[derive(Clone, Copy)]
@@ -23,27 +23,75 @@ pub(super) struct IsRepeat(pub(super) bool);
 pub(crate) struct RequestContext<S: ?Sized> {
     pub(crate) backend: Arc<S>,
     pub(crate) actor: Actor,
-    role: Role,
+    grant: Grant,
     is_repeat: bool,
     pub(super) tracker: TaskTracker,
 }
 
 impl<S: AdminService + ?Sized> RequestContext<S> {
     pub(super) fn new(backend: Arc<S>, shared: &Shared, request: &Request) -> Self {
-        let role =
-            request.extensions().get::<AuthenticatedOperator>().map_or(Role::ReadOnly, |bearer| bearer.role);
+        let grant = request
+            .extensions()
+            .get::<AuthenticatedOperator>()
+            .map(|it| it.grant.clone())
+            .unwrap_or_default();
         let is_repeat = matches!(request.extensions().get(), Some(IsRepeat(true)));
-        Self { backend, actor: request_actor(request), role, is_repeat, tracker: shared.tracker.clone() }
+        Self { backend, actor: request_actor(request), grant, is_repeat, tracker: shared.tracker.clone() }
     }
 
-    /// Refuses a read-only operator, and records the attempt.
-    pub(super) fn require_admin(&self, action: &str) -> Result<(), Problem> {
-        if self.role == Role::Admin {
+    /// Returns the devices that the operator may see.
+    pub(crate) fn scope(&self) -> &Scope {
+        &self.grant.scope
+    }
+
+    /// Refuses an operator with a lower role, and records the attempt.
+    pub(crate) fn require(&self, role: Role, action: &str) -> Result<(), Problem> {
+        match self.grant.role {
+            own if own >= role => Ok(()),
+            Role::ReadOnly if role == Role::Support => {
+                Err(self.refuse(action, "this token is read-only, and the request needs the admin role, or for some actions the support role"))
+            }
+            Role::ReadOnly => Err(self.refuse(action, "this token is read-only, and the request needs the admin role")),
+            _ => Err(self.refuse(action, "the support role can pause, resume and retry; this request needs the admin role")),
+        }
+    }
+
+    /// Refuses an operator whose role is limited to groups, and records the attempt.
+    pub(crate) fn require_unlimited(&self, action: &str) -> Result<(), Problem> {
+        if self.scope().is_unlimited() {
             return Ok(());
         }
-        let detail = "this token is read-only, and the request needs the admin role";
+        let groups = self.scope().names().join(", ");
+        let detail =
+            format!("your role is limited to the devices in {groups}, and this request reaches beyond them");
+        Err(self.refuse(action, &detail))
+    }
+
+    /// Checks that the operator may perform this kind of operation, on the devices in their scope.
+    pub(crate) fn authorize(&self, operation: &Operation) -> Result<(), Problem> {
+        if self.grant.allows(operation) {
+            return Ok(());
+        }
+        let (action, _) = action_and_details(operation);
+        self.require(operation.role_needed(), &action)?;
+        self.require_unlimited(&action)
+    }
+
+    /// Fails in the same way for a device outside the operator's scope as for one that does not exist.
+    pub(crate) async fn require_device(&self, device: &str) -> Result<(), Problem> {
+        if self.scope().is_unlimited() || self.backend.is_in_scope(self.scope(), device).await? {
+            return Ok(());
+        }
+        Err(self.unknown_device(device))
+    }
+
+    pub(crate) fn unknown_device(&self, device: &str) -> Problem {
+        Problem::not_found(format!("unknown device {device} in {}", self.scope().names().join(", ")))
+    }
+
+    fn refuse(&self, action: &str, detail: &str) -> Problem {
         self.backend.audit().record_access(&self.entry(action, Value::Null).mark_refused(detail));
-        Err(Problem::new(StatusCode::FORBIDDEN, detail))
+        Problem::new(StatusCode::FORBIDDEN, detail)
     }
 
     /// Requires the admin role for any command except DISPLAY. A command that cannot be parsed is allowed, so
@@ -51,7 +99,7 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
     pub(crate) fn authorize_mqsc(&self, request: &MqscRequest) -> Result<(), Problem> {
         match mqsc::read_command(&request.command) {
             Ok(mqsc::Command::Display(_)) | Err(_) => Ok(()),
-            Ok(_) => self.require_admin("mqsc"),
+            Ok(_) => self.require(Role::Admin, "mqsc"),
         }
     }
 
@@ -103,7 +151,7 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
         key: &str,
         summary: impl FnOnce(&T) -> Value,
     ) -> Result<T, Problem> {
-        self.require_admin(action)?;
+        self.require(Role::Admin, action)?;
         let content = read.await;
         details[key] = content.as_ref().map(summary).unwrap_or_default();
         let entry = self.entry(action, details).with_outcome(&content);

@@ -15,7 +15,7 @@ pub(crate) const BACKUP_BYTES_MAX: usize = 16 * 1024;
 /// The maximum size of an operation, which may list thousands of devices.
 pub(crate) const OPERATION_BYTES_MAX: usize = 4 << 20;
 
-/// The MQSC route. Its handler checks the role itself, because the required role depends on the command.
+/// The MQSC route. The role that it requires depends on the command.
 pub(crate) const MQSC: &str = "/mqsc";
 
 /// The backup route. It is exempt from the request timeout, because it copies the whole store.

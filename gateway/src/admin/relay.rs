@@ -12,16 +12,16 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio_util::task::TaskTracker;
 
-use super::access::{AuthenticatedOperator, request_actor};
+use super::access::{AuthenticatedOperator, note, request_actor};
 use super::context::IsRepeat;
 use super::params::OPERATION_BYTES_MAX;
 use super::router::{Shared, router};
-use super::{API, AdminBounds, AdminService, ApiBuilder, OPERATOR_HEADER, Role};
-use crate::schema::Problem;
+use super::{API, AdminBounds, AdminService, ApiBuilder, NOTE_HEADER, OPERATOR_HEADER};
+use crate::schema::{Grant, Problem, Role};
 
 /// The interface under which a member's audit trail has a request that the hub has passed on.
 const AUDIT_INTERFACE: &str = "hub";
@@ -32,8 +32,16 @@ pub(crate) struct RelayedRequest {
     /// The path under [`API`], with any query.
     pub(crate) target: String,
     pub(crate) is_post: bool,
-    pub(crate) is_admin: bool,
+    /// Absent for a limited role, so that a member that does not know `grant` refuses the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    is_admin: Option<bool>,
+    #[serde(default)]
+    grant: Option<Grant>,
     operator: Option<String>,
+    #[serde(default)]
+    subject: Option<String>,
+    #[serde(default)]
+    note: Option<String>,
     claimed_name: Option<String>,
     address: Option<SocketAddr>,
     is_repeat: bool,
@@ -42,12 +50,23 @@ pub(crate) struct RelayedRequest {
 impl RelayedRequest {
     /// Returns a read-only request of the hub's own.
     pub(crate) fn get(target: String) -> Self {
-        Self { target, ..Self::default() }
+        Self { target, ..Self::default() }.with_grant(Grant::default())
+    }
+
+    pub(crate) fn with_grant(self, grant: Grant) -> Self {
+        let is_admin = grant.scope.is_unlimited().then_some(grant.role == Role::Admin);
+        Self { is_admin, grant: Some(grant), ..self }
+    }
+
+    pub(crate) fn grant(&self) -> Grant {
+        let from_older_hub =
+            || Grant::unlimited(if self.is_admin == Some(true) { Role::Admin } else { Role::ReadOnly });
+        self.grant.clone().unwrap_or_else(from_older_hub)
     }
 
     #[cfg(test)]
     pub(crate) fn post_as_admin(path: &str) -> Self {
-        Self { is_post: true, is_admin: true, ..Self::get(path.to_owned()) }
+        Self { is_post: true, ..Self::get(path.to_owned()) }.with_grant(Grant::unlimited(Role::Admin))
     }
 }
 
@@ -62,31 +81,28 @@ impl LocalApi {
     ) -> Self {
         Self(LazyLock::new(Box::new(move || {
             let declared = ApiBuilder::new(declare).router(&backend);
-            let request_time_max = bounds.request_time_max;
-            let shared = Shared {
-                token: String::new(),
-                operators: None,
-                backend,
-                request_time_max,
-                tracker: TaskTracker::new(),
-            };
+            let shared = Shared::without_logins(backend, bounds.request_time_max);
             router(&Arc::new(shared), declared, Value::Null)
         })))
     }
 
     /// Returns the status and body of the response.
     pub(crate) async fn call(&self, relayed: RelayedRequest, body: Bytes) -> (u16, Bytes) {
-        let RelayedRequest { target, is_post, is_admin, operator, claimed_name, address, is_repeat } =
-            relayed;
-        let role = if is_admin { Role::Admin } else { Role::ReadOnly };
+        let grant = relayed.grant();
+        let RelayedRequest {
+            target, is_post, operator, subject, note, claimed_name, address, is_repeat, ..
+        } = relayed;
         let mut request = Request::builder()
             .method(if is_post { Method::POST } else { Method::GET })
             .uri(format!("{API}{target}"))
             .header(header::CONTENT_TYPE, "application/json")
-            .extension(AuthenticatedOperator { name: operator, role, interface: AUDIT_INTERFACE })
+            .extension(AuthenticatedOperator { name: operator, subject, grant, interface: AUDIT_INTERFACE })
             .extension(IsRepeat(is_repeat));
         if let Some(name) = claimed_name {
             request = request.header(OPERATOR_HEADER, name);
+        }
+        if let Some(note) = note {
+            request = request.header(NOTE_HEADER, utf8_percent_encode(&note, NON_ALPHANUMERIC).to_string());
         }
         if let Some(address) = address {
             request = request.extension(address);
@@ -122,14 +138,16 @@ pub(super) async fn gather(
     let relayed = RelayedRequest {
         target,
         is_post,
-        is_admin: extensions
-            .get::<AuthenticatedOperator>()
-            .is_some_and(|operator| operator.role == Role::Admin),
         operator: actor.operator,
+        subject: actor.subject,
+        note: note(request.headers())?,
         claimed_name: actor.name,
         address: extensions.get().copied(),
         is_repeat: matches!(extensions.get(), Some(IsRepeat(true))),
+        ..RelayedRequest::default()
     };
+    let relayed = relayed
+        .with_grant(extensions.get::<AuthenticatedOperator>().map(|it| it.grant.clone()).unwrap_or_default());
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, OPERATION_BYTES_MAX)
         .await

@@ -19,19 +19,34 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_util::task::TaskTracker;
 
 use super::params::BACKUP;
-use super::{API, AdminService, MQ_UPGRADE, RequestContext, metrics};
+use super::{API, AdminService, MQ_UPGRADE, Provider, RequestContext, metrics};
 use crate::audit::Entry;
 use crate::net::Stream;
-use crate::schema::Problem;
+use crate::schema::{Problem, Role};
 
 /// The state that all requests share.
 pub(crate) struct Shared {
     pub(super) token: String,
     /// The data directory whose named operators are accepted in addition to `token`.
     pub(super) operators: Option<PathBuf>,
+    pub(super) provider: Option<Arc<Provider>>,
     pub(super) backend: Arc<dyn AdminService>,
     pub(super) request_time_max: Duration,
     pub(super) tracker: TaskTracker,
+}
+
+impl Shared {
+    /// Returns the state of a router that checks no tokens.
+    pub(super) fn without_logins(backend: Arc<dyn AdminService>, request_time_max: Duration) -> Self {
+        Self {
+            token: String::new(),
+            operators: None,
+            provider: None,
+            backend,
+            request_time_max,
+            tracker: TaskTracker::new(),
+        }
+    }
 }
 
 /// A route that returns text and needs no token.
@@ -106,7 +121,8 @@ async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> 
 async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) -> Result<Response, Problem> {
     const AUDIT_ACTION: &str = "connect-as-mq-client";
     let context = RequestContext::new(Arc::clone(&shared.backend), &shared, &request);
-    context.require_admin(AUDIT_ACTION)?;
+    context.require(Role::Admin, AUDIT_ACTION)?;
+    context.require_unlimited(AUDIT_ACTION)?;
     let (_, protocol) = MQ_UPGRADE;
     let peer = request.extensions().get::<SocketAddr>().copied();
     if request.headers().get(header::UPGRADE).is_none_or(|requested| requested != protocol) {

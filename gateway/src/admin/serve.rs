@@ -25,7 +25,7 @@ use super::access::check_token;
 use super::relay::gather;
 use super::router::{Shared, monitoring_router, router};
 use super::socket::LocalPeer;
-use super::{AdminService, AdminSocket, ApiBuilder, console};
+use super::{AdminService, AdminSocket, ApiBuilder, Provider, console};
 use crate::schema::Problem;
 use crate::settings::Admin;
 
@@ -68,6 +68,7 @@ pub(crate) struct AccessConfig {
     pub(crate) token: String,
     /// The data directory whose named operators are accepted in addition to `token`.
     pub(crate) operators: Option<PathBuf>,
+    pub(crate) provider: Option<Arc<Provider>>,
     pub(crate) tls: Option<Acceptor>,
     pub(crate) socket: Option<AdminSocket>,
     /// Whether the web console is served.
@@ -77,7 +78,7 @@ pub(crate) struct AccessConfig {
 /// Serves the routes that `declare` adds until `stop` is cancelled, then finishes the requests in progress.
 pub(crate) async fn serve_api<S: AdminService>(
     listener: TcpListener,
-    AccessConfig { token, operators, tls, socket, console }: AccessConfig,
+    AccessConfig { token, operators, provider, tls, socket, console }: AccessConfig,
     backend: Arc<S>,
     declare: fn(&mut ApiBuilder<S>),
     AdminBounds { connections_max, request_time_max }: AdminBounds,
@@ -85,7 +86,8 @@ pub(crate) async fn serve_api<S: AdminService>(
 ) {
     let (builder, tracker) = (ApiBuilder::new(declare), TaskTracker::new());
     let declared = builder.router(&backend);
-    let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
+    let shared =
+        Arc::new(Shared { tracker: tracker.clone(), token, operators, provider, backend, request_time_max });
     let api = router(&shared, declared, builder.into_openapi())
         .layer(from_fn_with_state(Arc::clone(&shared), gather));
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
@@ -104,8 +106,8 @@ pub(crate) async fn serve_monitoring(
     AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
 ) {
-    let (tracker, token) = (TaskTracker::new(), String::new());
-    let shared = Shared { tracker: tracker.clone(), token, operators: None, backend, request_time_max };
+    let shared = Shared::without_logins(backend, request_time_max);
+    let tracker = shared.tracker.clone();
     accept(listener, monitoring_router(Arc::new(shared)), None, connections_max, tracker, stop).await;
 }
 

@@ -54,7 +54,7 @@ impl StandbyAdmin {
 
     async fn is_authenticated(&self, headers: &HeaderMap) -> bool {
         let Some(guess) = bearer_token(headers) else { return false };
-        identify_operator_in(&self.token, Some(self.directory.clone()), guess, "admin-api").await.is_some()
+        identify_operator_in(&self.token, Some(self.directory.clone()), guess, "admin-api").await.is_ok()
     }
 
     /// Serves health checks and metrics until `stop` is cancelled.

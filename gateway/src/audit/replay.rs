@@ -340,6 +340,11 @@ impl Plan {
             }
             "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
             "add-operator" => drop(self.added_operators.insert(text("operator"))),
+            // The backup has the old token.
+            "rotate-operator" => {
+                self.removed_operators.insert(text("operator"));
+                self.added_operators.insert(text("operator"));
+            }
             "remove-operator" => {
                 self.added_operators.remove(&text("operator"));
                 self.removed_operators.insert(text("operator"));

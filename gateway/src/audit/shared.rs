@@ -98,9 +98,8 @@ pub(crate) fn read_table(
 /// trail belongs to a backup.
 pub(super) fn is_shared(action: &str, details: &Value) -> bool {
     match action {
-        "add-user" | "set-password" | "set-groups" | "remove-user" | "add-operator" | "remove-operator" => {
-            true
-        }
+        "add-user" | "set-password" | "set-groups" | "remove-user" | "add-operator" | "rotate-operator"
+        | "remove-operator" => true,
         "backup" | RESTORE | DROPPED => true,
         // The line with the outcome of these omits the devices, so it cannot be parsed.
         "enrol-devices" | "import-passwords" | "rotate-tokens" | "add-to-group" | "remove-from-group" => true,

@@ -120,6 +120,7 @@ fn startup_errors(config: &Config, registry: &Registry) -> Vec<String> {
     let mut found = Vec::new();
     found.extend(describe(crate::device::peers(config).map(drop)));
     found.extend(describe(Certificates::load(config).map(drop)));
+    found.extend(describe(crate::admin::Provider::new(&config.oidc).map(drop)));
     found.extend(describe(ensure_not_exposed(config)));
     found.extend(describe(store::tools::check_format(&config.store.directory).map_err(Into::into)));
     let directory = config.store.directory.display().to_string();

@@ -21,7 +21,7 @@ use ureq::unversioned::resolver::DefaultResolver;
 use self::transport::{AdminTls, Link};
 use super::location::LocationArgs;
 use crate::admin::{
-    API, MQ_UPGRADE, OPERATOR_HEADER, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
+    API, MQ_UPGRADE, NOTE_HEADER, OPERATOR_HEADER, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
 };
 use crate::audit::login_name;
 use crate::schema::Problem;
@@ -52,6 +52,9 @@ pub(super) struct ServiceArgs {
     /// The index in `admin` of the node that was active at the last request.
     #[arg(skip)]
     last_active: Arc<AtomicUsize>,
+    /// The operator's note on an action.
+    #[arg(skip)]
+    note: Option<String>,
 }
 
 /// The status and body of a response. For an error, the body is the problem's detail text.
@@ -85,7 +88,9 @@ impl OperationError {
 /// another way of connecting, which would hide the cause.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AccessDenied {
-    #[error("the token is read-only, and this command needs the admin role")]
+    #[error(
+        "the token is read-only or otherwise limited, and this command needs the admin role for the whole gateway"
+    )]
     ReadOnly,
     #[error("the service at {0} requires TLS; pass its --config, or --ca")]
     TlsRequired(String),
@@ -96,7 +101,7 @@ pub(super) enum AccessDenied {
 }
 
 /// Adds troubleshooting advice to an error from connecting to the service at `address`.
-fn connection_error(error: anyhow::Error, address: &str) -> anyhow::Error {
+fn connection_error(error: anyhow::Error, address: &str, start_command: &str) -> anyhow::Error {
     if error.is::<AccessDenied>() {
         error
     } else if error.downcast_ref().and_then(TlsError::find_in_io_error).is_some() {
@@ -105,7 +110,7 @@ fn connection_error(error: anyhow::Error, address: &str) -> anyhow::Error {
         // Convert the error to text, because a broken pipe would otherwise be mistaken for a closed standard
         // output, which counts as success.
         anyhow::anyhow!("{error:#}").context(format!(
-            "no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)"
+            "no response from the service at {address} (start it with `{start_command}`, or locate it with --data or --admin)"
         ))
     }
 }
@@ -144,7 +149,13 @@ impl ServiceArgs {
             location: location.clone(),
             tls: tls.clone(),
             last_active: Arc::default(),
+            note: None,
         }
+    }
+
+    /// Returns the options with a note, which every request then carries.
+    pub(super) fn with_note(&self, note: Option<&str>) -> Self {
+        Self { note: note.map(str::to_owned), ..self.clone() }
     }
 
     /// Sends a POST request, and waits indefinitely for the response.
@@ -237,7 +248,7 @@ impl ServiceArgs {
         let upgraded = tokio::time::timeout(IO_TIMEOUT, upgrade).await;
         upgraded
             .unwrap_or_else(|elapsed| Err(elapsed.into()))
-            .map_err(|error| connection_error(error, &address))
+            .map_err(|error| connection_error(error, &address, self.start_command()))
     }
 
     /// Returns `true` if an admin address was given explicitly.
@@ -261,7 +272,12 @@ impl ServiceArgs {
         // wrong.
         self.token()?;
         let (address, link) = self.select_transport()?;
-        self.request_via(&address, link, timeout, ApiRequest { method, path, body })
+        self.request_via(
+            &address,
+            link,
+            timeout,
+            ApiRequest { method, path, body, note: self.note.as_deref() },
+        )
     }
 
     fn request_via(
@@ -278,7 +294,7 @@ impl ServiceArgs {
         let response = std::thread::scope(|scope| scope.spawn(send).join());
         response
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .map_err(|error| connection_error(error, address))
+            .map_err(|error| connection_error(error, address, self.start_command()))
     }
 
     /// Sends a GET request and returns the JSON body. Fails on any status other than 200.
@@ -340,7 +356,7 @@ impl ServiceArgs {
         self.token()?;
         let (first, mut reasons) = (self.last_active.load(Ordering::Relaxed), Vec::new());
         for (index, node) in nodes.iter().enumerate().cycle().skip(first).take(nodes.len()) {
-            let request = ApiRequest { method: "GET", path: "/ha", body: "" };
+            let request = ApiRequest { method: "GET", path: "/ha", body: "", note: None };
             let probe = |(address, link): (String, _)| {
                 self.request_via(&address, link, Some(CONNECT_TIMEOUT), request)
             };
@@ -381,6 +397,12 @@ impl ServiceArgs {
         Ok(Some(AdminTls { connector: mqe_tls::Connector::new(files)?, server }))
     }
 
+    /// Returns the command that starts the service. `run` would skip the unit's user and sandbox.
+    fn start_command(&self) -> &'static str {
+        let is_installed = !self.has_explicit_address() && self.location.is_installed_service();
+        if is_installed { "sudo systemctl start mqe-gateway" } else { "mqe-gateway run" }
+    }
+
     fn token(&self) -> anyhow::Result<String> {
         let token = match std::env::var("MQE_ADMIN_TOKEN") {
             Ok(token) if !token.is_empty() => token.trim().to_owned(),
@@ -388,6 +410,13 @@ impl ServiceArgs {
                 let data = self.data_directory()?;
                 read_token(&data).with_context(|| {
                     let file = data.join(TOKEN_FILE);
+                    if !self.has_explicit_address() && file.try_exists().is_ok_and(|exists| !exists) && !store::tools::is_data_directory(&data) {
+                        return format!(
+                            "no gateway has been started in {}, so there is no admin token in {}: start one with `{}`, or \
+                             locate another with --config, --data or --admin (the installed service needs sudo)",
+                            data.display(), file.display(), self.start_command()
+                        );
+                    }
                     format!(
                         "no admin token in {} (pass the service's --config or --data, or set MQE_ADMIN_TOKEN; the installed service needs sudo)",
                         file.display()
@@ -449,6 +478,7 @@ struct ApiRequest<'a> {
     method: &'a str,
     path: &'a str,
     body: &'a str,
+    note: Option<&'a str>,
 }
 
 /// Sends one request to the first of `addresses` that accepts a connection. A request is never sent twice.
@@ -458,7 +488,7 @@ fn send_request(
     link: Link,
     token: &str,
     read_timeout: Option<Duration>,
-    ApiRequest { method, path, body }: ApiRequest<'_>,
+    ApiRequest { method, path, body, note }: ApiRequest<'_>,
 ) -> anyhow::Result<Response> {
     let config = Agent::config_builder()
         .proxy(None)
@@ -477,6 +507,8 @@ fn send_request(
             .header("Connection", "close")
             .header("Authorization", format!("Bearer {token}"))
             .header(OPERATOR_HEADER, login_name());
+        let request =
+            note.into_iter().fold(request, |request, note| request.header(NOTE_HEADER, percent_encode(note)));
         let result = match body {
             "" => agent.run(request.body(())?),
             body => agent.run(request.header("Content-Type", "application/json").body(body)?),
@@ -538,7 +570,7 @@ mod tests {
     }
 
     fn post(addresses: &[SocketAddr]) -> anyhow::Result<Response> {
-        let request = ApiRequest { method: "POST", path: "/operate", body: "{}" };
+        let request = ApiRequest { method: "POST", path: "/operate", body: "{}", note: None };
         send_request("gateway", addresses, Link::Plain, "token", Some(Duration::from_secs(10)), request)
     }
 

@@ -64,6 +64,11 @@ impl LocationArgs {
         file_to_read(self.config.as_deref()).or_else(|| self.system.get_or_init(system).clone())
     }
 
+    /// Returns whether the configuration is that of the packaged service.
+    pub(super) fn is_installed_service(&self) -> bool {
+        self.file().is_some_and(|file| Some(file) == system_file())
+    }
+
     /// Returns `true` if `--config` or `--data` was given on the command line rather than through the
     /// environment.
     pub(super) fn is_on_command_line(&self) -> bool {

@@ -39,6 +39,8 @@ struct UncommittedPut {
     unit: UnitId,
     commit: Commit,
     msg_id: MsgId,
+    /// Its destination, unless it could not be decoded.
+    to: Option<QueueAddress>,
     /// A newly added reply token, which must be removed if the unit is dropped.
     new_token: Option<QName>,
     /// The reason why the put became a dead letter, if it did.
@@ -135,7 +137,7 @@ impl Core {
                     }
                     return false;
                 }
-                self.record_refused_put(device, RefusedAction::Put, &written.msg_id, reason);
+                self.record_refused_put(device, RefusedAction::Put, &written, reason);
                 self.area.put_refused(
                     conn,
                     request,
@@ -196,6 +198,8 @@ impl Core {
         let mut new_token = None;
         let mut dead_letter_reason = None;
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
+        let addressed = body.as_ref().ok().or(options.refused_body.as_deref());
+        let to = addressed.map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
         let mut outcome = body.as_mut().map_err(|reason| *reason).and_then(|body| {
             self.add_sender_property(device, &mut body.message)?;
             if let Some((token, queue)) = body.token
@@ -235,6 +239,7 @@ impl Core {
             unit,
             commit,
             msg_id,
+            to,
             new_token,
             dead_letter_reason,
             is_discarded: options.exits.is_discarded,
@@ -266,10 +271,10 @@ impl Core {
     fn commit_put(&mut self, device: DeviceName, mut written: UncommittedPut, turn: &mut Turn) {
         match written.dead_letter_reason {
             Some(reason) => {
-                self.record_refused_put(device, RefusedAction::DeadLetteredPut, &written.msg_id, reason);
+                self.record_refused_put(device, RefusedAction::DeadLetteredPut, &written, reason);
             }
             None => {
-                self.area.note_put(&device, &written.msg_id, None);
+                self.note_put(&device, &written, None);
                 if written.is_discarded {
                     self.area.note_discarded(&device, &written.msg_id);
                 }
@@ -361,12 +366,17 @@ impl Core {
         &mut self,
         device: DeviceName,
         action: RefusedAction,
-        msg_id: &MsgId,
+        put: &UncommittedPut,
         reason: Reason,
     ) {
         tracing::info!(%device, %reason, "device put refused");
-        self.area.note_put(&device, msg_id, Some(reason));
+        self.note_put(&device, put, Some(reason));
         self.inspector.refusals.record(device, action, &reason.to_string());
+    }
+
+    fn note_put(&mut self, device: &DeviceName, put: &UncommittedPut, refusal: Option<Reason>) {
+        let to = put.to.filter(|to| !to.queue.is_blank()).map(|to| to.to_string()).unwrap_or_default();
+        self.area.note_put_to(device, (&put.msg_id, &to), refusal);
     }
 
     /// Authorises a device's message, and forwards it or sends it to the hub.

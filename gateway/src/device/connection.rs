@@ -92,6 +92,7 @@ pub(super) async fn serve(
         };
         let (mut pipe, core_conn) = connection.into_parts();
         let reason = match &outcome {
+            Ok(()) if server.quiesce.is_cancelled() => DisconnectReason::Restart,
             Ok(()) => DisconnectReason::Closed,
             Err(CloseReason::Failure(failure)) => failure.disconnect_reason(),
             Err(CloseReason::Protocol(EndReason::Silent)) => DisconnectReason::Timeout,

@@ -92,6 +92,7 @@ impl Failure {
             Self::Closed => DisconnectReason::Closed,
             Self::Socket(_) => DisconnectReason::Lost,
             Self::Refused(refusal) if refusal.code == ErrorCode::TIMED_OUT => DisconnectReason::Timeout,
+            Self::Refused(refusal) if refusal.code == ErrorCode::STOPPING => DisconnectReason::Restart,
             Self::Refused(_) | Self::Evicted => DisconnectReason::Error,
             Self::Stopped(_) | Self::NotDurable | Self::Recovery => DisconnectReason::Restart,
         }

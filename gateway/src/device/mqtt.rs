@@ -367,7 +367,8 @@ async fn close_connection(
         Err(CloseReason::Fault(fault)) => {
             tracing::info!(device, why = fault.text, "connection closed");
             wire.refuse(&fault, None);
-            if let Some(id) = id.filter(|_| wire.is_accepted()) {
+            // A device that has lost its link is merely offline.
+            if let Some(id) = id.filter(|_| wire.is_accepted() && fault.code != reason::KEEP_ALIVE_TIMEOUT) {
                 let action = match fault.code {
                     reason::SERVER_BUSY => RefusedAction::Publication,
                     _ => RefusedAction::MqttConnection,

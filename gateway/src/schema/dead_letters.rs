@@ -58,6 +58,9 @@ pub(crate) struct DeadLetter {
     pub(crate) entry: String,
     /// The device or /group that its address names.
     pub(crate) device: Option<String>,
+    /// The id with which that device logs in, if it differs from its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) device_id: Option<String>,
     /// For a device's put that is kept without a destination, the device's id.
     pub(crate) sender: Option<String>,
     /// The queue or topic to which that device sent it.

@@ -202,6 +202,9 @@ impl DeliveryReport {
 pub(crate) struct CopyReport {
     /// Device name, unless it has been removed. It is `/group` if the message ended before it was copied.
     pub(crate) name: Option<String>,
+    /// The id with which the device logs in, if it differs from its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
     /// One of the keys of `counts`.
     pub(crate) state: String,
     /// `awaited`, `applied`, `failed` or `no_result`, once the device has a message that requests a result.

@@ -13,7 +13,7 @@ pub(crate) const BATCH_OPERATIONS_MAX: usize = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum DeviceState {
-    /// Refused, full, stuck or no-token.
+    /// Not-receiving, refused, full, no-token or move-blocked, unless an operator's hold explains that.
     Attention,
     /// Its last login, subscription or delivery was refused.
     Refused,
@@ -25,6 +25,8 @@ pub(crate) enum DeviceState {
     /// It needs a token to connect, and has none.
     NoToken,
     /// Connected now.
+    #[serde(alias = "online")]
+    #[value(alias = "online")]
     Connected,
     /// Not connected.
     Offline,
@@ -42,9 +44,42 @@ pub(crate) enum DeviceState {
     Moving,
     /// It has moved to another gateway.
     Moved,
+    /// It connects, but has received none of its waiting messages for a minute, or in three connections.
+    NotReceiving,
+    /// Its move to or from another gateway is blocked.
+    MoveBlocked,
+    /// An operator has paused, disabled or revoked it.
+    Held,
+    /// It is only offline, and a message has waited for a day.
+    Overdue,
+}
+
+/// The devices that need attention for one cause. A device counts only for its most urgent one.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct AttentionCause {
+    /// The state that is the cause.
+    pub(crate) state: String,
+    /// The number of devices.
+    pub(crate) devices: u64,
+    /// The ids of up to five of them.
+    pub(crate) examples: Vec<String>,
+}
+
+impl AttentionCause {
+    pub(crate) const EXAMPLES_MAX: usize = 5;
+
+    /// Lists the examples.
+    pub(crate) fn names(&self) -> String {
+        let more = if self.devices > self.examples.len() as u64 { ", ..." } else { "" };
+        self.examples.join(", ") + more
+    }
 }
 
 impl DeviceState {
+    /// The causes of [`Self::Attention`], most urgent first.
+    pub(crate) const CAUSES: [Self; 5] =
+        [Self::NotReceiving, Self::MoveBlocked, Self::Refused, Self::Full, Self::NoToken];
+
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }

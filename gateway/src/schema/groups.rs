@@ -44,6 +44,9 @@ impl GroupReport {
 pub(crate) struct GroupMember {
     /// Device name.
     pub(crate) name: String,
+    /// The id with which the device logs in, if it differs from its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
     /// Whether the name matches the group's pattern. Otherwise an operator has added the device.
     pub(crate) by_pattern: bool,
     /// Whether the device is connected.

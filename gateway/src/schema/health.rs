@@ -15,6 +15,7 @@ pub(crate) enum ProblemKind {
     Exit,
     Member,
     Move,
+    NotReceiving,
     Parked,
     Queue,
     RefusedDevices,
@@ -70,6 +71,8 @@ pub struct HealthReport {
     /// The groups, which only the metrics use.
     #[serde(skip)]
     pub(crate) groups: Vec<super::GroupReport>,
+    /// The file system of the data directory, if it can be measured.
+    pub(crate) disk: Option<super::server::DiskReport>,
     /// Every open listener.
     pub listening: Vec<ListenerReport>,
     /// The last successful backup, if one is known.

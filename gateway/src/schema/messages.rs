@@ -121,6 +121,20 @@ impl DeviceDiagnosis {
         self.add(kind, advice.into(), true);
     }
 
+    /// Replaces the details of a blocked source or put, which can name another device.
+    pub(crate) fn hide_other_devices(&mut self) {
+        for (why, finding) in self.why.iter_mut().zip(&mut self.findings) {
+            let fact = match &*finding.kind {
+                "source" => "a source of messages is blocked or stopped",
+                "blocked-put" => "one of its messages is blocked, and holds up its later ones",
+                _ => continue,
+            };
+            *why = format!("{fact}; an operator of the whole gateway can see why");
+            finding.text.clone_from(why);
+            finding.remedy = None;
+        }
+    }
+
     fn add(&mut self, kind: &str, Advice { fact, remedy, text }: Advice, is_obstacle: bool) {
         self.why.push(text);
         self.findings.push(Finding { kind: kind.to_owned(), text: fact, is_obstacle, remedy });
@@ -245,13 +259,14 @@ pub(crate) struct EventPage {
     pub(crate) missed: bool,
 }
 
-/// An event in a message's history.
+/// An event in the history of a message or device.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct TraceEvent {
     /// Time of the event, in Unix milliseconds.
     pub(crate) at_ms: u64,
     /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, `discarded_by_exit`, `replaced`,
-    /// `cancelled`, or the counter name of a final outcome, such as `delivered`, or `puts_accepted` and `put_refused` for a device's put.
+    /// `cancelled`, `redirected`, or the counter name of a final outcome, such as `delivered`, or `puts_accepted` and `put_refused` for a device's put.
+    /// A device's history also has `connected`, `disconnected`, `refused`, `operator_action` and `omitted`.
     pub(crate) event: String,
     /// The message's id in this gateway, if it was stored for a device.
     pub(crate) id: Option<String>,
@@ -259,4 +274,34 @@ pub(crate) struct TraceEvent {
     pub(crate) device: Option<String>,
     /// The reason code of a dead letter.
     pub(crate) reason: Option<u16>,
+    /// The id with which the device logs in, if it differs from its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) device_id: Option<String>,
+    /// The message's queue at the device, or the destination of a device's put as `QUEUE` or `QUEUE@QMGR`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) queue: Option<String>,
+    /// `native`, `mqtt` or `http`, for `connected`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) protocol: Option<String>,
+    /// The client's address, for `connected` and `refused`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
+    /// For `disconnected`: `replaced`, or the reason of a presence event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
+    /// The name of an operator's action in the audit trail, such as `pause-device`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) action: Option<String>,
+    /// The operator, unless the data directory's token was used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) operator: Option<String>,
+    /// The operator's note.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) note: Option<String>,
+    /// For `omitted`: the number of connections or refusals that were not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) count: Option<u32>,
+    /// The details of a device's event, as text for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) text: Option<String>,
 }

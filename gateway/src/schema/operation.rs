@@ -228,6 +228,16 @@ pub(crate) enum Operation {
         /// The message's `id` in the `blocking` list of the status.
         id: String,
     },
+    /// Gives the messages that are parked for an unknown device to a known one. They keep their queues, and do not pass the
+    /// exits again.
+    RedirectParked {
+        /// The name under which they are parked.
+        #[schemars(regex(pattern = pattern::DEVICE))]
+        device: String,
+        /// The device that gets them.
+        #[schemars(regex(pattern = pattern::DEVICE))]
+        to: String,
+    },
 }
 
 impl Operation {
@@ -253,6 +263,7 @@ impl Operation {
                 Self::PurgeDevice { device }
                 | Self::RemoveMessage { device, .. }
                 | Self::ResendCurrent { device, .. }
+                | Self::RedirectParked { device, .. }
                 | Self::ResetDevice { device },
                 _,
             )
@@ -299,6 +310,7 @@ impl Operation {
                 let act = if *act == ParkAct::Release { "release" } else { "purge" };
                 ReplayAction::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
             }
+            Self::RedirectParked { device, to } => ReplayAction::NotRepeated(vec![device, to]),
             Self::SetAside { id } => ReplayAction::NotRepeated(vec![id]),
             Self::ResendCurrent { device, .. } => ReplayAction::NotRepeated(vec![device]),
             Self::CancelMessage { message_id }

@@ -111,8 +111,14 @@ impl Service {
             self.tasks.spawn("monitoring listener", serve);
         }
         let (operators, tls) = (Some(directory.clone()), self.certificates.admin.clone());
-        let access =
-            AccessConfig { token, operators, tls, socket: socket.ok(), console: config.admin.console };
+        let access = AccessConfig {
+            token,
+            operators,
+            provider: admin::Provider::new(&config.oidc)?,
+            tls,
+            socket: socket.ok(),
+            console: config.admin.console,
+        };
         let serve = admin::serve_api(
             listener,
             access,

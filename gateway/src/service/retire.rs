@@ -92,7 +92,7 @@ async fn retire(backend: &Backend, device: String) {
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
     let (action, details) = action_and_details(&operation);
     let entry = Entry::new(Actor::with_name("gateway", "retirement"), &action, details);
-    match backend.audit().perform(entry, backend.operate(operation)).await {
+    match backend.audit().perform(entry, Box::pin(backend.operate(operation))).await {
         Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
         Err(error) if error.is_unavailable() => {
             tracing::warn!(device, %error, "the device may not have been retired");

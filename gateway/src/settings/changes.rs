@@ -24,7 +24,7 @@ impl Config {
     pub(crate) fn with_reloadable_settings(&self, requested: &Self) -> Self {
         // Keep the listener settings, and the limits that WELCOME has already announced to connected devices.
         let fixed = self.devices.clone();
-        let Self { devices, classes, groups, park, exits, peers, .. } = requested.clone();
+        let Self { devices, classes, groups, park, exits, peers, oidc_roles, .. } = requested.clone();
         let devices = Devices {
             listen: fixed.listen,
             tls: fixed.tls,
@@ -42,7 +42,7 @@ impl Config {
         };
         // A sharded gateway has no peers, and the file may have dropped `[sharding]` for the next start.
         let peers = if self.sharding.is_on() { Vec::new() } else { peers };
-        Self { devices, classes, groups, park, exits, peers, ..self.clone() }
+        Self { devices, classes, groups, park, exits, peers, oidc_roles, ..self.clone() }
     }
 
     /// Returns a line describing each setting that differs in `new`.
@@ -66,6 +66,8 @@ impl Config {
             ha,
             sharding,
             admin,
+            oidc,
+            oidc_roles,
             log,
             limits,
             insecure: _,
@@ -87,6 +89,8 @@ impl Config {
             diff_section(ha, &new.ha),
             diff_section(sharding, &new.sharding),
             diff_section(admin, &new.admin),
+            diff_section(oidc, &new.oidc),
+            diff_tables(oidc_roles, &new.oidc_roles),
             diff_section(log, &new.log),
             diff_section(limits, &new.limits),
         ]
@@ -98,6 +102,13 @@ impl Config {
             lines.push(format!("[[exit]]: the chain changed to {}", names.display_value()));
         }
         lines
+    }
+}
+
+pub(super) fn truncate(text: String, bytes_max: usize) -> String {
+    match text.floor_char_boundary(bytes_max) {
+        end if end < text.len() => format!("{}...", &text[..end]),
+        _ => text,
     }
 }
 
@@ -139,10 +150,7 @@ fn diff_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
 }
 
 fn diff_line(label: &str, old: String, new: String) -> Option<String> {
-    let truncate = |text: String| match text.floor_char_boundary(SHOWN_BYTES_MAX) {
-        end if end < text.len() => format!("{}...", &text[..end]),
-        _ => text,
-    };
+    let truncate = |text| truncate(text, SHOWN_BYTES_MAX);
     (old != new).then(|| format!("{label}: {} -> {}", truncate(old), truncate(new)))
 }
 

@@ -148,10 +148,15 @@ impl Setting for DeviceQueues {
 impl Setting for mq_wire::UserId {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let text = String::read(value)?;
+        if let Some(operator) =
+            text.strip_prefix("operator:").filter(|name| !name.is_empty() && !name.contains('*'))
+        {
+            return Ok(crate::rights::sender_id(operator));
+        }
         let is_valid = (1..=12).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-        is_valid
-            .then(|| Self::truncated(&text))
-            .ok_or_else(|| format!("invalid user {text:?}: expected 1 to 12 visible ASCII characters"))
+        is_valid.then(|| Self::truncated(&text)).ok_or_else(|| {
+            format!("invalid user {text:?}: expected 1 to 12 visible ASCII characters, or operator:NAME")
+        })
     }
 }
 

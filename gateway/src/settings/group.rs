@@ -40,11 +40,9 @@ pub(crate) fn group_address(name: &str) -> Result<DeviceName, InvalidGroupName> 
     if is_valid { group_or_class_address(name) } else { Err(InvalidGroupName) }
 }
 
-/// Like [`group_address`], but by the rules for classes, which allow more. As in a device's id, each `-` and `:`
-/// stands for `_`, because MQ names have neither.
+/// Like [`group_address`], but by the rules for classes, which allow more.
 pub(crate) fn group_or_class_address(name: &str) -> Result<DeviceName, InvalidGroupName> {
-    let name = name.strip_prefix('/').unwrap_or(name);
-    DeviceName::of_class(&name.replace(['-', ':'], "_")).map_err(|_| InvalidGroupName)
+    crate::rights::parse_group(name).ok_or(InvalidGroupName)
 }
 
 impl Setting for Option<DevicePattern> {

@@ -81,6 +81,7 @@ fn annotated_template_lists_every_key() {
         source_keys,
         ("peer", PeerSection::KEYS),
         ("group", GroupSection::KEYS),
+        ("oidc_role", OidcRole::KEYS),
         ("listener", DeviceListener::KEYS),
         ("class", &DeviceClass::KEYS[..2]),
     ]);
@@ -129,7 +130,7 @@ fn reports_unknown_keys_and_sections() {
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
-        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, sharding, admin, log, limits, exit, source, class, group, peer, listener",
+        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, sharding, admin, oidc, log, limits, exit, source, class, group, peer, listener, oidc_role",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
 }

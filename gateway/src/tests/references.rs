@@ -34,13 +34,18 @@ fn admin_api_reference_is_current() {
     let mut page = format!(
         "{NOTICE}\n# Admin API reference\n\n[`openapi.json`](../../openapi.json) has the parameters and schemas. \
          [Monitoring](../guide/monitoring.md#the-admin-api) shows how to call the API.\n\n\
-         | Route | Token | Purpose |\n|---|---|---|\n"
+         *Role* is the lowest [role](../guide/operators.md#roles) that may use a route; some operations and commands need a higher \
+         one. A route without one needs no token.\nTo a role that is limited to groups, a route is `refused`, open for its \
+         `own-device`, or `filtered` to its devices.\n\n\
+         | Route | Role | Limited role | Purpose |\n|---|---|---|---|\n"
     );
     for (path, methods) in openapi(routes::routes)["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
-            let token = if operation["security"].is_null() { "required" } else { "" };
+            let [role, limited] =
+                ["x-role", "x-limited-role"].map(|key| operation[key].as_str().unwrap_or_default());
             let summary = escape_cell(operation["summary"].as_str().unwrap());
-            writeln!(page, "| `{} {path}` | {token} | {summary} |", method.to_uppercase()).unwrap();
+            writeln!(page, "| `{} {path}` | {role} | {limited} | {summary} |", method.to_uppercase())
+                .unwrap();
         }
     }
     check("docs/reference/admin-api.md", &page);

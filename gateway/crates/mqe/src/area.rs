@@ -48,9 +48,9 @@ pub use common::{
 pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 #[doc(hidden)]
 pub use messages::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, KeptMessage, KeptStats, RecountError,
-    ResultCounts, ResultState, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment,
-    UncheckedMessage,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, Happening, HistoryEntry, KeptMessage,
+    KeptStats, RecountError, ResultCounts, ResultState, SuspectView, TotalLimits, TrackingRules,
+    TrackingStats, Treatment, UncheckedMessage, VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, NewEvents, OffloadIndexError,

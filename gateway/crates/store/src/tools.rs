@@ -36,8 +36,8 @@ pub use check::{AffectedMessages, CheckReport, Finding, Severity, check};
 pub use generation::{link_backup, remove_backup};
 pub(crate) use inventory::LOST_AND_FOUND;
 pub use inventory::{
-    ADMIN_SOCKET, LAST_BACKUP_FILE, OPERATORS_FILE, REPLAY_FILE, SHARED_TRAIL_FILE, USERS_FILE,
-    excluded_files, is_backup_of_mirror,
+    ADMIN_SOCKET, LAST_BACKUP_FILE, LAST_USE_FILE, OPERATORS_FILE, REPLAY_FILE, SHARED_TRAIL_FILE,
+    USERS_FILE, excluded_files, is_backup_of_mirror,
 };
 pub use probe::{check_format, is_data_directory, is_in_use, read_key};
 pub use progress::{Progress, progress};

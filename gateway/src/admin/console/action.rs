@@ -31,7 +31,7 @@ struct Plan {
 
 /// Performs the form's action, or returns the confirmation page if it has not been confirmed yet.
 pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<ActionOutcome, Problem> {
-    let plan = plan(form)?;
+    let plan = plan(&with_patterns_expanded(form, api).await?)?;
     if needs_confirmation(form) && !form.has("confirmed") {
         let facts = preview(form, &plan, api).await?;
         return Ok(ActionOutcome::Confirm(
@@ -50,7 +50,7 @@ pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<ActionOutc
             format!("device?name={}", encode(form.get("device")))
         }
         "add-to-group" => format!("group?name={}", encode(form.get("group"))),
-        "release-parked" | "purge-parked" => "parked".to_owned(),
+        "release-parked" | "purge-parked" | "redirect-parked" => "parked".to_owned(),
         _ => form.link("back").unwrap_or("./").to_owned(),
     };
     let warning = long_name_warning(form.get("device"));
@@ -92,6 +92,34 @@ pub(super) fn quote_name(name: &str) -> Result<String, Problem> {
     QName::new(name).map(|name| format!("'{name}'")).map_err(Problem::malformed)
 }
 
+/// Replaces each pattern among a form's devices with the devices that match it now.
+async fn with_patterns_expanded(form: &Fields, api: &ApiClient) -> Result<Fields, Problem> {
+    let mut devices = Vec::new();
+    for word in form.get("devices").split([' ', ',']) {
+        if !word.contains('*') {
+            devices.push(word.to_owned());
+            continue;
+        }
+        let found = api.get(&["device-ids"], &[("name", word)]).await?;
+        if found["next"].is_string() {
+            let advice = "search for it on the page Devices, and add all matches to the group";
+            return Err(Problem::invalid(
+                "devices",
+                format!("{word} matches too many devices for this form; {advice}"),
+            ));
+        }
+        let before = devices.len();
+        let present = items(&found["items"]).iter().filter(|device| device["has_moved"] != true);
+        devices.extend(present.filter_map(|device| device["id"].as_str()).map(str::to_owned));
+        if devices.len() == before {
+            return Err(Problem::invalid("devices", format!("no device matches {word}")));
+        }
+    }
+    let mut expanded = form.clone();
+    expanded.0.insert("devices".to_owned(), devices.join(" "));
+    Ok(expanded)
+}
+
 fn plan(form: &Fields) -> Result<Plan, Problem> {
     let request = |path, body| Plan { path, body, token: None };
     let operate = |body| request("/operate", body);
@@ -115,6 +143,9 @@ fn plan(form: &Fields) -> Result<Plan, Problem> {
         }
         "remove-message" => {
             operate(json!({ "do": action, "device": form.required("device")?, "id": form.required("id")? }))
+        }
+        "redirect-parked" => {
+            operate(json!({ "do": action, "device": form.required("device")?, "to": form.required("to")? }))
         }
         "set-aside" => operate(json!({ "do": action, "id": form.required("id")? })),
         "cancel-message" | "pause-rollout" | "resume-rollout" | "retry-rollout" => {
@@ -177,7 +208,9 @@ async fn preview(form: &Fields, plan: &Plan, api: &ApiClient) -> Result<Value, P
         "purge-device" => api.get(&["devices", device], &[]).await,
         "cancel-message" => api.get(&["deliveries", form.get("message_id")], &[]).await,
         "send" => api.get(&["groups", form.get("to")], &[]).await,
-        "release-parked" | "purge-parked" | "enrol-devices" => parked_for(device, api).await,
+        "release-parked" | "purge-parked" | "redirect-parked" | "enrol-devices" => {
+            parked_for(device, api).await
+        }
         _ => Ok(Value::Null),
     }
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::cache::Cache;
 use crate::admin::access::AuthenticatedOperator;
 use crate::admin::context::IsRepeat;
-use crate::admin::{API, Role};
+use crate::admin::{API, NOTE_HEADER};
 use crate::schema::Problem;
 
 #[derive(Clone)]
@@ -28,6 +28,8 @@ pub(super) struct ApiClient {
     pub(super) is_refresh: bool,
     /// Whether they refresh a page whose opening is already in the audit trail.
     pub(super) is_repeat: bool,
+    /// The operator's note on an action.
+    pub(super) note: Option<String>,
 }
 
 impl ApiClient {
@@ -44,11 +46,8 @@ impl ApiClient {
             cache,
             is_refresh: false,
             is_repeat: false,
+            note: None,
         }
-    }
-
-    pub(super) fn is_admin(&self) -> bool {
-        self.bearer.role == Role::Admin
     }
 
     pub(super) async fn get(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Value, Problem> {
@@ -59,15 +58,16 @@ impl ApiClient {
         self.call(Method::GET, target, Body::empty()).await
     }
 
-    /// Like [`Self::fetch`], but a refresh reuses a recent response to any operator.
+    /// Like [`Self::fetch`], but a refresh reuses a recent response to any operator with the same scope.
     pub(super) async fn get_shared(&self, target: String, age_max: Duration) -> Result<Value, Problem> {
+        let key = self.bearer.grant.scope.names().join(" ") + &target;
         if self.is_refresh
-            && let Some(response) = self.cache.get(&target, age_max)
+            && let Some(response) = self.cache.get(&key, age_max)
         {
             return Ok(response);
         }
         let response = self.fetch(&target).await?;
-        self.cache.insert(target, response.clone());
+        self.cache.insert(key, response.clone());
         Ok(response)
     }
 
@@ -80,6 +80,7 @@ impl ApiClient {
             .method(method)
             .uri(format!("{API}{target}"))
             .header(header::CONTENT_TYPE, "application/json")
+            .header(NOTE_HEADER, encode(self.note.as_deref().unwrap_or_default()))
             .extension(self.bearer.clone())
             .extension(self.peer)
             .extension(IsRepeat(self.is_repeat))

@@ -1,6 +1,6 @@
 //! Recent responses to expensive API requests, which the refreshes of all open pages share.
 //!
-//! It must hold only what every role may read.
+//! It must hold only what every role may read, and a key must include any scope.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

@@ -10,8 +10,8 @@ use super::action::{check_group, device_operation};
 use super::api_client::ApiClient;
 use super::fields::Fields;
 use super::list::{List, items};
-use super::session::lock;
-use crate::admin::access::identify_operator;
+use super::session::{Credential, lock};
+use crate::admin::NOTE_BYTES_MAX;
 use crate::admin::router::Shared;
 use crate::schema::Problem;
 
@@ -120,6 +120,9 @@ impl Job {
     /// which is not so if it is already running.
     pub(super) async fn start(&self, options: &Fields, api: &ApiClient) -> Result<bool, Problem> {
         if self.is_unconfirmed() {
+            if options.get("note").len() > NOTE_BYTES_MAX {
+                return Err(Problem::invalid("note", format!("a note has at most {NOTE_BYTES_MAX} bytes")));
+            }
             match (&self.selection, &*self.action) {
                 (Selection::Letters(request), "redirect") => {
                     api.post(LETTER_ACTIONS, &letter_request(request, options, Value::Null, true)).await?;
@@ -163,9 +166,10 @@ impl Job {
     }
 
     /// Works through the batches, for as long as the operator's token is valid.
-    pub(super) async fn run(&self, mut api: ApiClient, shared: &Shared, token: &str) {
+    pub(super) async fn run(&self, mut api: ApiClient, shared: &Shared, credential: &Credential) {
         let options = lock(&self.progress).options.clone();
-        while let Some(operator) = identify_operator(shared, token.as_bytes(), super::AUDIT_INTERFACE).await {
+        api.note = options.optional("note").map(str::to_owned);
+        while let Ok(operator) = credential.identify(shared).await {
             api.bearer = operator;
             let cursor = lock(&self.progress).cursor.clone();
             let outcome = match &self.selection {

@@ -14,7 +14,7 @@ use super::history::{self, History};
 use super::list::{COSTLY_AGE_MAX, List};
 use super::session::Session;
 use crate::message_dump::{as_text, dump::dump};
-use crate::schema::{MessageContent, Problem};
+use crate::schema::{MessageContent, Problem, Role};
 
 /// The number of messages listed for a device. It is small so that the device's history is visible without
 /// much scrolling.
@@ -40,6 +40,23 @@ impl PageRequest<'_> {
     pub(super) async fn data(&self, history: &History) -> Result<Value, Problem> {
         let Self { page, query, api, .. } = *self;
         Ok(match page {
+            // The charts count the whole gateway.
+            "overview" if api.bearer.grant.scope.is_limited() => {
+                json!({ "status": history::status(api).await? })
+            }
+            "audit" => {
+                let filters = ["log", "search", "after"].map(|name| (name, query.get(name)));
+                json!({ "list": api.get(&["audit"], &[&filters[..], &[("limit", "50")]].concat()).await? })
+            }
+            "server" => {
+                let health = api.get(&["health"], &[]).await?;
+                let config = if api.bearer.grant.role == Role::Admin {
+                    self.once(&["config"]).await?
+                } else {
+                    Value::Null
+                };
+                json!({ "status": api.get(&["status"], &[]).await?, "health": health, "config": config })
+            }
             "overview" => json!({ "status": history::status(api).await?, "history": history.summary() }),
             "devices" => json!({
                 "list": section(self.list().await),

@@ -8,20 +8,29 @@ use std::time::{Duration, Instant};
 use axum::http::{HeaderMap, header};
 use serde_json::Value;
 
+use super::AUDIT_INTERFACE;
 use super::job::Job;
+use crate::admin::access::{AuthenticatedOperator, LoginError, identify_operator, identify_person};
+use crate::admin::oidc::SignIn;
+use crate::admin::router::Shared;
 use crate::admin::token::new_token;
 use crate::clock;
 use crate::schema::Problem;
 
-const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// The maximum number of sessions per token. A further login ends the token's oldest session.
+pub(super) const TOKEN_SESSION_TIME: Duration = Duration::from_secs(12 * 60 * 60);
+/// The maximum number of sessions per token or person. A further login ends their oldest session.
 const SESSIONS_PER_TOKEN_MAX: usize = 20;
 const JOBS_MAX: usize = 8;
 const OPENED_PAGES_MAX: usize = 64;
 
+/// The proof of a session's operator. It is never sent back to the browser.
+pub(super) enum Credential {
+    Token(String),
+    Provider(Box<SignIn>),
+}
+
 pub(super) struct Session {
-    /// The operator's token, which is never sent back to the browser.
-    pub(super) token: String,
+    pub(super) credential: Credential,
     /// The CSRF token that every form must carry.
     pub(super) csrf: String,
     expires_at: Instant,
@@ -31,6 +40,23 @@ pub(super) struct Session {
     jobs: Mutex<VecDeque<(String, Arc<Job>)>>,
     /// The links of the latest pages, newest first.
     opened: Mutex<VecDeque<String>>,
+}
+
+impl Credential {
+    /// Returns the operator's current rights. They are looked up for each request, so that a removal ends their sessions.
+    pub(super) async fn identify(&self, shared: &Shared) -> Result<AuthenticatedOperator, LoginError> {
+        match self {
+            Self::Token(token) => identify_operator(shared, token.as_bytes(), AUDIT_INTERFACE).await,
+            Self::Provider(sign_in) => identify_person(shared, &sign_in.person, AUDIT_INTERFACE).await,
+        }
+    }
+
+    fn owner(&self) -> &str {
+        match self {
+            Self::Token(token) => token,
+            Self::Provider(sign_in) => &sign_in.person.subject,
+        }
+    }
 }
 
 impl Session {
@@ -81,11 +107,12 @@ impl Sessions {
     }
 
     /// Starts a session, and returns its `Set-Cookie` value.
-    pub(super) fn create(&self, token: &str) -> io::Result<String> {
+    pub(super) fn create(&self, credential: Credential, lifetime: Duration) -> io::Result<String> {
         let (id, csrf, now) = (new_token()?, new_token()?, clock::instant());
         let mut sessions = lock(&self.by_id);
         sessions.retain(|_, session| session.expires_at > now);
-        let token_sessions = || sessions.iter().filter(|(_, session)| session.token == token);
+        let token_sessions =
+            || sessions.iter().filter(|(_, session)| session.credential.owner() == credential.owner());
         if token_sessions().count() >= SESSIONS_PER_TOKEN_MAX
             && let Some(oldest) =
                 token_sessions().min_by_key(|(_, session)| session.expires_at).map(|(id, _)| id.clone())
@@ -93,40 +120,44 @@ impl Sessions {
             sessions.remove(&oldest);
         }
         let session = Session {
-            token: token.to_owned(),
+            credential,
             csrf,
-            expires_at: now + LIFETIME,
+            expires_at: now + lifetime,
             notice: Mutex::default(),
             jobs: Mutex::default(),
             opened: Mutex::default(),
         };
         sessions.insert(id.clone(), Arc::new(session));
-        Ok(self.cookie(&id))
+        Ok(self.cookie("", &id, "Strict"))
     }
 
     pub(super) fn find(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
-        let session = lock(&self.by_id).get(self.id(headers)?).cloned();
+        let session = lock(&self.by_id).get(self.read_cookie(headers, "")?).cloned();
         session.filter(|session| session.expires_at > clock::instant())
     }
 
     /// Ends the request's session, and returns the `Set-Cookie` value that deletes the cookie.
     pub(super) fn remove(&self, headers: &HeaderMap) -> String {
-        lock(&self.by_id).remove(self.id(headers).unwrap_or_default());
-        self.cookie("") + "; Max-Age=0"
+        lock(&self.by_id).remove(self.read_cookie(headers, "").unwrap_or_default());
+        self.expired_cookie("")
     }
 
-    /// Formats the session cookie. It has no `Path`, so it applies to the console's directory even behind a
-    /// proxy that adds a prefix.
-    fn cookie(&self, id: &str) -> String {
+    /// Formats the session cookie, or with a suffix, another of the console's. It has no `Path`, so it applies to the
+    /// console's directory even behind a proxy that adds a prefix.
+    pub(super) fn cookie(&self, suffix: &str, value: &str, same_site: &str) -> String {
         let secure = if self.is_tls { "; Secure" } else { "" };
-        format!("{}={id}; HttpOnly; SameSite=Strict{secure}", self.cookie_name)
+        format!("{}{suffix}={value}; HttpOnly; SameSite={same_site}{secure}", self.cookie_name)
     }
 
-    fn id<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+    pub(super) fn expired_cookie(&self, suffix: &str) -> String {
+        self.cookie(suffix, "", "Strict") + "; Max-Age=0"
+    }
+
+    pub(super) fn read_cookie<'a>(&self, headers: &'a HeaderMap, suffix: &str) -> Option<&'a str> {
         let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
         let mut cookies =
             lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-        cookies.find(|(name, _)| *name == self.cookie_name).map(|(_, id)| id)
+        cookies.find(|(name, _)| name.strip_prefix(&self.cookie_name) == Some(suffix)).map(|(_, value)| value)
     }
 }
 

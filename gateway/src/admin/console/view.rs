@@ -33,6 +33,9 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "queue",
     "queue-message",
     "login",
+    "continue",
+    "audit",
+    "server",
     "error",
     "standby",
     "confirm",
@@ -77,6 +80,7 @@ impl View {
         environment.add_filter("reason", |code: i32| mq_wire::Reason(code).to_string());
         environment.add_filter("visible", |text: &str| user_input::escape(text).into_owned());
         environment.add_filter("url", encode);
+        environment.add_filter("json", |Serde(value): Serde<Value>| value.to_string());
         // Returns the link to a page, with some fields of the query replaced and the paging cursors removed.
         environment.add_filter(
             "with",
@@ -113,7 +117,7 @@ mod tests {
         let context = json!({
             "status": status,
             "history": { "rates": {}, "charts": {} },
-            "session": { "is_admin": is_admin, "csrf": "secret" },
+            "session": { "is_admin": is_admin, "may_act": is_admin, "csrf": "secret" },
         });
         View::new().0.get_template("overview").unwrap().render(Serde(&context)).unwrap()
     }

@@ -27,6 +27,9 @@ pub(in crate::cli) struct Selection {
     /// output gets the selected names
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Record this reason in the audit trail and in each device's history
+    #[arg(long, value_name = "TEXT")]
+    note: Option<String>,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -182,7 +185,7 @@ impl Selection {
 
     /// Performs an operation, or predicts it in a dry run.
     pub(super) fn apply(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
-        let service = &self.output.service;
+        let service = &self.output.service.with_note(self.note.as_deref());
         if self.dry_run {
             destructive::predict(service, operation)
         } else {
@@ -219,7 +222,7 @@ impl Selection {
                 error => Err(error.into()),
             },
         };
-        match self.output.service.post_change("/operate/batch", &request) {
+        match self.output.service.with_note(self.note.as_deref()).post_change("/operate/batch", &request) {
             Ok(BatchReport { results }) => Ok(results),
             // During an upgrade, the running service may be older than this command.
             Err(error) if error.downcast_ref().is_some_and(|error: &OperationError| error.status == 404) => {

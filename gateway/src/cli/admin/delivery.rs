@@ -212,7 +212,7 @@ impl DeviceList<'_> {
             let result = copy.result.as_ref().filter(|result| *result != "awaited");
             let mut state = result.unwrap_or(&copy.state).replace('_', " ");
             state.extend(copy.text.iter().filter(|text| !text.is_empty()).map(|text| format!(": {text}")));
-            vec![copy.name.as_deref().unwrap_or("(removed)").to_owned(), state]
+            vec![copy.id.as_deref().or(copy.name.as_deref()).unwrap_or("(removed)").to_owned(), state]
         };
         let query =
             |after, limit| CopyQuery { state: self.state.map(str::to_owned), after, limit: Some(limit) };

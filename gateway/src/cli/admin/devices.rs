@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::bulk::{Action, Selection};
 use crate::cli::response::ResultArgs;
 use crate::schema::Operation;
-pub(super) use list::parse_seconds;
+pub(in crate::cli) use list::parse_seconds;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway devices list\n  mqe-gateway devices show DEV00042 --json")]

@@ -187,7 +187,12 @@ fn show(group: &str, limit: Option<usize>, output: &ListingArgs) -> anyhow::Resu
     let row = |member: &GroupMember, _| {
         let membership = if member.by_pattern { "pattern" } else { "added" };
         let connected = if member.connected { "yes" } else { "no" };
-        vec![member.name.clone(), membership.to_owned(), connected.to_owned(), member.waiting.to_string()]
+        vec![
+            member.id.as_ref().unwrap_or(&member.name).clone(),
+            membership.to_owned(),
+            connected.to_owned(),
+            member.waiting.to_string(),
+        ]
     };
     let heading = &["DEVICE", "MEMBERSHIP", "CONNECTED", "WAITING"];
     let columns = "name by_pattern connected waiting";

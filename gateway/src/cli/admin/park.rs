@@ -1,4 +1,4 @@
-//! `park list|release|purge`: manages the messages parked for unknown devices.
+//! `park list|release|redirect|purge`: manages the messages parked for unknown devices.
 
 use clap::{Args, Subcommand};
 
@@ -28,6 +28,18 @@ enum ParkCommand {
     /// name are retried at their original destination
     #[command(after_help = "Example:\n  mqe-gateway park release DEV00042")]
     Release(ChangeArgs),
+    /// Give the messages that are parked under a mistyped name to the right device
+    #[command(after_help = "Example:\n  mqe-gateway park redirect PMUP7 --to PUMP7")]
+    Redirect {
+        /// The name under which they are parked
+        #[arg(value_name = "NAME")]
+        device: String,
+        /// The device that gets them
+        #[arg(long, alias = "to-device", value_name = "DEVICE")]
+        to: String,
+        #[command(flatten)]
+        output: DryRunArgs,
+    },
     /// Delete parked messages
     #[command(
         after_help = "Example:\n  mqe-gateway park purge DEV00042\n  mqe-gateway park purge --all --dry-run"
@@ -76,6 +88,9 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
                 .map(|id| id.name().to_string());
             parked.retain(|parked| name.as_ref().is_none_or(|name| *name == parked.device));
             return output.format.print(&parked, "device messages bytes oldest_ms problem", list);
+        }
+        ParkCommand::Redirect { device, to, output } => {
+            return output.operate(&Operation::RedirectParked { device: device.clone(), to: to.clone() });
         }
         ParkCommand::Release(change) => (change, ParkAct::Release),
         ParkCommand::Purge(change) => (change, ParkAct::Purge),

@@ -14,7 +14,7 @@ use crate::schema::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  echo hello | mqe-gateway send PUMP7 ORDERS\n  mqe-gateway send /north PRICES --file prices.csv --expiry 12h\n\n\
+    after_help = "Example:\n  mqe-gateway send PUMP7 ORDERS hello\n  mqe-gateway send /north PRICES --file prices.csv --expiry 12h\n\n\
     The input is sent unchanged, as one persistent message. The command succeeds once the message is stored. If an \
     exit or a limit refuses it, the command fails and leaves no dead letter."
 )]
@@ -25,7 +25,10 @@ pub(in crate::cli) struct SendArgs {
     /// Queue at the device
     #[arg(value_name = "QUEUE")]
     queue: String,
-    /// Read the message from this file [default: standard input]
+    /// The message [default: standard input]
+    #[arg(value_name = "TEXT", conflicts_with_all = ["file", "empty"])]
+    text: Option<String>,
+    /// Read the message from this file
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Send a message without data
@@ -69,6 +72,13 @@ pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
         queue: args.queue.clone(),
         data_base64: if args.empty {
             String::new()
+        } else if let Some(text) = args.text.as_ref().filter(|text| *text != "-") {
+            // An empty argument is usually an unset variable.
+            anyhow::ensure!(
+                !text.is_empty(),
+                "the text is empty, so nothing was sent; use --empty for a message without data"
+            );
+            BASE64_STANDARD.encode(text)
         } else {
             BASE64_STANDARD.encode(read_data(args.file.as_deref())?)
         },
@@ -83,6 +93,8 @@ pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
         return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
     }
     for StoredAt { to, queue } in &report.stored {
+        let is_as_typed = mqe::DeviceId::new(&args.to).is_ok_and(|id| id.name().as_str() == to);
+        let to = if is_as_typed { &args.to } else { to };
         writeln!(out, "message {} is stored for queue {queue} at {to}", report.message_id)?;
     }
     Ok(())
@@ -111,7 +123,8 @@ fn read_data(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
     // Empty input usually means that an earlier command of the pipeline has failed.
     anyhow::ensure!(
         !data.is_empty(),
-        "the input is empty, so nothing was sent; use --empty for a message without data"
+        "the input is empty, so nothing was sent; use --empty for a message without data, or give its text, as in \
+         `send DEVICE QUEUE TEXT`"
     );
     Ok(data)
 }

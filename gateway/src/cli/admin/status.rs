@@ -75,6 +75,11 @@ fn format_status(r: &StatusReport, is_verbose: bool) -> String {
         problems => format!("{:15}{}\n", "health", human::count(problems, "problem")),
     };
     out.extend(r.problems.iter().map(|problem| format!("  PROBLEM: {}\n", user_input::escape(problem))));
+    if !r.limited_to.is_empty() {
+        let lines =
+            [vec![("limited to", r.limited_to.join(", "))], device_lines(r), message_lines(&r.area)].concat();
+        return out + &String::from_iter(lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")));
+    }
     let mut lines = vec![("listeners", format_listeners(&r.listeners, &r.listening))];
     lines.extend([device_lines(r), message_lines(&r.area), service_lines(r)].concat());
     if is_verbose {
@@ -109,8 +114,7 @@ fn format_listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[L
 
 fn device_lines(r: &StatusReport) -> Lines {
     use DeviceState::{
-        Attention, Connected, Disabled, Full, Moved, Moving, NeverSeen, NoToken, Paused, Refused, Revoked,
-        Stuck,
+        Attention, Connected, Disabled, Held, Moved, Moving, NeverSeen, Overdue, Paused, Revoked,
     };
     let count = |state: DeviceState| r.area.states.get(&state.name()).copied();
     let describe =
@@ -118,13 +122,28 @@ fn device_lines(r: &StatusReport) -> Lines {
     // An older service reports no states.
     let connected = count(Connected).unwrap_or(r.device_connections);
     let mut parts = vec![format!("{} known, {connected} connected", r.area.devices)];
-    parts.extend([NeverSeen, Paused, Disabled, Revoked, Moving, Moved].into_iter().filter_map(describe));
+    parts.extend([NeverSeen, Moving, Moved].into_iter().filter_map(describe));
     let mut lines = vec![("devices", parts.join(", "))];
     if let Some(devices @ 1..) = count(Attention) {
-        let causes =
-            Vec::from_iter([Refused, Full, Stuck, NoToken].into_iter().filter_map(describe)).join(", ");
-        let devices = human::count_with(devices, "needs", "need");
-        lines.push(("", format!("{devices} attention: {causes} (`devices list --state attention`)")));
+        let devices = human::count_with(devices, "device needs", "devices need");
+        lines.push(("attention", format!("{devices} attention (`devices list --state attention`)")));
+        lines.extend(
+            r.area
+                .causes
+                .iter()
+                .map(|cause| ("", format!("{} {}: {}", cause.devices, cause.state, cause.names()))),
+        );
+    }
+    let holds = Vec::from_iter([Paused, Disabled, Revoked].into_iter().filter_map(describe));
+    if !holds.is_empty() {
+        lines.push(("held", format!("{} (`devices list --state {}`)", holds.join(", "), Held.name())));
+    }
+    if let Some(devices @ 1..) = count(Overdue) {
+        let devices = human::count(devices, "offline device");
+        lines.push((
+            "overdue",
+            format!("{devices} with a message over a day old (`devices list --state overdue`)"),
+        ));
     }
     lines
 }
@@ -299,7 +318,7 @@ fn format_duration(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::{QueueReport, SourceReport};
+    use crate::schema::{AttentionCause, QueueReport, SourceReport};
 
     #[test]
     fn formats_status_as_text() {
@@ -309,6 +328,11 @@ mod tests {
             uptime_s: 3700,
             area: AreaReport {
                 states: ["attention", "stuck", "paused"].map(|state| (state.to_owned(), 1)).into(),
+                causes: vec![AttentionCause {
+                    state: "full".to_owned(),
+                    devices: 2,
+                    examples: vec!["TILL-1".to_owned()],
+                }],
                 ..Default::default()
             },
             queues: vec![QueueReport { name: "DEV.QUEUE.1".to_owned(), depth: 12, ..Default::default() }],
@@ -330,8 +354,9 @@ mod tests {
             "up 1 h 1 min\n",
             "QUEUE        DEPTH  UNCOMMITTED  OPEN INPUT  OPEN OUTPUT\nDEV.QUEUE.1     12            0           0            0\n",
             "STOPPED",
-            "0 connected, 1 paused\n",
-            " 1 needs attention: 1 stuck (",
+            "held           1 paused (",
+            " 1 device needs attention (",
+            " 2 full: TILL-1, ...\n",
             " 1 problem\n  PROBLEM: the listener is stopped: start it\n",
         ] {
             assert!(text.contains(part), "{part:?} in:\n{text}");

@@ -20,7 +20,8 @@ const BUSY_EVENTS: usize = 1_000;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway trace 1-17\n  mqe-gateway trace DEV00042 --follow\n\n\
-     A message's history begins when it leaves the transmission queue, or when a device puts it. The history \
+     A message's history begins when it leaves the transmission queue, or when a device puts it. A device's \
+     also has its connections, its refused logins and the operators' actions. The history \
      is bounded by [store] history_hours_max and history_bytes_max, and a crash can drop its last seconds.\n\n\
      Exit status: 1 if the message is not found.")]
 pub(in crate::cli) struct TraceArgs {
@@ -128,5 +129,15 @@ fn row(event: &TraceEvent) -> Vec<String> {
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
     let reason = event.reason.map_or_else(String::new, |reason| format!(": {}", Reason(reason.into())));
     let at = format!("{:.3}", time(event.at_ms).unwrap_or_default());
-    vec![at, or_dash(&event.device), or_dash(&event.id), event.event.replace('_', " ") + &reason]
+    let name = event.event.replace('_', " ");
+    let description = match (&event.text, &event.queue) {
+        (Some(text), _) if event.action.is_some() => text.clone(),
+        (Some(text), _) if event.protocol.is_some() => format!("{name} {text}"),
+        (Some(text), _) => format!("{name}: {text}"),
+        (None, Some(queue)) => {
+            format!("{name}{reason} ({}{queue})", if event.id.is_none() { "to " } else { "" })
+        }
+        (None, None) => name + &reason,
+    };
+    vec![at, or_dash(&event.device_id.clone().or(event.device.clone())), or_dash(&event.id), description]
 }

@@ -226,7 +226,7 @@ impl Core {
                 DeviceMessage::from_envelope(envelope, Bytes::new()).map_err(|_| Reason::UNEXPECTED_ERROR)?;
             self.send_part(
                 (msg_id, is_cancellation),
-                (report, scan.imported, scan.listed),
+                (report, scan.imported + self.area.redirected_imports(due), scan.listed),
                 &request,
                 unit,
                 turn,

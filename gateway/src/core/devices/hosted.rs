@@ -149,7 +149,7 @@ impl Core {
         self.record_refused_put(
             device,
             if will.is_some() { RefusedAction::Will } else { RefusedAction::Put },
-            &written.msg_id,
+            &written,
             reason,
         );
         self.drop_puts(device, 1, will, turn);

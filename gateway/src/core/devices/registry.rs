@@ -41,10 +41,19 @@ impl Core {
                 join.drops_expired = !rules.repeat_expired;
             }
             self.area.set_login_params(conn, id, join);
-            self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);
-            self.area.record_address(&device, caller);
+            self.area.hello_from(
+                caller.address,
+                (conn, request),
+                &hello,
+                &mut turn.batch,
+                &mut turn.area_effects,
+            );
         }
-        self.inspector.refusals.record_login_outcome(device, conn, &turn.area_effects[before..]);
+        self.inspector.refusals.record_login_outcome(
+            (device, caller.address),
+            conn,
+            &turn.area_effects[before..],
+        );
         self.send_welcome_early(turn, before);
     }
 
@@ -202,6 +211,9 @@ impl Core {
                 _ => {}
             }
             self.log_notice(&notice);
+        }
+        for (device, (address, text)) in self.inspector.refusals.take_unrecorded() {
+            self.area.note_refusal(&device, address, &text);
         }
     }
 

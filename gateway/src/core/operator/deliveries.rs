@@ -123,6 +123,7 @@ impl Core {
     fn copy_report(&self, CopyView { at, number, state, result, .. }: CopyView) -> CopyReport {
         CopyReport {
             name: self.area.name_of(number).map(|name| name.to_string()),
+            id: self.area.name_of(number).and_then(|name| self.distinct_id(&name)),
             state: state.name().to_owned(),
             result: result.map(|result| result.name().to_owned()),
             text: self.area.failure_text(at).map(str::to_owned),

@@ -69,6 +69,15 @@ impl Core {
             let text = format!("it is at or near its limit of {limit}; further messages {effect}");
             found.obstacle("full", text);
         }
+        if states.contains(DeviceState::NotReceiving)
+            && !found.findings.iter().any(|finding| finding.is_obstacle)
+        {
+            let fact = "it connects, but its connections end without a delivery";
+            found.obstacle(
+                "not-receiving",
+                Advice::new(fact, &format!("; `trace {}` shows why they end", found.device.id)),
+            );
+        }
         diagnose_intake(&view, &mut found);
         Ok(found)
     }
@@ -180,9 +189,10 @@ impl Core {
 }
 
 /// Adds the restrictions that an operator has set.
-fn diagnose_access(DeviceView { name, standing, .. }: &DeviceView, found: &mut DeviceDiagnosis) {
+fn diagnose_access(DeviceView { standing, .. }: &DeviceView, found: &mut DeviceDiagnosis) {
+    let name = found.device.id.clone();
     let state = standing.access.name().trim_end_matches("-refusing");
-    let enable = |fact: String| Remedy::EnableDevice { device: name.to_string() }.advise(fact, "; run ", "");
+    let enable = |fact: String| Remedy::EnableDevice { device: name.clone() }.advise(fact, "; run ", "");
     if !standing.access.may_connect() {
         found.obstacle("disabled", enable(format!("it is {state} and cannot connect")));
     }
@@ -190,11 +200,11 @@ fn diagnose_access(DeviceView { name, standing, .. }: &DeviceView, found: &mut D
         found.obstacle("refusing", enable(format!("it is {state}, so it refuses new messages")));
     }
     if standing.paused {
-        let remedy = Remedy::ResumeDevice { device: name.to_string() };
+        let remedy = Remedy::ResumeDevice { device: name.clone() };
         found.obstacle("paused", remedy.advise("it is paused", "; run ", ""));
     }
     if standing.credential == Credential::Revoked {
-        let remedy = Remedy::RotateTokens { device: name.to_string() };
+        let remedy = Remedy::RotateTokens { device: name.clone() };
         found.obstacle("revoked", remedy.advise("its token is revoked", "; run ", " to issue a new one"));
     }
 }
@@ -258,10 +268,7 @@ fn diagnose_connection(view: &DeviceView) -> Option<String> {
         None => "it is not connected".to_owned(),
         Some(_) if !view.resumed => "it is connected but has not sent RESUME".to_owned(),
         Some(_) if view.in_doubt_full => {
-            format!(
-                "it has {} and receives no more until it confirms",
-                count(in_doubt, "unconfirmed message")
-            )
+            format!("it has {} in doubt, and receives no more until it confirms", count(in_doubt, "message"))
         }
         Some(_) if in_doubt > 0 => {
             format!("it was sent {} that it has not confirmed yet", count(in_doubt, "message"))

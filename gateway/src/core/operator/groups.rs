@@ -68,6 +68,7 @@ impl Core {
         let MemberPage { members, next, .. } = self.area.members(&group, after, max);
         let members = members.iter().filter_map(|(name, _)| self.area.device(name)).map(|view| GroupMember {
             name: view.name.to_string(),
+            id: self.distinct_id(&view.name),
             by_pattern: group.matches(&view.name),
             connected: view.session.is_some(),
             waiting: view.waiting as u64,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
 use mqe::area::{
-    EventCursor, HistorySearch, MessageState, MessageView, NewEvents, TraceEntry, TraceEventKind, TraceKey,
+    EventCursor, Happening, HistoryEntry, HistorySearch, MessageState, MessageView, NewEvents, TraceKey,
     device_of_owner,
 };
 use store::{BodyRef, Candidates, Id, Lookup, Position};
@@ -15,7 +15,7 @@ use super::refusals::RefusalLog;
 use super::scan::DeviceScan;
 use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn, reply};
-use crate::schema::{Problem, human};
+use crate::schema::{Problem, Scope, StatusReport, human};
 
 /// The maximum time to wait for an offloaded queue to load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -29,6 +29,8 @@ type ResultSender<T> = oneshot::Sender<Result<T, Problem>>;
 pub(crate) enum InspectCommand {
     /// Builds one page of the device list.
     Devices { list: Box<DeviceListBuilder>, responder: oneshot::Sender<Box<DeviceListBuilder>> },
+    /// Counts the devices of a limited role.
+    Status { scope: Scope, responder: oneshot::Sender<StatusReport> },
     /// Lists or removes a device's messages. Waits until its queue is loaded.
     Messages { device: MessageOwner, operation: MessageOperation },
     /// Runs a search over the stored history.
@@ -54,9 +56,9 @@ pub(crate) enum InspectCommand {
 #[derive(Debug)]
 pub(crate) struct TraceResult {
     /// The newest events, oldest first.
-    pub(crate) events: Vec<TraceEntry>,
+    pub(crate) events: Vec<HistoryEntry>,
     /// The total number of matching events of each kind.
-    pub(crate) totals: Vec<(TraceEventKind, u64)>,
+    pub(crate) totals: Vec<(Happening, u64)>,
     pub(crate) since_ms: u64,
     pub(crate) events_max: usize,
     pub(crate) cursor: EventCursor,
@@ -105,6 +107,9 @@ impl Core {
         match inspection {
             InspectCommand::Devices { list, responder } => {
                 self.begin_device_scan(DeviceScan::devices(list, responder));
+            }
+            InspectCommand::Status { scope, responder } => {
+                self.begin_device_scan(DeviceScan::status_within(scope, responder));
             }
             InspectCommand::Messages { device, operation } => {
                 self.inspector.loading.push((device, operation, turn.now.instant + LOAD_TIME_MAX));
@@ -157,6 +162,11 @@ impl Core {
         device: Option<DeviceName>,
     ) -> Option<HistorySearch> {
         message.map(|key| self.area.search_message(key)).or_else(|| self.area.search_device(&device?))
+    }
+
+    /// Adds an operator's action, which began at `at_ms`, to the history of each device.
+    pub(crate) fn note_action(&mut self, devices: &[DeviceName], at_ms: u64, text: &str) {
+        devices.iter().for_each(|device| self.area.note_action(device, at_ms, text));
     }
 
     /// Returns the events after a cursor, or `None` if none are recorded.

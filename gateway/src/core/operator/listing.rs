@@ -9,7 +9,7 @@ use mqe::area::{DeviceView, GroupView, matches};
 use super::states::DeviceSnapshot;
 use crate::core::event_loop::Core;
 use crate::schema::{
-    DeviceOrder, DevicePage, DeviceQuery, DeviceState, NEVER_SEEN, Page, Problem, SelectedDevice,
+    DeviceOrder, DevicePage, DeviceQuery, DeviceState, NEVER_SEEN, Page, Problem, Scope, SelectedDevice,
 };
 use crate::settings::group_or_class_address;
 
@@ -67,6 +67,10 @@ impl FirstKeys {
         move |a, b| if is_descending { b.cmp(a) } else { a.cmp(b) }
     }
 
+    pub(super) fn offered(&self) -> u64 {
+        self.offered
+    }
+
     fn has_more(&self) -> bool {
         self.offered > self.limit as u64
     }
@@ -77,6 +81,7 @@ impl FirstKeys {
 pub(crate) struct DeviceListBuilder {
     query: DeviceQuery,
     pub(crate) group: Option<DeviceName>,
+    pub(crate) scope: Scope,
     now_ms: u64,
     cursor: Option<Key>,
     after_cursor: FirstKeys,
@@ -103,7 +108,16 @@ impl DeviceListBuilder {
         let limit = query.limit.unwrap_or(PAGE_DEVICES).clamp(1, PAGE_DEVICES_MAX);
         let (after_cursor, before_cursor) =
             (FirstKeys::new(limit, query.reverse), FirstKeys::new(limit + 1, !query.reverse));
-        Ok(Self { query, group, now_ms, cursor, after_cursor, before_cursor, page: Vec::new() })
+        Ok(Self {
+            query,
+            group,
+            scope: Scope::default(),
+            now_ms,
+            cursor,
+            after_cursor,
+            before_cursor,
+            page: Vec::new(),
+        })
     }
 
     /// Converts the listing to a page. The requesting task calls this, to keep the work out of the core.

@@ -123,7 +123,7 @@ impl Core {
 
     /// Runs an operation, and logs its effects.
     pub(crate) fn run_operation(&mut self, change: StateMutation, turn: &mut Turn) -> OperationResult {
-        let done = (change.0)(self, turn)?;
+        let done = Vec::from_iter((change.0)(self, turn)?.iter().map(|line| self.with_device_ids(line)));
         for line in &done {
             tracing::info!(what = line, "operator action");
         }

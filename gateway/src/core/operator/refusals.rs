@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
@@ -72,6 +73,9 @@ pub(in crate::core) struct RefusalLog {
     /// that check.
     need_reset: BTreeSet<DeviceName>,
     blocked: Option<BlockedPut>,
+    /// The refusals of this turn for the devices' histories, with the client's address. A later one of the same device
+    /// replaces the text, because it has more detail.
+    unrecorded: BTreeMap<DeviceName, (Option<IpAddr>, String)>,
 }
 
 impl RefusalLog {
@@ -80,6 +84,10 @@ impl RefusalLog {
     }
 
     pub(in crate::core) fn record(&mut self, device: DeviceName, action: RefusedAction, explanation: &str) {
+        // A refused put is an event of its message.
+        if !matches!(action, RefusedAction::Put | RefusedAction::DeadLetteredPut) {
+            self.unrecorded.entry(device).or_default().1 = format!("{action}: {explanation}");
+        }
         let last = self.last.entry(device).or_insert_with(|| {
             self.order.push_back(device);
             LastRefusals::default()
@@ -101,6 +109,11 @@ impl RefusalLog {
         {
             self.last.remove(&oldest);
         }
+    }
+
+    /// Returns the refusals that the devices' histories lack.
+    pub(in crate::core) fn take_unrecorded(&mut self) -> BTreeMap<DeviceName, (Option<IpAddr>, String)> {
+        std::mem::take(&mut self.unrecorded)
     }
 
     /// Records whether a put to a destination was accepted or has to wait.
@@ -141,7 +154,7 @@ impl RefusalLog {
     /// Records the outcome of a HELLO on a connection.
     pub(in crate::core) fn record_login_outcome(
         &mut self,
-        device: DeviceName,
+        (device, address): (DeviceName, Option<IpAddr>),
         login_conn: mqe::ConnId,
         effects: &[AreaEffect],
     ) {
@@ -159,6 +172,7 @@ impl RefusalLog {
                         self.need_reset.insert(device);
                     }
                     self.record_login(device, text);
+                    self.unrecorded.entry(device).or_default().0 = address;
                 }
                 AreaEffect::Frame { frame: Frame::Welcome(_), .. } => {
                     self.clear_reset_needed(&device);

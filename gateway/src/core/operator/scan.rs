@@ -10,7 +10,9 @@ use tokio::sync::oneshot;
 
 use super::listing::{DeviceListBuilder, FirstKeys, sort_key};
 use crate::core::event_loop::{Core, reply};
-use crate::schema::{AreaReport, DeviceOrder, DeviceState, StatusReport};
+use crate::schema::{
+    AreaReport, AttentionCause, DeviceOrder, DeviceState, ProblemKind, Remedy, Scope, StatusReport, human,
+};
 
 /// The maximum number of devices visited in one step.
 const STEP_DEVICES_MAX: usize = 1_000;
@@ -44,6 +46,9 @@ struct ScanTotals {
     /// The number of devices in each [`DeviceState`].
     states: Vec<u64>,
     attention: FirstKeys,
+    /// The devices that need attention, by the first of [`DeviceState::CAUSES`] that applies.
+    causes: [FirstKeys; DeviceState::CAUSES.len()],
+    scope: Scope,
     /// The value of [`mqe::area::Area::counter_moves`] when the scan began.
     counter_moves_at_start: u64,
     /// The number of this attempt, starting at 1.
@@ -51,11 +56,13 @@ struct ScanTotals {
 }
 
 impl ScanTotals {
-    fn begin(attempt: u32) -> Box<Self> {
+    fn begin(attempt: u32, scope: Scope) -> Box<Self> {
         Box::new(Self {
             counters: vec![0; Counter::ALL.len()],
             states: vec![0; DeviceState::value_variants().len()],
             attention: FirstKeys::new(ATTENTION_DEVICES_MAX, false),
+            causes: std::array::from_fn(|_| FirstKeys::new(AttentionCause::EXAMPLES_MAX, false)),
+            scope,
             attempt,
             ..Self::default()
         })
@@ -64,7 +71,11 @@ impl ScanTotals {
 
 impl DeviceScan {
     pub(in crate::core) fn status(responder: oneshot::Sender<StatusReport>) -> Self {
-        Self { cursor: None, kind: ScanKind::Status { totals: ScanTotals::begin(1), responder } }
+        Self::status_within(Scope::default(), responder)
+    }
+
+    pub(in crate::core) fn status_within(scope: Scope, responder: oneshot::Sender<StatusReport>) -> Self {
+        Self { cursor: None, kind: ScanKind::Status { totals: ScanTotals::begin(1, scope), responder } }
     }
 
     pub(in crate::core) fn devices(
@@ -114,10 +125,15 @@ impl Core {
             ScanKind::Devices { list, .. } => list.group.and_then(|address| self.area.group(&address)),
             ScanKind::Status { .. } => None,
         };
+        let scope = self.scope_view(match &scan.kind {
+            ScanKind::Devices { list, .. } => &list.scope,
+            ScanKind::Status { totals, .. } => &totals.scope,
+        });
         for view in self.area.devices(scan.cursor.as_ref()).take(STEP_DEVICES_MAX) {
             visited += 1;
             scan.cursor = Some(view.name);
             match &mut scan.kind {
+                _ if !scope.contains(self, &view.name) => {}
                 ScanKind::Status { totals, .. } => {
                     let (area, messages) = (&mut totals.area, (view.waiting + view.in_doubt) as u64);
                     area.devices += 1;
@@ -131,7 +147,13 @@ impl Core {
                     let states = self.device_states(&view, now_ms);
                     states.iter().for_each(|state| totals.states[state as usize] += 1);
                     if states.contains(DeviceState::Attention) {
-                        totals.attention.offer(sort_key(&view, DeviceOrder::Waiting));
+                        let key = sort_key(&view, DeviceOrder::Waiting);
+                        totals.attention.offer(key);
+                        if let Some(cause) =
+                            DeviceState::CAUSES.iter().position(|cause| states.contains(*cause))
+                        {
+                            totals.causes[cause].offer(key);
+                        }
                     }
                     for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
                         *sum += view.counters.get(*counter);
@@ -151,25 +173,72 @@ impl Core {
                 if totals.counter_moves_at_start != self.area.counter_moves()
                     && totals.attempt < ATTEMPTS_MAX =>
             {
-                let kind = ScanKind::Status { totals: ScanTotals::begin(totals.attempt + 1), responder };
+                let kind = ScanKind::Status {
+                    totals: ScanTotals::begin(totals.attempt + 1, totals.scope),
+                    responder,
+                };
                 return Some(DeviceScan { cursor: None, kind });
             }
-            ScanKind::Status { mut totals, responder } => {
-                // Include the outcomes of messages for unknown devices.
-                let unknown = self.area.unknown_counters();
-                for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
-                    *sum += unknown.get(*counter);
-                }
-                totals.area.attention =
-                    totals.attention.snapshots(self, now_ms).into_iter().map(Into::into).collect();
-                reply(responder, self.status(self.with_area_stats((*totals).into())));
-            }
+            ScanKind::Status { totals, responder } => reply(responder, self.finish_status(*totals, now_ms)),
             ScanKind::Devices { mut list, responder } => {
                 list.finish(self);
                 reply(responder, list);
             }
         }
         None
+    }
+
+    fn finish_status(&self, mut totals: ScanTotals, now_ms: u64) -> StatusReport {
+        totals.area.attention =
+            totals.attention.snapshots(self, now_ms).into_iter().map(Into::into).collect();
+        for (keys, cause) in
+            totals.causes.iter_mut().zip(DeviceState::CAUSES).filter(|(keys, _)| keys.offered() > 0)
+        {
+            let examples = keys.snapshots(self, now_ms).iter().map(|device| device.id.to_string()).collect();
+            totals.area.causes.push(AttentionCause {
+                state: cause.name(),
+                devices: keys.offered(),
+                examples,
+            });
+        }
+        // A member has only the groups of its own devices.
+        let unknown = totals
+            .scope
+            .groups()
+            .iter()
+            .filter(|it| self.sharding.is_none() && self.area.group(it).is_none());
+        let unknown = Vec::from_iter(
+            unknown.map(|it| format!("your role is for the group {}, which does not exist", it.group_name())),
+        );
+        let mut report = if totals.scope.is_limited() {
+            StatusReport {
+                queue_manager: self.queue_manager.name().to_string(),
+                device_connections: totals.states[DeviceState::Connected as usize],
+                limited_to: totals.scope.names(),
+                area: totals.into(),
+                ..StatusReport::default()
+            }
+        } else {
+            // Include the outcomes of messages for unknown devices.
+            let unknown = self.area.unknown_counters();
+            for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
+                *sum += unknown.get(*counter);
+            }
+            self.status(self.with_area_stats(totals.into()))
+        };
+        let not_receiving =
+            report.area.causes.iter().find(|cause| cause.state == DeviceState::NotReceiving.name());
+        let problem = not_receiving.map(|cause| {
+            let devices = human::count_with(
+                cause.devices,
+                "device connects but receives",
+                "devices connect but receive",
+            );
+            Remedy::ListNotReceiving.advise(format!("{devices} nothing: {}", cause.names()), "; see ", "")
+        });
+        report.add_problems(ProblemKind::NotReceiving, problem);
+        report.add_problems(ProblemKind::Other, unknown);
+        report
     }
 }
 

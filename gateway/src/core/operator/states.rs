@@ -11,14 +11,18 @@ use crate::schema::{DeviceReport, DeviceState, MoveReport};
 const STUCK_CONNECTED_MS: u64 = 60_000;
 /// The same for an offline device. It is long, because being offline is normal.
 const STUCK_OFFLINE_MS: u64 = 86_400_000;
+/// The time that a device has for a message that it was sent, which may be long and on a slow link.
+const CONFIRMATION_MS: u64 = 15 * 60_000;
+/// The number of connections that deliver nothing after which a device counts as not receiving.
+const UNSERVED_VISITS: u8 = 3;
 
 /// The states that a device is in.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct StateSet(u16);
+pub(super) struct StateSet(u32);
 
 impl StateSet {
     pub(super) fn contains(self, state: DeviceState) -> bool {
-        self.0 >> state as u16 & 1 == 1
+        self.0 >> state as u32 & 1 == 1
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = DeviceState> {
@@ -26,7 +30,7 @@ impl StateSet {
     }
 
     fn with(self, state: DeviceState, applies: bool) -> Self {
-        Self(self.0 | u16::from(applies) << state as u16)
+        Self(self.0 | u32::from(applies) << state as u32)
     }
 }
 
@@ -54,6 +58,7 @@ impl Core {
             return states
                 .with(DeviceState::Moved, true)
                 .with(DeviceState::Stuck, is_stuck)
+                .with(DeviceState::MoveBlocked, is_stuck)
                 .with(DeviceState::Attention, is_stuck);
         }
         let is_revoked = view.standing.credential == Credential::Revoked;
@@ -69,8 +74,17 @@ impl Core {
         let is_refused =
             (!is_connected || messages > 0) && self.inspector.refusals.prevents_delivery(&view.name);
         let lacks_token = self.lacks_token(view);
+        let is_not_receiving =
+            messages > 0 && !is_held && role == Role::Home && self.receives_nothing(view, age_ms, now_ms);
+        // A full device loses messages, whoever holds it.
+        let needs_attention =
+            is_not_receiving || is_move_blocked || is_full || !is_held && (is_refused || lacks_token);
         states
-            .with(DeviceState::Attention, is_refused || is_full || is_stuck || lacks_token)
+            .with(DeviceState::Attention, needs_attention)
+            .with(DeviceState::NotReceiving, is_not_receiving)
+            .with(DeviceState::MoveBlocked, is_move_blocked)
+            .with(DeviceState::Held, is_held)
+            .with(DeviceState::Overdue, is_stuck && !(is_connected || is_held || needs_attention))
             .with(DeviceState::Refused, is_refused)
             .with(DeviceState::Full, is_full)
             .with(DeviceState::Stuck, is_stuck)
@@ -82,6 +96,25 @@ impl Core {
             .with(DeviceState::Disabled, view.standing.access != Access::Enabled)
             .with(DeviceState::Revoked, is_revoked)
             .with(DeviceState::Moving, role != Role::Home)
+    }
+
+    /// Returns whether a device whose oldest message has this age connects, and confirms none.
+    fn receives_nothing(&self, view: &DeviceView, age_ms: u64, now_ms: u64) -> bool {
+        let Some(visits) = self.area.visits(&view.name, now_ms) else { return false };
+        let is_connected = view.session.is_some();
+        let waited_ms = visits.idle_ms.min(age_ms);
+        if visits.unserved >= UNSERVED_VISITS && visits.idle_ms < STUCK_OFFLINE_MS {
+            // Messages that are replaced or expire may never grow old.
+            age_ms.max(visits.unserved_ms) >= STUCK_CONNECTED_MS
+        } else if view.in_doubt > 0 {
+            (is_connected || visits.is_using_http) && waited_ms >= CONFIRMATION_MS
+        } else {
+            // An HTTP device may send often and poll seldom.
+            is_connected
+                && !visits.is_using_http
+                && waited_ms >= STUCK_CONNECTED_MS
+                && self.area.has_ready_message(&view.name)
+        }
     }
 
     /// Returns whether a device cannot log in because it was added without a token.

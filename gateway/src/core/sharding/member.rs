@@ -345,6 +345,17 @@ impl Core {
         self.send_to_hub(REROUTE_LANE, &entry, &Upstream::Reroute { is_parked, original }, unit, turn);
     }
 
+    /// Sends a parked message for another device. It precedes this member's part of the summary, so that the hub waits for
+    /// the new copy too.
+    pub(in crate::core) fn send_redirect(
+        &mut self,
+        (to, message): (DeviceName, &DeviceMessage),
+        unit: UnitId,
+        turn: &mut Turn,
+    ) {
+        self.send_to_hub(ANSWERS_LANE, &to_entry(Some(to), message), &Upstream::Redirect, unit, turn);
+    }
+
     /// Sends a dead letter for the queue manager `origin`, or for the hub's own if that is blank.
     pub(in crate::core) fn send_letter(
         &mut self,

@@ -83,6 +83,8 @@ pub(crate) enum Upstream {
         #[serde(default)]
         original: Option<Original>,
     },
+    /// A parked message that an operator has given to the entry's device.
+    Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
     Receipt { stub: Stub, is_stored: bool, refusal: Option<i32> },
     /// A part of the summary that the entry's message requests.

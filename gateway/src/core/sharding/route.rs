@@ -71,17 +71,7 @@ impl Core {
         let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
         let original = original.as_ref();
         if !to.is_class() {
-            let destination = sharding.topology.destination(Slot::of(&to)).ok_or(EnqueueError::NotRouting)?;
-            let is_retry = sender == Sender::DeadLetterQueue;
-            let is_from_device = matches!(sender, Sender::Device(_));
-            let note = |stub| Routed::Direct { is_retry, is_from_device, stub };
-            if answer.is_some() {
-                let entries = [(destination, |stub| note(Some(stub)).with_original(original))];
-                self.route_with_ticket((msg_id, Ticket::new(answer)), entries, &entry, unit, turn);
-            } else {
-                let note = if sender == Sender::Application { Routed::Plain } else { note(None) };
-                self.add_routed(destination, (&entry, &note.with_original(original)), unit, turn);
-            }
+            self.route_direct(to, (&entry, original), (sender, answer), unit, turn)?;
             return Ok(None);
         }
         if message.to_mq(turn.now.wall_ms).is_none() {
@@ -96,6 +86,30 @@ impl Core {
         });
         self.route_with_ticket((msg_id, ticket), entries, &entry, unit, turn);
         Ok(requested_report(ReportKind::Arrival, message, turn))
+    }
+
+    /// Routes an entry for one device, whatever the limits.
+    pub(super) fn route_direct(
+        &mut self,
+        to: DeviceName,
+        (entry, original): (&OutboxEntry, Option<&Original>),
+        (sender, answer): (Sender, Option<Answer>),
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> Result<(), EnqueueError> {
+        let msg_id = entry.message.descriptor.msg_id;
+        let destination = self.topology().destination(Slot::of(&to)).ok_or(EnqueueError::NotRouting)?;
+        let is_retry = sender == Sender::DeadLetterQueue;
+        let is_from_device = matches!(sender, Sender::Device(_));
+        let note = |stub| Routed::Direct { is_retry, is_from_device, stub };
+        if answer.is_some() {
+            let entries = [(destination, |stub| note(Some(stub)).with_original(original))];
+            self.route_with_ticket((msg_id, Ticket::new(answer)), entries, entry, unit, turn);
+        } else {
+            let note = if sender == Sender::Application { Routed::Plain } else { note(None) };
+            self.add_routed(destination, (entry, &note.with_original(original)), unit, turn);
+        }
+        Ok(())
     }
 
     /// Routes an application's request to cancel a message. Only the members know whether it has a record.

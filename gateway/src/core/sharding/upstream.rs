@@ -9,9 +9,10 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, RouteOutcome, report_message};
 use store::{Commit, DiskSpace, UnitId};
 
+use super::merge::Answer;
 use super::note::Upstream;
 use super::queues::HUB_QUEUE;
-use super::{MemberName, Refused, StoreTag};
+use super::{MemberName, Refused, Sender, StoreTag};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{DeadLetter, DevicePutBody, reporter, to_mq_even_if_expired};
 use crate::refusal::RefusedBy;
@@ -268,6 +269,12 @@ impl Core {
             Upstream::Reroute { is_parked, original } => {
                 self.reroute((&upstream.entry, original.as_ref()), *is_parked, unit, turn);
                 Ok(())
+            }
+            Upstream::Redirect => {
+                let to = device.ok_or(Reason::UNEXPECTED_ERROR)?;
+                let answer = self.area.check_routing(to, message).unwrap_or(false).then_some(Answer::Summary);
+                self.route_direct(to, (&upstream.entry, None), (Sender::DeadLetterQueue, answer), unit, turn)
+                    .map_err(|error| error.reason())
             }
             Upstream::Receipt { stub, is_stored, refusal } => {
                 let refusal = refusal.map(Reason);

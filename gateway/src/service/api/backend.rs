@@ -18,12 +18,14 @@ use super::{backup_target, blocking, gather, members};
 use crate::admin::{AdminService, BackupError, Operators, RelayedRequest, last_backup};
 use crate::audit::{Actor, Audit};
 use crate::clock;
-use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
+use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, InspectCommand, OutboxCommand};
 use crate::mq::{self, MqServer};
 use crate::net::{AcceptedConnection, Pipe, Stream};
+use crate::schema::server::DiskReport;
 use crate::schema::{
-    BackupReport, BackupRequest, DeviceDiagnosis, GroupReport, HaReport, HealthReport, LastBackup, Listeners,
-    MqscAnswer, MqscRequest, NodeRole, Problem, ProblemKind, Remedy, SourceReport, StatusReport, StoreReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, Grant, GroupReport, HaReport, HealthReport, LastBackup,
+    Listeners, MqscAnswer, MqscRequest, NodeRole, Problem, ProblemKind, Remedy, Scope, SourceReport,
+    StatusReport, StoreReport,
 };
 use crate::service::listeners::OpenListeners;
 use crate::service::node::NodeState;
@@ -91,9 +93,6 @@ impl AdminService for Backend {
         let core =
             self.core.call_with_retry(|responder| Command::Admin(AdminCommand::Status { responder })).await?;
         let mut report = StatusReport {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            program: crate::program::CUSTOM.get().cloned(),
-            uptime_s: clock::instant().duration_since(self.started_at).as_secs(),
             listeners: self.listeners.clone(),
             mq_connections: self.mq_server.count.current(),
             mq_connections_total: self.mq_server.count.total(),
@@ -101,9 +100,8 @@ impl AdminService for Backend {
             device_connections_total: self.device_connections.total(),
             sources: self.source_reports().await?,
             exits: super::exits::reports(&self.chain),
-            ..core
+            ..self.with_identity(core)
         };
-        report.gateway.clone_from(&self.gateway);
         report.config_file =
             self.reloader.invocation.file.as_ref().and_then(|file| std::path::absolute(file).ok());
         report.store.directory = self.directory.display().to_string();
@@ -132,6 +130,10 @@ impl AdminService for Backend {
         let last_backup = last_backup::read(&self.directory);
         let health = HealthReport {
             ha: self.ha(),
+            disk: rustix::fs::statvfs(&self.directory).ok().map(|disk| DiskReport {
+                total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+                free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            }),
             listening,
             last_backup,
             incoming,
@@ -145,6 +147,16 @@ impl AdminService for Backend {
 
     async fn groups(&self) -> Result<Vec<GroupReport>, Problem> {
         super::groups::reports(&self.core).await
+    }
+
+    async fn grant_for(&self, groups: &[String]) -> Option<Grant> {
+        self.config().await.grant_for(groups)
+    }
+
+    async fn is_in_scope(&self, scope: &Scope, device: &str) -> Result<bool, Problem> {
+        let Ok(device) = messages::device_name(device) else { return Ok(false) };
+        let scope = scope.clone();
+        Ok(self.core.query(move |core| core.is_in_scope(&scope, &device)).await?)
     }
 
     fn gathers(&self, target: &str, is_post: bool) -> bool {
@@ -179,6 +191,31 @@ impl Backend {
     /// Returns the configuration in effect, once any reload has finished.
     pub(super) async fn config(&self) -> Arc<crate::settings::Config> {
         Arc::clone(&self.reloader.current.lock().await.config)
+    }
+
+    /// Like [`AdminService::is_in_scope`], but a hub asks the member that has the device.
+    pub(super) async fn is_in_scope_anywhere(&self, scope: &Scope, device: &str) -> Result<bool, Problem> {
+        match self.hub() {
+            _ if scope.is_unlimited() => Ok(true),
+            Ok(hub) => gather::is_in_scope(hub, scope, device).await,
+            Err(_) => self.is_in_scope(scope, device).await,
+        }
+    }
+
+    /// Returns the status for a limited role, which has only the counts of its devices.
+    pub(super) async fn status_within(&self, scope: &Scope) -> Result<StatusReport, Problem> {
+        let scan = |responder| Command::Inspect(InspectCommand::Status { scope: scope.clone(), responder });
+        Ok(self.with_identity(self.core.call_with_retry(scan).await?))
+    }
+
+    fn with_identity(&self, report: StatusReport) -> StatusReport {
+        StatusReport {
+            gateway: self.gateway.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            program: crate::program::CUSTOM.get().cloned(),
+            uptime_s: clock::instant().duration_since(self.started_at).as_secs(),
+            ..report
+        }
     }
 
     pub(super) async fn store(&self) -> Result<StoreReport, Problem> {

@@ -1,13 +1,19 @@
 //! Applies operations to many devices with few syncs. Each keeps its own lines in the audit trail, so a replay or a
 //! search for a device does not depend on how the operation was requested.
 
+use std::collections::BTreeMap;
+
 use super::backend::Backend;
-use super::operations;
+use super::routes::{Context, authorize};
+use super::{history, operations};
 use crate::admin::ApiBuilder;
 use crate::admin::params::OPERATION_BYTES_MAX;
 use crate::audit::{Actor, Entry, action_and_details};
+use crate::clock;
 use crate::core::{CoreHandle, StateMutation};
-use crate::schema::{BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, OperationReport, Problem};
+use crate::schema::{
+    BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, Operation, OperationReport, Problem, Role,
+};
 
 /// The number of operations that share a sync. A replay pairs an outcome with a request at most 1,000 lines earlier.
 const SYNC_OPERATIONS_MAX: usize = 500;
@@ -18,13 +24,38 @@ type Outcome = Result<OperationReport, Problem>;
 
 pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
     let summary = "Perform operations on many devices";
-    api.post(
-        "/operate/batch",
-        "operate-batch",
-        summary,
-        OPERATION_BYTES_MAX,
-        |context, request| async move { perform(&context.backend, &context.actor, request).await },
-    );
+    api.post("/operate/batch", "operate-batch", summary, OPERATION_BYTES_MAX, perform_in_scope)
+        .needs(Role::Support)
+        .filtered();
+}
+
+/// Refuses the batch if the role does not allow one of its operations. A device outside the scope fails alone.
+async fn perform_in_scope(context: Context, request: BatchRequest) -> Result<BatchReport, Problem> {
+    let BatchRequest { operations, dry_run } = request;
+    check_length(&operations)?;
+    operations.iter().try_for_each(|operation| context.authorize(operation))?;
+    let mut refusals = Vec::new();
+    let mut allowed = Vec::new();
+    for operation in operations {
+        let refusal = to_result(authorize(&context, &operation).await.map(|()| Vec::new()))?;
+        allowed.extend(refusal.error.is_none().then_some(operation));
+        refusals.push(refusal);
+    }
+    let performed =
+        perform(&context.backend, &context.actor, BatchRequest { operations: allowed, dry_run }).await?;
+    let mut performed = performed.results.into_iter();
+    let merge = |refusal: BatchResult| if refusal.error.is_some() { Some(refusal) } else { performed.next() };
+    Ok(BatchReport { results: refusals.into_iter().filter_map(merge).collect() })
+}
+
+fn check_length(operations: &[Operation]) -> Result<(), Problem> {
+    if operations.len() > BATCH_OPERATIONS_MAX {
+        return Err(Problem::invalid(
+            "operations",
+            format!("a batch can have at most {BATCH_OPERATIONS_MAX} operations"),
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn perform(
@@ -32,12 +63,6 @@ pub(crate) async fn perform(
     actor: &Actor,
     request: BatchRequest,
 ) -> Result<BatchReport, Problem> {
-    if request.operations.len() > BATCH_OPERATIONS_MAX {
-        return Err(Problem::invalid(
-            "operations",
-            format!("a batch can have at most {BATCH_OPERATIONS_MAX} operations"),
-        ));
-    }
     let changes: Result<Vec<_>, _> =
         request.operations.iter().cloned().map(operations::device_mutation).collect();
     let (mut changes, mut results) = (changes?.into_iter(), Vec::new());
@@ -57,7 +82,16 @@ pub(crate) async fn perform(
         let work = async {
             apply(&backend.core, changes).await.unwrap_or_else(|problem| vec![Err(problem); operations.len()])
         };
-        for outcome in backend.core.audit().perform_all(entries, work).await? {
+        let began_ms = clock::now().wall_ms;
+        let outcomes = backend.core.audit().perform_all(entries, work).await?;
+        let mut changed = BTreeMap::<_, Vec<_>>::new();
+        for (operation, _) in operations.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+            changed.entry(action_and_details(operation).0).or_default().extend(operation.devices());
+        }
+        for (action, devices) in changed {
+            history::note_action(&backend.core, (actor, &action), &devices, began_ms).await;
+        }
+        for outcome in outcomes {
             results.push(to_result(outcome.map(|report| report.done))?);
         }
     }

@@ -27,7 +27,8 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
         "device-connection",
         "Get a device's connection details",
         connection,
-    );
+    )
+    .for_own_device();
 }
 
 /// A device, as its client must be configured.

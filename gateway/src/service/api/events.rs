@@ -6,8 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use mqe::area::{EventCursor, HistorySearch, TraceKey};
 
 use super::backend::Backend;
-use super::messages;
 use super::routes::Context;
+use super::{history, messages};
 use crate::admin::ApiBuilder;
 use crate::admin::params::NoParams;
 use crate::schema::{EventPage, EventQuery, Problem};
@@ -34,7 +34,7 @@ impl FollowedMessages {
 }
 
 pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
-    api.get("/events", "events", "Get the message events after a cursor", events);
+    api.get("/events", "events", "Get the events after a cursor", events).filtered();
 }
 
 async fn events(context: Context, _: NoParams, query: EventQuery) -> Result<EventPage, Problem> {
@@ -42,6 +42,9 @@ async fn events(context: Context, _: NoParams, query: EventQuery) -> Result<Even
     let invalid = || Problem::invalid("after", "`after` must be the `cursor` of the previous response");
     let after = query.after.map(|text| EventCursor::parse(&text).ok_or_else(invalid)).transpose()?;
     let (key, device) = query.id.as_deref().map(messages::parse_trace_subject).unwrap_or_default();
+    if let (Some(name), None) = (&query.id, key) {
+        context.require_device(name).await?;
+    }
     let msg_id = key.filter(|key| matches!(key, TraceKey::MsgId(_)));
     let mut search = msg_id.zip(after).and_then(|(key, after)| followed.take(key, after));
     if let (Some(name), None) = (&query.id, &search) {
@@ -51,14 +54,15 @@ async fn events(context: Context, _: NoParams, query: EventQuery) -> Result<Even
     }
     let ((new, search), position) =
         core.update(move |core, _| (core.events_after(after, search.as_mut()), search)).await?;
-    let new =
+    let mut new =
         new.ok_or_else(|| Problem::refused("no events are recorded, because [admin] trace_events_max is 0"))?;
     core.wait_durable((!new.events.is_empty()).then_some(position)).await?;
     if let Some((key, search)) = msg_id.zip(search) {
         followed.keep(key, new.cursor, search);
     }
+    history::keep_in_scope(core, context.scope(), &mut new.events).await?;
     Ok(EventPage {
-        events: new.events.into_iter().map(messages::event).collect(),
+        events: history::describe_all(new.events, context.scope()),
         cursor: new.cursor.to_string(),
         missed: new.has_gap,
     })

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use super::backend::Backend;
 use crate::admin::RelayedRequest;
 use crate::core::sharding::{MemberName, Presence};
-use crate::schema::{GroupReport, Problem};
+use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, Scope};
 use crate::sharding::{Client, Shard};
 
 /// The number of times that a query is made while slots change their owners.
@@ -105,13 +105,24 @@ pub(super) async fn answer(
         Route::Parked => json!(members.parked().await?),
         Route::Trace => json!(members.trace().await?),
         Route::Events => json!(members.events(members.query()?).await?),
-        _ if !request.is_admin || body.trim_ascii_start().starts_with(b"[") => return Ok(None),
+        _ if request.grant().role < Role::Support || body.trim_ascii_start().starts_with(b"[") => {
+            return Ok(None);
+        }
         Route::Operate { is_dry_run } => {
             let Ok(operation) = serde_json::from_slice(&body) else { return Ok(None) };
+            if !request.grant().allows(&operation) {
+                return Ok(None);
+            }
+            if let Operation::RedirectParked { to, .. } = &operation {
+                super::submitter::parse_recipient(&backend, "to", to).await?;
+            }
             return Ok(members.operate(operation, is_dry_run).await?.map(|report| json!(report)));
         }
         Route::Batch => {
-            let Ok(batch) = serde_json::from_slice(&body) else { return Ok(None) };
+            let Ok(batch) = serde_json::from_slice::<BatchRequest>(&body) else { return Ok(None) };
+            if !batch.operations.iter().all(|operation| request.grant().allows(operation)) {
+                return Ok(None);
+            }
             return Ok(members.operate_batch(batch).await?.map(|report| json!(report)));
         }
     }))
@@ -121,6 +132,17 @@ pub(super) async fn answer(
 pub(super) async fn group(shard: &Arc<Shard>, address: DeviceName) -> Result<Option<GroupReport>, Problem> {
     let target = format!("/groups/{}", utf8_percent_encode(address.as_str(), NON_ALPHANUMERIC));
     Members { shard: Arc::clone(shard), request: RelayedRequest::get(target) }.group().await
+}
+
+/// Returns whether a device is in a scope at the member that has it.
+pub(super) async fn is_in_scope(shard: &Arc<Shard>, scope: &Scope, device: &str) -> Result<bool, Problem> {
+    let target = format!("/devices/{}/identity", utf8_percent_encode(device, NON_ALPHANUMERIC));
+    let request =
+        RelayedRequest::get(target).with_grant(Grant { role: Role::ReadOnly, scope: scope.clone() });
+    match (Members { shard: Arc::clone(shard), request }).of_device(device).await {
+        Err(problem) if problem.is_unavailable() => Err(problem),
+        outcome => Ok(matches!(outcome, Ok(Some(_)))),
+    }
 }
 
 /// Returns whether any member has a device or group. Fails if one that may have it does not respond.

@@ -17,9 +17,10 @@ use crate::sharding::Shard;
 const PAGE_MEMBERS_MAX: usize = 1_000;
 
 pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
-    api.get("/groups", "groups", "List the groups and classes that a message can address", groups);
-    api.get("/groups/{group}", "group", "Get a group or class", group);
-    api.get("/groups/{group}/members", "group-members", "List the members of a group or class", members);
+    api.get("/groups", "groups", "List the groups and classes that a message can address", groups).filtered();
+    api.get("/groups/{group}", "group", "Get a group or class", group).filtered();
+    api.get("/groups/{group}/members", "group-members", "List the members of a group or class", members)
+        .filtered();
 }
 
 pub(super) async fn reports(core: &CoreHandle) -> Result<Vec<GroupReport>, Problem> {
@@ -56,17 +57,21 @@ pub(super) async fn describe_route(
 }
 
 async fn groups(context: Context, _: NoParams, _: NoParams) -> Result<Vec<GroupReport>, Problem> {
-    reports(&context.backend.core).await
+    let mut groups = reports(&context.backend.core).await?;
+    groups.retain(|group| {
+        group_or_class_address(&group.name).is_ok_and(|it| context.scope().covers_group(&it))
+    });
+    Ok(groups)
 }
 
 async fn group(context: Context, path: GroupPath, _: NoParams) -> Result<GroupReport, Problem> {
-    let (core, address) = (&context.backend.core, address(&path)?);
+    let (core, address) = (&context.backend.core, address(&context, &path)?);
     with_member_count(core, core.query(move |core| core.group_summary(&address)).await??).await
 }
 
 async fn members(context: Context, path: GroupPath, query: PageQuery) -> Result<Page<GroupMember>, Problem> {
     let (address, limit) =
-        (address(&path)?, query.limit.unwrap_or(PAGE_MEMBERS_MAX).clamp(1, PAGE_MEMBERS_MAX));
+        (address(&context, &path)?, query.limit.unwrap_or(PAGE_MEMBERS_MAX).clamp(1, PAGE_MEMBERS_MAX));
     let after = query.after.as_deref().map(DeviceName::parse_name_or_class).transpose();
     let mut after = after.map_err(|error| Problem::malformed(format!("`after`: {error}")))?;
     let mut items = Vec::new();
@@ -82,8 +87,13 @@ async fn members(context: Context, path: GroupPath, query: PageQuery) -> Result<
     }
 }
 
-fn address(GroupPath { group }: &GroupPath) -> Result<DeviceName, Problem> {
-    group_or_class_address(group).map_err(Problem::malformed)
+/// Parses a group's name. A limited role sees only its own groups, because another may have other devices.
+fn address(context: &Context, GroupPath { group }: &GroupPath) -> Result<DeviceName, Problem> {
+    let address = group_or_class_address(group).map_err(Problem::malformed)?;
+    if !context.scope().covers_group(&address) {
+        context.require_unlimited("group")?;
+    }
+    Ok(address)
 }
 
 async fn with_member_count(core: &CoreHandle, summary: GroupSummary) -> Result<GroupReport, Problem> {

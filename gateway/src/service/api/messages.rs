@@ -1,12 +1,9 @@
 //! Operator queries about devices and their messages. The core finds the messages, and this module reads
 //! their bodies.
 
-use std::collections::BTreeMap;
-use std::num::NonZeroU16;
-
 use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::MsgId;
-use mqe::area::{HistorySearch, MessageState, TraceEntry, TraceEventKind, TraceKey};
+use mqe::area::{HistorySearch, MessageState, TraceKey};
 use mqe::fields::{Fields, Value as Field};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Uid};
 use serde_json::{Map, Value, json};
@@ -19,8 +16,7 @@ use crate::core::{
 };
 use crate::schema::Problem;
 use crate::schema::{
-    DeviceDiagnosis, DevicePage, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
-    TraceReport,
+    DeviceDiagnosis, DevicePage, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, Scope,
 };
 use crate::{clock, system};
 
@@ -29,15 +25,23 @@ const PAGE_MESSAGES_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<DevicePage, Problem> {
-    Ok(scan_devices(core, query).await?.into_page())
+    Ok(scan_devices(core, query, &Scope::default()).await?.into_page())
 }
 
 pub(super) async fn scan_devices(
     core: &CoreHandle,
     query: DeviceQuery,
+    scope: &Scope,
 ) -> Result<Box<DeviceListBuilder>, Problem> {
-    let list = Box::new(DeviceListBuilder::new(query, clock::now().wall_ms)?);
+    let mut list = Box::new(DeviceListBuilder::new(query, clock::now().wall_ms)?);
+    list.scope = scope.clone();
     if let Some(group) = list.group {
+        if !scope.covers_group(&group) {
+            return Err(Problem::invalid(
+                "group",
+                format!("your role is limited to the devices in {}", scope.names().join(", ")),
+            ));
+        }
         core.query(move |core| core.find_group(&group).map(drop)).await??;
     }
     let command = |responder| Command::Inspect(InspectCommand::Devices { list: list.clone(), responder });
@@ -132,30 +136,6 @@ pub(in crate::service) async fn remove(
     .await
 }
 
-pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, Problem> {
-    let (key, device) = parse_trace_subject(name);
-    let core = &core.live_connection().await?;
-    let found = search_history(core, key, device).await?.ok_or_else(|| unknown_trace_subject(name))?;
-    let held_for = match key.filter(|_| found.events.is_empty()) {
-        Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
-        None => None,
-    };
-    let mut totals = BTreeMap::<_, u64>::new();
-    for (kind, count) in found.totals {
-        *totals.entry(event_name(kind).0.to_owned()).or_default() += count;
-    }
-    let events: Vec<_> = found.events.into_iter().map(event).collect();
-    Ok(TraceReport {
-        events_omitted: totals.values().sum::<u64>().saturating_sub(events.len() as u64),
-        events,
-        totals,
-        held_for,
-        history_since_ms: found.since_ms,
-        history_events_max: found.events_max,
-        cursor: found.cursor.to_string(),
-    })
-}
-
 /// Returns the message and the device that a text can name.
 pub(super) fn parse_trace_subject(name: &str) -> (Option<TraceKey>, Option<DeviceName>) {
     let key = name.parse().ok().map(TraceKey::Id).or_else(|| Uid::from_text(name).map(TraceKey::Uid));
@@ -192,7 +172,7 @@ pub(super) async fn search_history(
 }
 
 /// Finds the device that holds a message. Searches memory first, and then the queue index.
-async fn find_device(core: &CoreHandle, key: TraceKey) -> Result<Option<DeviceName>, Stopped> {
+pub(super) async fn find_device(core: &CoreHandle, key: TraceKey) -> Result<Option<DeviceName>, Stopped> {
     let mut cursor = None;
     while let Some((name, has_message)) =
         inspect(core, |responder| InspectCommand::FindOwner { key, cursor, responder }).await?
@@ -216,28 +196,6 @@ async fn inspect<T>(
     inspection: impl FnOnce(oneshot::Sender<T>) -> InspectCommand,
 ) -> Result<T, Stopped> {
     core.call(Lane::Control, |answer| Command::Inspect(inspection(answer))).await
-}
-
-/// Returns the name of an event, and its reason code.
-fn event_name(kind: TraceEventKind) -> (&'static str, Option<NonZeroU16>) {
-    match kind {
-        TraceEventKind::Stored => ("stored", None),
-        TraceEventKind::Parked => ("parked", None),
-        TraceEventKind::Withdrawn => ("withdrawn", None),
-        TraceEventKind::HandedOut => ("sent", None),
-        TraceEventKind::WaitsAgain => ("waits_again", None),
-        TraceEventKind::REPLACED => ("replaced", None),
-        TraceEventKind::CANCELLED => ("cancelled", None),
-        TraceEventKind::Ended(outcome, reason) => (outcome.name(), reason),
-        TraceEventKind::Discarded(None) => ("discarded_by_exit", None),
-        TraceEventKind::Discarded(reason) => ("discarded", reason),
-    }
-}
-
-pub(super) fn event(TraceEntry { at_ms, id, device, happened: kind }: TraceEntry) -> TraceEvent {
-    let (event, reason) = event_name(kind);
-    let (id, device) = (id.map(|id| id.to_string()), device.map(|device| device.to_string()));
-    TraceEvent { at_ms, event: event.to_owned(), id, device, reason: reason.map(u16::from) }
 }
 
 pub(in crate::service) fn device_name(name: &str) -> Result<DeviceName, Problem> {

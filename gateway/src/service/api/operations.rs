@@ -6,7 +6,7 @@ use mq_wire::ChannelName;
 use store::Position;
 
 use super::backend::Backend;
-use super::{blocking, deliveries, messages};
+use super::{blocking, deliveries, messages, redirect};
 use crate::channels::{self, ResolveRequest};
 use crate::core::{
     Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand, StateMutation,
@@ -83,6 +83,9 @@ pub(in crate::service) async fn apply_to(
         _ if let Some((message_id, request)) = operation.rollout_request() => {
             let msg_id = deliveries::routed_msg_id(core, message_id).await?;
             StateMutation::new(move |core, turn| core.request_rollout(msg_id, request, turn))
+        }
+        Operation::RedirectParked { device, to } => {
+            return finished(Box::pin(redirect::parked(backend()?, (&device, &to), false)).await);
         }
         Operation::SetAside { id } => return finished(blocking::set_aside(backend()?, &id).await),
         Operation::DropEntry { source, entry } => {
@@ -213,6 +216,9 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
             let only = message_id.as_deref().map(parse_msg_id).transpose().map_err(Problem::refused)?;
             Arc::new(move |core| core.predict_resend(&device, only))
         }
+        Operation::RedirectParked { device, to } => {
+            return Box::pin(redirect::parked(backend, (&device, &to), true)).await;
+        }
         Operation::SetAside { id } => return blocking::predict_set_aside(backend, &id).await,
         Operation::DropEntry { source, entry } => Arc::new(move |core| core.predict_drop(&source, &entry)),
         Operation::Park { act, device } => Arc::new(move |core| core.predict_park(act, device.as_deref())),
@@ -252,7 +258,10 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
             change(device, "accepted at its next login, whatever state it has stored")
         }
     };
-    Ok(backend.core.query(move |core| prediction(core)).await??)
+    let with_ids = move |core: &Core| {
+        prediction(core).map(|lines| lines.iter().map(|line| core.with_device_ids(line)).collect())
+    };
+    Ok(backend.core.query(with_ids).await??)
 }
 
 async fn reload(backend: &Backend, remove: Option<RemoveMode>, dry_run: bool) -> Effects {

@@ -32,7 +32,8 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
         "queue-message",
         "Get a queued message and its content",
         show,
-    );
+    )
+    .reads_content();
 }
 
 /// Iterates over the messages on a queue, in delivery order.

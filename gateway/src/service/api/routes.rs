@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::backend::Backend;
 use super::exit_calls::Detail;
-use super::{dead_letters, deliveries, groups, messages, operations, trigger};
+use super::{dead_letters, deliveries, groups, history, messages, operations, trigger};
 use crate::admin::params::{
     BACKUP, BACKUP_BYTES_MAX, COMMAND_BYTES_MAX, DefinitionsQuery, DevicePath, MQSC, MessagePath, NoParams,
     OPERATION_BYTES_MAX, QueueQuery, RouteQuery, TracePath,
@@ -22,8 +22,9 @@ use crate::schema::policy::CommandPolicy;
 use crate::schema::{
     BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DevicePage, DeviceQuery, HaReport,
     HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest,
-    Operation, OperationReport, Page, ParkedReport, Problem, ROUTE_DATA_MIB_MAX, RouteReport, RouteRequest,
-    SelectedDevice, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport, definition_filter,
+    Operation, OperationReport, Page, ParkedReport, Problem, ROUTE_DATA_MIB_MAX, Role, RouteReport,
+    RouteRequest, SelectedDevice, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport,
+    definition_filter,
 };
 use crate::service::objects::execute;
 
@@ -34,11 +35,11 @@ type Response<T> = Result<T, Problem>;
 const EMPTY_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
-    api.get("/status", "status", "Get the service status", status);
+    api.get("/status", "status", "Get the service status", status).filtered();
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
-    api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha);
+    api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha).filtered();
     api.get("/peers", "peers", "List the gateways to which devices can move", peers);
-    api.get("/policy", "policy", "Get the rules that commands follow for this gateway", policy);
+    api.get("/policy", "policy", "Get the rules that commands follow for this gateway", policy).filtered();
     api.get("/sources", "sources", "List sources and outboxes", sources);
     super::exits::routes(api);
     super::connection::routes(api);
@@ -47,13 +48,18 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/store/index", "store-index", "Get what sled holds", index);
     api.post(BACKUP, "backup", "Back up the store", BACKUP_BYTES_MAX, backup);
 
-    api.get("/devices", "devices", "List devices", devices);
-    api.get("/device-ids", "device-ids", "List only the ids of devices, to act on them", device_ids);
-    api.get("/devices/{device}", "device", "Get a device", device);
-    api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
-    api.get("/devices/{device}/messages", "messages", "List a device's messages", device_messages);
-    api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", device_message);
-    api.get("/trace/{id}", "trace", "Get the delivery history of a message", trace);
+    api.get("/devices", "devices", "List devices", devices).filtered();
+    api.get("/device-ids", "device-ids", "List only the ids of devices, to act on them", device_ids)
+        .filtered();
+    api.get("/devices/{device}", "device", "Get a device", device).for_own_device();
+    api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity)
+        .for_own_device();
+    api.get("/devices/{device}/messages", "messages", "List a device's messages", device_messages)
+        .for_own_device();
+    api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", device_message)
+        .reads_content()
+        .for_own_device();
+    api.get("/trace/{id}", "trace", "Get the history of a message or device", trace).filtered();
     api.get("/route", "route", "Show how a message would be routed", route);
     api.post(
         "/route/test",
@@ -78,19 +84,23 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
         "parked-message",
         "Get a parked message and its content",
         parked_message,
-    );
+    )
+    .reads_content();
     dead_letters::routes(api);
     super::queues::routes(api);
     super::send::routes(api);
     super::events::routes(api);
     super::batch::routes(api);
+    super::server::routes(api);
 
-    api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc);
+    api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc).needs(Role::ReadOnly);
     api.get("/display", "display", "Run an MQSC DISPLAY and get the objects as JSON", display);
     api.get("/definitions", "definitions", "Export object definitions as MQSC", definitions);
     api.get("/trigger", "trigger", "Explain whether a queue would trigger", explain_trigger);
 
-    api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);
+    api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate)
+        .needs(Role::Support)
+        .filtered();
     // A dry run has its own route, so that an older service rejects it instead of performing the operation.
     api.post(
         "/operate/dry-run",
@@ -98,11 +108,16 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
         "Predict the outcome of an operation",
         OPERATION_BYTES_MAX,
         predict,
-    );
+    )
+    .needs(Role::Support)
+    .filtered();
     api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
 }
 
 async fn status(context: Context, _: NoParams, _: NoParams) -> Response<StatusReport> {
+    if context.scope().is_limited() {
+        return context.backend.status_within(context.scope()).await;
+    }
     Ok(context.backend.status_and_health().await?.0)
 }
 
@@ -140,18 +155,22 @@ async fn backup(context: Context, request: BackupRequest) -> Response<BackupRepo
 }
 
 async fn devices(context: Context, _: NoParams, query: DeviceQuery) -> Response<DevicePage> {
-    messages::devices(&context.backend.core, query).await
+    Ok(messages::scan_devices(&context.backend.core, query, context.scope()).await?.into_page())
 }
 
 async fn device_ids(context: Context, _: NoParams, query: DeviceQuery) -> Response<Page<SelectedDevice>> {
     if query.count {
         return Err(Problem::invalid("count", "only /devices counts the matching devices"));
     }
-    Ok(messages::scan_devices(&context.backend.core, query).await?.into_ids())
+    Ok(messages::scan_devices(&context.backend.core, query, context.scope()).await?.into_ids())
 }
 
 async fn device(context: Context, path: DevicePath, _: NoParams) -> Response<DeviceDiagnosis> {
-    context.backend.device(&path.device).await
+    let mut diagnosis = context.backend.device(&path.device).await?;
+    if context.scope().is_limited() {
+        diagnosis.hide_other_devices();
+    }
+    Ok(diagnosis)
 }
 
 async fn identity(context: Context, path: DevicePath, _: NoParams) -> Response<DeviceIdentity> {
@@ -178,7 +197,7 @@ async fn device_message(context: Context, path: MessagePath, _: NoParams) -> Res
 }
 
 async fn trace(context: Context, path: TracePath, _: NoParams) -> Response<TraceReport> {
-    messages::trace(&context.backend.core, &path.id).await
+    history::trace(&context, &path.id).await
 }
 
 async fn route(context: Context, _: NoParams, to: RouteQuery) -> Response<RouteReport> {
@@ -236,11 +255,32 @@ async fn explain_trigger(context: Context, _: NoParams, query: QueueQuery) -> Re
 }
 
 async fn operate(context: Context, operation: Operation) -> Response<OperationReport> {
+    authorize(&context, &operation).await?;
     let (action, details) = action_and_details(&operation);
-    context.run_audited(&action, details, context.backend.operate(operation)).await
+    let began_ms = clock::now().wall_ms;
+    let work = async {
+        let report = context.backend.operate(operation.clone()).await?;
+        let devices = match &operation {
+            Operation::RedirectParked { to, .. } => vec![to.as_str()],
+            operation => operation.devices(),
+        };
+        history::note_action(&context.backend.core, (&context.actor, &action), &devices, began_ms).await;
+        Ok(report)
+    };
+    context.run_audited(&action, details, work).await
+}
+
+/// Checks an operation against the operator's role and scope.
+pub(super) async fn authorize(context: &Context, operation: &Operation) -> Response<()> {
+    context.authorize(operation)?;
+    for device in operation.devices() {
+        context.require_device(device).await.map_err(operations::as_refusal)?;
+    }
+    Ok(())
 }
 
 async fn predict(context: Context, operation: Operation) -> Response<OperationReport> {
+    authorize(&context, &operation).await?;
     Ok(OperationReport { done: operations::predict(&context.backend, operation).await? })
 }
 

@@ -2,19 +2,24 @@
 
 use std::sync::Arc;
 
-use mq_wire::{ApplName, ApplType, Mqmd, MsgId, Persistence, UserId};
+use mq_wire::{ApplName, ApplType, Mqmd, MsgId, Persistence};
 use mqe_exits::Origin;
 use qmgr::TransactionalPut;
 use serde_json::json;
 
 use super::backend::Backend;
 use super::dry_run::test_message;
+use super::history;
 use super::messages::wait_until_durable;
 use super::routes::Context;
-use super::submitter::{StoredData, Submitter, parse_queue, parse_recipient, store_submission};
+use super::submitter::{
+    StoredData, Submitter, check_scope, is_in_scope, parse_queue, parse_recipient, store_submission,
+};
 use crate::admin::ApiBuilder;
 use crate::core::{Delivery, Submission, SubmitError, Transfer};
-use crate::schema::{Problem, RouteRequest, SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
+use crate::schema::{
+    Problem, RouteRequest, SEND_DATA_MIB_MAX, Scope, SendReport, SendRequest, StoredAt, sender_id,
+};
 use crate::source::Exits;
 use crate::{clock, system};
 
@@ -25,7 +30,7 @@ const EXPIRY_S_MAX: u64 = 99_999_999;
 
 pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
     let summary = "Send a message through the exits to a device or group";
-    api.post("/send", "send", summary, (SEND_DATA_MIB_MAX << 20) / 2 * 3, send);
+    api.post("/send", "send", summary, (SEND_DATA_MIB_MAX << 20) / 2 * 3, send).filtered();
 }
 
 async fn send(context: Context, request: SendRequest) -> Result<SendReport, Problem> {
@@ -33,16 +38,23 @@ async fn send(context: Context, request: SendRequest) -> Result<SendReport, Prob
     system::random(&mut msg_id.0).map_err(Problem::unavailable)?;
     // The audit trail gets no content, but the MsgId with which `trace` resolves an unknown outcome.
     let details = json!({ "to": request.to, "queue": request.queue, "message_id": msg_id.to_string() });
-    let user = UserId::truncated(context.actor.operator.as_deref().unwrap_or(UNNAMED_OPERATOR));
+    let user = sender_id(context.actor.operator.as_deref().unwrap_or(UNNAMED_OPERATOR));
     let work = async {
         let backend = &context.backend;
         let source = request.from.clone();
+        let to = request.to.clone();
+        let began_ms = clock::now().wall_ms;
+        if !is_in_scope(backend, context.scope(), &to).await? {
+            if to.starts_with('/') {
+                context.require_unlimited("send")?;
+            }
+            return Err(Problem::invalid("to", context.unknown_device(&to)));
+        }
         let mut put = to_put(backend, request).await?;
         put.md = Mqmd { msg_id, user_identifier: user, ..put.md };
-        Ok(SendReport {
-            message_id: msg_id.to_string(),
-            stored: submit(backend, put, source.as_deref()).await?,
-        })
+        let stored = submit(backend, put, source.as_deref(), context.scope()).await?;
+        history::note_action(&backend.core, (&context.actor, "send"), &[&to], began_ms).await;
+        Ok(SendReport { message_id: msg_id.to_string(), stored })
     };
     context.run_audited("send", details, work).await
 }
@@ -52,6 +64,7 @@ pub(crate) async fn submit(
     backend: &Backend,
     put: TransactionalPut,
     source: Option<&str>,
+    scope: &Scope,
 ) -> Result<Vec<StoredAt>, Problem> {
     let config = backend.config().await;
     let core = backend.core.live_connection().await?;
@@ -71,7 +84,9 @@ pub(crate) async fn submit(
         }
         _ => None,
     };
-    let stored = transfers.iter().filter_map(destination).collect();
+    check_scope(backend, scope, &transfers).await?;
+    let shown = if scope.is_limited() { 1 } else { transfers.len() };
+    let stored = transfers.iter().take(shown).filter_map(destination).collect();
     store_submission(&core, Submission::Transfers(transfers), None, false).await?.map_err(
         |error| match error {
             SubmitError::Refused { reason, detail } => Problem::refused(detail).with_reason(reason),
@@ -84,7 +99,14 @@ pub(crate) async fn submit(
 
 async fn to_put(backend: &Backend, request: SendRequest) -> Result<TransactionalPut, Problem> {
     let SendRequest { to, queue, data_base64, properties, priority, expiry_s, .. } = request;
-    let recipient = parse_recipient(backend, "to", &to).await?;
+    let recipient = match parse_recipient(backend, "to", &to).await {
+        // An MQ address has the queue first.
+        Err(problem) if problem.field.is_some() && parse_recipient(backend, "to", &queue).await.is_ok() => {
+            let advice = format!("the device comes before the queue, as in `send {queue} {to}`");
+            return Err(Problem::invalid("to", format!("unknown device {to}; {advice}")));
+        }
+        recipient => recipient?,
+    };
     let queue = parse_queue("queue", &queue)?;
     let message = test_message(&RouteRequest { data_base64, properties, ..RouteRequest::default() }, queue)?;
     if message.payload.len() > SEND_DATA_MIB_MAX << 20 {

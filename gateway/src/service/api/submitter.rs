@@ -16,7 +16,7 @@ use crate::core::sharding::ShardingError;
 use crate::core::{
     CoreHandle, Delivery, MessageKey, QueueEntry, Stopped, Submission, SubmitError, Submitted, Transfer,
 };
-use crate::schema::Problem;
+use crate::schema::{Problem, Scope};
 use crate::settings::group_or_class_address;
 use crate::source::{Exits, Interruption, SourceMessage};
 
@@ -154,4 +154,28 @@ pub(super) async fn parse_recipient(
 
 pub(super) fn parse_queue(field: &str, text: &str) -> Result<QName, Problem> {
     QName::new(text).map_err(|error| Problem::invalid(field, format!("invalid queue name {text:?}: {error}")))
+}
+
+/// Returns whether a device, or every member of a group, is in a scope.
+pub(super) async fn is_in_scope(backend: &Backend, scope: &Scope, to: &str) -> Result<bool, Problem> {
+    if scope.is_limited() && to.starts_with('/') {
+        return Ok(group_or_class_address(to).is_ok_and(|address| scope.covers_group(&address)));
+    }
+    backend.is_in_scope_anywhere(scope, to).await
+}
+
+/// Checks that the exits have kept an operator's message in a scope. Those that they emit are the configuration's.
+pub(super) async fn check_scope(
+    backend: &Backend,
+    scope: &Scope,
+    transfers: &[Transfer],
+) -> Result<(), Problem> {
+    let is_allowed = match transfers.first().filter(|_| scope.is_limited()).map(|own| &own.delivery) {
+        Some(Delivery::Device { device, .. }) => is_in_scope(backend, scope, device.as_str()).await?,
+        Some(Delivery::Park { .. } | Delivery::Outbox { .. } | Delivery::Queue { .. }) => false,
+        _ => true,
+    };
+    is_allowed
+        .then_some(())
+        .ok_or_else(|| Problem::refused("the exits send the message beyond the devices of your role"))
 }

@@ -22,7 +22,7 @@ use super::history::{Event, ReportKind};
 use super::net;
 use super::operator::DEAD_LETTER_QUEUE;
 use super::run::Run;
-use super::scenario::{REMOVED_DEVICE, device_name};
+use super::scenario::{MISSPELT_NAME, REMOVED_DEVICE, device_name};
 use super::workload::{Message, Route, find_tag};
 use super::world::EPOCH;
 
@@ -297,6 +297,7 @@ fn is_complete_data(run: &Run, message: &Message, data: &[u8]) -> bool {
 
 pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     let address = match message.route {
+        Route::ToDevice(_) if message.is_misspelt => MISSPELT_NAME.to_owned(),
         Route::ToDevice(device) => device_name(device),
         Route::ToGroup => "/north".to_owned(),
         Route::ToTills => "/tills".to_owned(),

@@ -25,7 +25,7 @@ use super::history::Event;
 use super::host::Host;
 use super::run::{Status, crowd_copies};
 use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
-use super::scenario::{ROAMING_DEVICE, crowd};
+use super::scenario::{MISSPELT_NAME, ROAMING_DEVICE, crowd};
 use super::workload::ExitAction;
 use crate::admin::AdminService;
 use crate::audit::Actor;
@@ -165,7 +165,7 @@ impl Operator<'_> {
             let (od, md, body) = to_mq(message);
             let put =
                 TransactionalPut { queue: od.object_name.into(), q_mgr: od.object_q_mgr_name, md, body };
-            match send::submit(&self.admin, put, None).await {
+            match send::submit(&self.admin, put, None, &crate::schema::Scope::default()).await {
                 Ok(_) => run.record(message.number, Event::Accepted),
                 Err(problem) if problem.is_unavailable() => {}
                 Err(_) => run.record(message.number, Event::Refused),
@@ -217,7 +217,7 @@ impl Operator<'_> {
                 };
                 if !request.ids.is_empty()
                     && let Ok(outcome @ DeadLetterOutcome { selected: 1.., .. }) =
-                        actions::perform(&self.admin, &request).await
+                        actions::perform(&self.admin, &request, &crate::schema::Scope::default()).await
                 {
                     run.record_global(Event::Note(format!("{outcome:?}")));
                 }
@@ -258,6 +258,9 @@ impl Operator<'_> {
         }
         if scenario.has(UnknownDevice) && chance(5) {
             self.operate(Operation::AddDevice { device: device_name(UNKNOWN_DEVICE) }).await;
+        }
+        if scenario.has(Misspelt) && chance(40) {
+            self.redirect_misspelt().await;
         }
         if scenario.has(RemovedDevice) && chance(10) {
             let mode = pick(&[RemoveMode::Return, RemoveMode::Purge, RemoveMode::Drain]);
@@ -326,6 +329,11 @@ impl Operator<'_> {
             move |core: &Core| (0..count).map(|number| core.scan_copies(scan(number)).listed).collect();
         let records = self.admin.core.query(read_records).await.ok()?;
         Some(Status { at, report, health, diagnoses, records, recount: self.recount().await })
+    }
+
+    async fn redirect_misspelt(&self) -> bool {
+        let device = MISSPELT_NAME.to_owned();
+        self.operate(Operation::RedirectParked { device, to: device_name(UNKNOWN_DEVICE) }).await
     }
 
     async fn remove_device(&self, mode: RemoveMode) {

@@ -9,7 +9,7 @@ use mqe::slots::Slot;
 
 use super::history::{Event, History};
 use super::model::Counters;
-use super::scenario::{Scenario, TILLS, device_name, shard_host};
+use super::scenario::{MISSPELT_NAME, Scenario, TILLS, UNKNOWN_DEVICE, device_name, shard_host};
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
 use crate::core::sharding::Topology;
@@ -147,6 +147,10 @@ impl Run {
             let records = self.scenario.messages.iter().zip(records);
             for (message, copies) in records.filter(|(message, _)| !message.recipients().is_empty()) {
                 for CopyReport { name, state, result, .. } in copies {
+                    // A copy can end while it is parked, before the operator has corrected its address.
+                    let name = name
+                        .clone()
+                        .map(|name| if name == MISSPELT_NAME { device_name(UNKNOWN_DEVICE) } else { name });
                     // A removed device has no name, and is in no group.
                     let device = message
                         .recipients()

@@ -18,6 +18,8 @@ pub(super) const MEMBERS: usize = 3;
 pub(super) const GROUP_MEMBERS: std::ops::Range<usize> = 1..5;
 /// A device that the gateway does not know until the operator adds it.
 pub(super) const UNKNOWN_DEVICE: usize = 6;
+/// A name that never becomes a device. The operator redirects its messages to the unknown device.
+pub(super) const MISSPELT_NAME: &str = "SHOP66";
 /// A device that never connects, and that the operator removes.
 pub(super) const REMOVED_DEVICE: usize = 7;
 /// A device in no group, which the operator moves between the gateways.
@@ -156,7 +158,20 @@ impl Scenario {
             scenario.limits[1] = scenario.choose_limits();
         }
         scenario.messages = workload::generate(&scenario);
+        scenario.misspell_addresses();
         scenario
+    }
+
+    /// Sends the applications' messages for the unknown device to a wrong name, if they can be parked there.
+    fn misspell_addresses(&mut self) {
+        let can_park = (self.has(FleetRule) || self.has(CustomRule))
+            && self.limits.iter().all(|limits| limits.park != "messages_max = 0\n");
+        if self.has(UnknownDevice) && can_park && chance(40) {
+            self.features.insert(Misspelt);
+            for message in self.messages.iter_mut().filter(|it| !it.is_from_operator && !it.is_emitted) {
+                message.is_misspelt = message.route == Route::ToDevice(UNKNOWN_DEVICE);
+            }
+        }
     }
 
     pub(super) fn has(&self, feature: Feature) -> bool {

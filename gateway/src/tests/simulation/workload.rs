@@ -116,6 +116,8 @@ pub(super) struct Message {
     pub(super) is_emitted: bool,
     /// Whether the operator may send the message, once, instead of an application.
     pub(super) is_from_operator: bool,
+    /// Whether its address has [`MISSPELT_NAME`](super::scenario::MISSPELT_NAME) for the unknown device.
+    pub(super) is_misspelt: bool,
     pub(super) reaction: Reaction,
     pub(super) defect: Option<Defect>,
     /// Whether a device puts the message to a queue that never allows puts.

@@ -52,7 +52,10 @@ pub(crate) use delivery::Resumption;
 use evict::OffloadedQueues;
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 use history::History;
-pub use history::{EventCursor, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey};
+pub use history::{
+    EventCursor, Happening, HistoryEntry, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey,
+    VisitView,
+};
 pub use limits::TotalLimits;
 pub(crate) use mailbox::{InDoubtMessage, Mailbox};
 use offload::Residents;
@@ -250,6 +253,7 @@ impl Messages {
         self.orphan_counters.add(&mailbox.counts, tx);
         self.parked.remove_all(number, tx);
         self.limit_notices.remove(&number);
+        self.history.forget_device(number);
         self.chores.purging.remove(&number);
         self.chores.displacing.remove(&number);
         for key in [keys::delivery_mark(number), keys::counters(number), keys::purge(number)] {

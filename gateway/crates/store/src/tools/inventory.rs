@@ -22,6 +22,9 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 /// The file that records the last successful backup.
 #[doc(hidden)]
 pub const LAST_BACKUP_FILE: &str = "last-backup.json";
+/// The file that records when each operator's token was last used.
+#[doc(hidden)]
+pub const LAST_USE_FILE: &str = "last-use.json";
 /// A node's copy of the audit lines that all nodes of a mirrored gateway share.
 #[doc(hidden)]
 pub const SHARED_TRAIL_FILE: &str = "audit-shared.jsonl";
@@ -67,6 +70,7 @@ const INVENTORY: &[(&str, Role)] = &[
     ("endpoints.json", Role::Derived),
     (ADMIN_SOCKET, Role::Derived),
     (LAST_BACKUP_FILE, Role::Derived),
+    (LAST_USE_FILE, Role::Derived),
     (LOST_AND_FOUND, Role::Derived),
     (salvage::REPORT_FILE, Role::Derived),
     ("admin.token", Role::Excluded("the first start creates a new token")),

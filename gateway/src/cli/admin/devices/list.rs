@@ -105,7 +105,9 @@ pub(super) fn format_state(device: &DeviceReport) -> String {
         (device.credential == "revoked", "revoked"),
     ];
     let is_in = |state| (device.states.iter().any(|name| name == state), state);
-    let flags = flags.into_iter().chain(["refused", "full", "stuck", "no-token"].map(is_in));
+    let flags = flags
+        .into_iter()
+        .chain(["overdue", "not-receiving", "move-blocked", "refused", "full", "no-token"].map(is_in));
     let flags: Vec<_> = flags.filter_map(|(is_set, word)| is_set.then_some(word)).collect();
     if flags.is_empty() { device.state.clone() } else { flags.join(",") }
 }

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::GATEWAY;
 use super::child::Service;
-use crate::admin::{Operators, Role};
-use crate::schema::{Intake, Operation};
+use crate::admin::Operators;
+use crate::schema::{Grant, Intake, Operation, Role};
 use crate::settings::DEFAULT_FILE;
 
 const CONFIG: &str = r#"
@@ -50,7 +50,9 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     std::fs::write(directory.path().join(DEFAULT_FILE), CONFIG)?;
     let service = Service::start(directory.path()).await?;
-    let token = Operators::update_file(&service.data(), |operators| operators.add("demo", Role::Admin))?;
+    let token = Operators::update_file(&service.data(), |operators| {
+        operators.add("demo", Grant::unlimited(Role::Admin), None)
+    })?;
     let mut application = Connection::connect(&service.connect_options()?).await?;
     inject_faults(&service, &mut application).await?;
     service
@@ -72,7 +74,7 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
          The northern shops get price lists, each of which replaces the last: follow or cancel one under Deliveries.\n\
          A software update is rolling out to the shops in waves, and some of them fail to apply it.\n\
          An application reads the presence events, and prints those of {WATCHED_DEVICE} here.\n\
-         One device is stuck, and there are dead letters and parked messages to find.\n\
+         One device is paused, and there are dead letters and parked messages to find.\n\
          MQ clients can connect to {}, and commands take --data {}\n\n\
          Console: http://{}/console/login#token={token}\n\n\
          Press Ctrl-C to stop. The data is then deleted.",

@@ -18,11 +18,14 @@ use crate::core::{RetryRoute, Submission, SubmitError, Submitted, application_da
 use crate::dead_letters::ParsedDeadLetter;
 use crate::schema::{
     DeadLetterAction, DeadLetterFailure, DeadLetterOutcome, DeadLetterQuery, DeadLetterRequest, Problem,
+    Scope,
 };
 use crate::service::api::backend::Backend;
 use crate::service::api::messages::wait_until_durable;
 use crate::service::api::queues::QueuedMessage;
-use crate::service::api::submitter::{StoredData, Submitter, parse_queue, parse_recipient, store_submission};
+use crate::service::api::submitter::{
+    StoredData, Submitter, check_scope, parse_queue, parse_recipient, store_submission,
+};
 use crate::settings::LOCAL_SOURCE;
 use crate::source::Exits;
 
@@ -33,8 +36,9 @@ const BATCH_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) async fn perform(
     backend: &Backend,
     request: &DeadLetterRequest,
+    scope: &Scope,
 ) -> Result<DeadLetterOutcome, Problem> {
-    let mut batch = Batch::new(backend, request).await?;
+    let mut batch = Batch::new(backend, request, scope).await?;
     if request.skip_exits {
         let empty = Chain::builder(&Registry::default(), Vec::new()).as_tasks().start().await;
         batch.submitter.exits.chain = Arc::new(empty.map_err(Problem::refused)?);
@@ -61,7 +65,11 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    async fn new(backend: &'a Backend, request: &'a DeadLetterRequest) -> Result<Self, Problem> {
+    async fn new(
+        backend: &'a Backend,
+        request: &'a DeadLetterRequest,
+        scope: &Scope,
+    ) -> Result<Self, Problem> {
         let DeadLetterRequest {
             action,
             queue,
@@ -97,6 +105,7 @@ impl<'a> Batch<'a> {
         let mut selection = Selection::open(
             backend,
             &DeadLetterQuery { queue, id, device, ignore_case, reason, ..DeadLetterQuery::default() },
+            scope,
         )
         .await?;
         let invalid =
@@ -239,9 +248,10 @@ impl<'a> Batch<'a> {
             RetryRoute::Gateway | RetryRoute::Outbox => {
                 self.submitter.exits.redrives = matches!(route, RetryRoute::Outbox);
                 let stored = StoredData { file, shared_body: Some(shared_body.recurring(data)) };
-                Ok(Submission::Transfers(
-                    self.submitter.run_exits(core, put, message.stored.locked.expiry_ms, stored).await?,
-                ))
+                let transfers =
+                    self.submitter.run_exits(core, put, message.stored.locked.expiry_ms, stored).await?;
+                check_scope(self.backend, &self.selection.scope, &transfers).await?;
+                Ok(Submission::Transfers(transfers))
             }
         }
     }

@@ -14,7 +14,7 @@ use store::Id;
 use crate::core::{DESTINATION_PROPERTY, RetryRoute, SENDER_PROPERTY};
 use crate::dead_letters::{ParsedDeadLetter, describe_reason, format_put_time, suggested_fix};
 use crate::message_dump::Message;
-use crate::schema::{DeadLetter, DeadLetterQuery, Problem};
+use crate::schema::{DeadLetter, DeadLetterQuery, Problem, Scope};
 use crate::service::api::backend::Backend;
 use crate::service::api::gather;
 use crate::service::api::queues::{QueueCursor, QueuedMessage, put_time_ms};
@@ -58,10 +58,17 @@ pub(super) struct Selection<'a> {
     visited: Vec<Id>,
     /// The members' answers so far to [`Self::is_members_device`].
     members_devices: Mutex<BTreeMap<DeviceName, bool>>,
+    pub(super) scope: Scope,
+    /// Whether each device so far is in a limited scope.
+    scope_answers: Mutex<BTreeMap<String, bool>>,
 }
 
 impl<'a> Selection<'a> {
-    pub(super) async fn open(backend: &'a Backend, query: &DeadLetterQuery) -> Result<Self, Problem> {
+    pub(super) async fn open(
+        backend: &'a Backend,
+        query: &DeadLetterQuery,
+        scope: &Scope,
+    ) -> Result<Self, Problem> {
         let (mut entries, mut message_ids) = (BTreeSet::new(), BTreeSet::new());
         for id in query.id.iter().flat_map(|ids| ids.split(',')) {
             let invalid = |_| {
@@ -92,6 +99,8 @@ impl<'a> Selection<'a> {
             rewrites,
             visited: Vec::new(),
             members_devices: Mutex::default(),
+            scope: scope.clone(),
+            scope_answers: Mutex::default(),
             cursor: QueueCursor::open(backend, super::queue_name(backend, query.queue.as_deref()).await?)
                 .await?,
         })
@@ -116,7 +125,11 @@ impl<'a> Selection<'a> {
     pub(super) async fn contains(&self, message: &QueuedMessage) -> Result<bool, Problem> {
         let is_named = self.entries.contains(&message.entry.id)
             || self.entries.is_empty() && self.message_ids.is_empty();
-        if self.message_ids.is_empty() && self.device_pattern.is_none() && self.reason.is_none() {
+        if self.message_ids.is_empty()
+            && self.device_pattern.is_none()
+            && self.reason.is_none()
+            && self.scope.is_unlimited()
+        {
             return Ok(is_named);
         }
         let letter = self.summary(message).await?;
@@ -130,7 +143,21 @@ impl<'a> Selection<'a> {
         };
         Ok((is_named || self.message_ids.contains(&letter.message_id))
             && self.device_pattern.as_ref().is_none_or(is_for)
-            && self.reason.is_none_or(|reason| reason == letter.reason.unwrap_or(0)))
+            && self.reason.is_none_or(|reason| reason == letter.reason.unwrap_or(0))
+            && self.is_in_scope(&letter).await?)
+    }
+
+    async fn is_in_scope(&self, letter: &DeadLetter) -> Result<bool, Problem> {
+        let Some(device) = letter.device.as_ref().filter(|_| self.scope.is_limited()) else {
+            return Ok(self.scope.is_unlimited());
+        };
+        let answers = || self.scope_answers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(answer) = answers().get(device) {
+            return Ok(*answer);
+        }
+        let answer = self.backend.is_in_scope_anywhere(&self.scope, device).await?;
+        answers().insert(device.clone(), answer);
+        Ok(answer)
     }
 
     pub(super) async fn summary(&self, message: &QueuedMessage) -> Result<Arc<DeadLetter>, Problem> {

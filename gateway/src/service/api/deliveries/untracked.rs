@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mq_wire::MsgId;
 use mqe::DeviceName;
-use mqe::area::{CopyCounts, CopyState, Counter, TraceEntry, TraceEventKind, TraceKey};
+use mqe::area::{CopyCounts, CopyState, Counter, HistoryEntry, TraceEntry, TraceEventKind, TraceKey};
 use store::Id;
 
 use crate::core::{CoreHandle, MessageOperation, MessageOwner};
@@ -27,7 +27,9 @@ impl Untracked {
         let is_complete =
             found.totals.iter().map(|(_, count)| count).sum::<u64>() == found.events.len() as u64;
         let mut copies = BTreeMap::new();
-        for &TraceEntry { id, device, happened, .. } in &found.events {
+        for TraceEntry { id, device, happened, .. } in
+            found.events.iter().filter_map(HistoryEntry::of_message)
+        {
             let Some(id) = id else { continue };
             let state = match happened {
                 TraceEventKind::Stored | TraceEventKind::Parked => CopyState::Waiting,
@@ -78,6 +80,7 @@ impl Untracked {
             .skip(from)
             .filter(|(_, (_, state))| filter.matches(*state, None));
         let items = selected.by_ref().take(limit).map(|(_, (device, state))| CopyReport {
+            id: None,
             result: None,
             text: None,
             name: device.map(|name| name.to_string()),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Members;
 use crate::core::sharding::MemberName;
-use crate::schema::{AreaReport, Problem, ProblemKind, StatusReport};
+use crate::schema::{AreaReport, AttentionCause, DeviceState, Problem, ProblemKind, StatusReport};
 
 const ATTENTION_MAX: usize = 10;
 
@@ -64,6 +64,17 @@ fn add_area(sum: &mut AreaReport, other: AreaReport) {
     sum.attention.extend(other.attention);
     sum.attention.sort_by_key(|device| Reverse(device.waiting + device.in_doubt));
     sum.attention.truncate(ATTENTION_MAX);
+    for cause in other.causes {
+        match sum.causes.iter_mut().find(|known| known.state == cause.state) {
+            Some(known) => {
+                known.devices += cause.devices;
+                known.examples.extend(cause.examples);
+                known.examples.truncate(AttentionCause::EXAMPLES_MAX);
+            }
+            None => sum.causes.push(cause),
+        }
+    }
+    sum.causes.sort_by_key(|cause| DeviceState::CAUSES.iter().position(|state| state.name() == cause.state));
 }
 
 pub(super) fn add_counts(sum: &mut BTreeMap<String, u64>, other: BTreeMap<String, u64>) {

@@ -68,6 +68,8 @@ impl Model<'_> {
                 && matches!(stream, Stream::ToDevice(device) if self.scenario.devices[device].mqtt().is_some());
             let is_allowed = |later: &Message| {
                 may_overtake(later, message)
+                    // A redirected message takes its place when it is redirected.
+                    || message.is_misspelt && !later.is_misspelt
                     || may_be_unmatched && !later.is_setting()
                     || matches!(stream, Stream::ToDevice(device) if self.may_be_released_after(message, later, device))
             };

@@ -20,7 +20,9 @@ use crate::tests::simulation::device::destination_queue;
 use crate::tests::simulation::exits::REPAIRED_AT;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::run::{Status, crowd_copies};
-use crate::tests::simulation::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name, shard_host};
+use crate::tests::simulation::scenario::{
+    MISSPELT_NAME, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name, shard_host,
+};
 use crate::tests::simulation::workload::{ExitAction, Message};
 use crate::tests::simulation::world::EPOCH;
 
@@ -39,7 +41,12 @@ impl Operator<'_> {
         }
         self.start_halted_source(status).await;
         for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
-            if parked.device == status.report.gateway && self.only_blockers_return() {
+            if parked.device == MISSPELT_NAME {
+                if self.redirect_misspelt().await {
+                    self.record_remedy("park redirect");
+                }
+                continue;
+            } else if parked.device == status.report.gateway && self.only_blockers_return() {
                 self.host.run.record_global(Event::HopelessPurged);
                 self.operate(Operation::Park { act: ParkAct::Purge, device: Some(parked.device) }).await;
                 self.record_remedy("park purge");

@@ -279,7 +279,8 @@ impl Messages {
         });
         self.arrivals.record(stored.id, now.wall_ms);
         let event = if to.is_parked() { TraceEventKind::Parked } else { TraceEventKind::Stored };
-        self.history.record_first(to.number, stored.id, &message.descriptor.msg_id, event);
+        let queue = str::from_utf8(message.queue.trimmed()).unwrap_or_default();
+        self.history.record_first(to.number, (stored.id, &message.descriptor.msg_id), event, queue);
         // An original is stored without its priority, so that an older version copies the originals in the order of arrival.
         let priority = match plan.record {
             _ if !to.is_group() => priority,

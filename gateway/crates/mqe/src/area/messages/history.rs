@@ -1,5 +1,8 @@
-//! The message event history for `trace`. Events are recorded in an in-memory ring buffer, which the caller
+//! The history of messages and devices for `trace`. Events are recorded in an in-memory ring buffer, which the caller
 //! may drain in order to store them.
+
+mod event;
+mod visits;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -8,6 +11,10 @@ use mq_wire::{MsgId, Reason};
 use store::Id;
 use store::history::Event as StoredEvent;
 
+use self::event::{Event, NO_ID, RecentTexts, StoredTexts};
+pub use self::event::{Happening, HistoryEntry};
+pub use self::visits::VisitView;
+use self::visits::Visits;
 use super::Messages;
 use super::counters::Counter;
 use crate::area::common::DeviceNumber;
@@ -48,6 +55,9 @@ impl TraceEventKind {
     /// It was cancelled.
     #[doc(hidden)]
     pub const CANCELLED: Self = Self::Ended(Counter::Purged, NonZeroU16::new(2));
+    /// It was parked, and an operator gave it to another device.
+    #[doc(hidden)]
+    pub const REDIRECTED: Self = Self::Ended(Counter::Returned, NonZeroU16::new(1));
 
     /// Converts a reason code to the 16-bit form used in events, which fits all of MQ's codes.
     pub fn reason(reason: Reason) -> Option<NonZeroU16> {
@@ -110,63 +120,18 @@ impl std::fmt::Display for EventCursor {
 #[non_exhaustive]
 pub struct NewEvents {
     /// The matching events, oldest first.
-    pub events: Vec<TraceEntry>,
+    pub events: Vec<HistoryEntry>,
     /// The position at which to continue.
     pub cursor: EventCursor,
     /// Whether the ring buffer no longer reaches back to the old cursor.
     pub has_gap: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Event {
-    at_ms: u64,
-    id: Id,
-    /// The digest of the MsgId in a message's first event, and 0 in all others.
-    tag: u64,
-    number: DeviceNumber,
-    kind: TraceEventKind,
-}
-
-const NO_ID: Id = Id::from_u64(0);
-
-impl Event {
-    /// Encodes the event. The numeric values of kinds and counters are part of the stored format.
-    fn to_stored(self) -> StoredEvent {
-        let (kind, outcome, reason) = match self.kind {
-            TraceEventKind::Stored => (0, 0, None),
-            TraceEventKind::Parked => (1, 0, None),
-            TraceEventKind::Withdrawn => (2, 0, None),
-            TraceEventKind::HandedOut => (3, 0, None),
-            TraceEventKind::WaitsAgain => (4, 0, None),
-            TraceEventKind::Ended(outcome, reason) => (5, outcome as u64, reason),
-            TraceEventKind::Discarded(reason) => (6, 0, reason),
-        };
-        let packed = u64::from(self.number.0) << 32
-            | u64::from(reason.map_or(0, u16::from)) << 16
-            | outcome << 8
-            | kind;
-        [self.at_ms, self.id.as_u64(), self.tag, packed]
-    }
-
-    fn to_entry(self, registry: &Registry) -> TraceEntry {
-        let Self { at_ms, id, number, kind, .. } = self;
-        let device = registry.get(number).map(|device| device.name);
-        TraceEntry { at_ms, id: (id != NO_ID).then_some(id), device, happened: kind }
-    }
-
-    fn from_stored(&[at_ms, id, tag, packed]: &StoredEvent) -> Option<Self> {
-        let reason = NonZeroU16::new((packed >> 16) as u16);
-        let kind = match packed as u8 {
-            0 => TraceEventKind::Stored,
-            1 => TraceEventKind::Parked,
-            2 => TraceEventKind::Withdrawn,
-            3 => TraceEventKind::HandedOut,
-            4 => TraceEventKind::WaitsAgain,
-            5 => TraceEventKind::Ended(*Counter::ALL.get(usize::from((packed >> 8) as u8))?, reason),
-            6 => TraceEventKind::Discarded(reason),
-            _ => return None,
-        };
-        Some(Self { at_ms, id: Id::from_u64(id), tag, number: DeviceNumber((packed >> 32) as u32), kind })
+impl HistoryEntry {
+    /// Returns the event in its released form, if it is about a message.
+    pub fn of_message(&self) -> Option<TraceEntry> {
+        let Happening::Message(happened) = self.happening else { return None };
+        Some(TraceEntry { at_ms: self.at_ms, id: self.id, device: self.device, happened })
     }
 }
 
@@ -178,7 +143,8 @@ pub struct HistorySearch {
     device: Option<DeviceNumber>,
     found: VecDeque<Event>,
     /// Counts of all matching events, including those that `found` has dropped.
-    totals: Vec<(TraceEventKind, u64)>,
+    totals: Vec<(Happening, u64)>,
+    texts: StoredTexts,
     /// The sequence number of the first event that the caller does not offer.
     offered_until: Option<u64>,
 }
@@ -197,36 +163,49 @@ impl HistorySearch {
 
     /// Adds an event from [`Area::take_history`](crate::area::Area::take_history) to the results if it matches.
     pub fn offer(&mut self, event: &StoredEvent) {
-        if let Some(event) = Event::from_stored(event) {
-            self.add_if_matches(event);
+        if let Some(read) = self.texts.read(event)
+            && self.accepts(&read)
+        {
+            self.add(read.with_text(self.texts.text_of(event)));
         }
     }
 
     /// Returns whether an event matches, and remembers the ids that belong to the MsgId.
     fn accepts(&mut self, event: &Event) -> bool {
-        let is_tagged = Some(event.tag) == self.tag;
+        let is_of_device = Some(event.number) == self.device;
+        let Some((id, tag)) = event.message() else { return is_of_device };
+        let is_tagged = Some(tag) == self.tag;
         if is_tagged {
-            self.ids.insert(event.id);
+            self.ids.insert(id);
         }
-        is_tagged || Some(event.number) == self.device || (event.id != NO_ID && self.ids.contains(&event.id))
+        is_tagged || is_of_device || (id != NO_ID && self.ids.contains(&id))
     }
 
-    fn add_if_matches(&mut self, event: Event) {
-        if self.accepts(&event) {
-            match self.totals.iter_mut().find(|(kind, _)| *kind == event.kind) {
-                Some((_, count)) => *count += 1,
-                None => self.totals.push((event.kind, 1)),
-            }
-            if self.found.len() == TRACE_EVENTS_MAX {
-                self.found.pop_front();
-            }
-            self.found.push_back(event);
+    fn add(&mut self, event: Event) {
+        let Some(happening) = event.happening() else { return };
+        let counted = if let Happening::Omitted(_) = happening { Happening::Omitted(0) } else { happening };
+        match self.totals.iter_mut().find(|(kind, _)| *kind == counted) {
+            Some((_, count)) => *count += 1,
+            None => self.totals.push((counted, 1)),
         }
+        if self.found.len() == TRACE_EVENTS_MAX {
+            self.found.pop_front();
+        }
+        // An action is recorded when it has succeeded, but belongs before its effects.
+        let is_effect = |other: &&Event| {
+            happening == Happening::Action
+                && other.at_ms >= event.at_ms
+                && other.happening() != Some(happening)
+        };
+        let effects = self.found.iter().rev().take_while(is_effect).count();
+        self.found.insert(self.found.len() - effects, event);
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct History {
+    texts: RecentTexts,
+    visits: Visits,
     events: VecDeque<Event>,
     pub(crate) events_max: usize,
     /// The position after the newest event.
@@ -242,26 +221,51 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn new(events_max: usize, now_ms: u64) -> Self {
         let end = EventCursor { created_ms: now_ms, sequence: 0 };
-        Self { events: VecDeque::new(), events_max, end, drained_until: 0, now_ms, since_ms: now_ms }
+        Self {
+            texts: RecentTexts::default(),
+            visits: Visits::default(),
+            events: VecDeque::new(),
+            events_max,
+            end,
+            drained_until: 0,
+            now_ms,
+            since_ms: now_ms,
+        }
     }
 
-    pub(super) fn record_first(
+    /// Records the first event of a message, with its queue or destination.
+    pub(crate) fn record_first(
         &mut self,
         number: DeviceNumber,
-        id: Id,
-        msg_id: &MsgId,
+        (id, msg_id): (Id, &MsgId),
         kind: TraceEventKind,
+        queue: &str,
     ) {
-        self.push(Event { at_ms: self.now_ms, id, tag: digest(&msg_id.0), number, kind });
+        let event = Event::new(self.now_ms, number, Happening::Message(kind));
+        let text = self.texts.share(queue);
+        self.push(event.about([id.as_u64(), digest(&msg_id.0)], text));
     }
 
     pub(crate) fn record(&mut self, number: DeviceNumber, id: Id, kind: TraceEventKind) {
-        self.push(Event { at_ms: self.now_ms, id, tag: 0, number, kind });
+        match kind {
+            TraceEventKind::Ended(Counter::Delivered, _) => self.visits.on_delivered(number, self.now_ms),
+            TraceEventKind::HandedOut | TraceEventKind::WaitsAgain if self.visits.is_looping(number) => {
+                return;
+            }
+            _ => {}
+        }
+        self.push(Event::new(self.now_ms, number, Happening::Message(kind)).about([id.as_u64(), 0], None));
+    }
+
+    /// Records an operator's action that began at `at_ms`.
+    pub(crate) fn record_action(&mut self, number: DeviceNumber, at_ms: u64, text: &str) {
+        let text = self.texts.share(text);
+        self.push(Event::new(at_ms, number, Happening::Action).with_text(text));
     }
 
     fn push(&mut self, event: Event) {
         if self.events.len() == self.events_max {
-            self.since_ms = self.events.pop_front().unwrap_or(event).at_ms;
+            self.since_ms = self.events.pop_front().map_or(event.at_ms, |oldest| oldest.at_ms);
         }
         if self.events_max > 0 {
             self.events.push_back(event);
@@ -276,8 +280,18 @@ impl History {
     }
 
     fn search(&self, mut search: HistorySearch) -> HistorySearch {
-        self.since(search.offered_until.unwrap_or(self.drained_until))
-            .for_each(|event| search.add_if_matches(*event));
+        for event in self.since(search.offered_until.unwrap_or(self.drained_until)) {
+            if search.accepts(event) {
+                search.add(event.clone());
+            }
+        }
+        for event in search.device.into_iter().flat_map(|number| self.visits.unrecorded(number)) {
+            let later = search.found.iter().rev().take_while(|other| other.at_ms > event.at_ms).count();
+            search.add(event);
+            let found = search.found.make_contiguous();
+            let start = found.len().saturating_sub(later + 1);
+            found[start..].rotate_right(1);
+        }
         search
     }
 
@@ -286,9 +300,9 @@ impl History {
         &self,
         search: HistorySearch,
         registry: &Registry,
-    ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
+    ) -> (Vec<HistoryEntry>, Vec<(Happening, u64)>) {
         let HistorySearch { found, totals, .. } = self.search(search);
-        (found.into_iter().map(|event| event.to_entry(registry)).collect(), totals)
+        (found.iter().filter_map(|event| event.to_entry(registry)).collect(), totals)
     }
 
     pub(crate) fn mark_drained(&self, search: &mut HistorySearch) {
@@ -310,9 +324,11 @@ impl History {
         let mut newer = self.since(if after.created_ms == end.created_ms { after.sequence } else { 0 });
         let position = |unread: usize| EventCursor { sequence: end.sequence - unread as u64, ..end };
         let has_gap = position(newer.len()) != after;
-        let matching =
-            newer.by_ref().filter(|event| search.as_mut().is_none_or(|search| search.accepts(event)));
-        let events = matching.take(FOLLOWED_EVENTS_MAX).map(|event| event.to_entry(registry)).collect();
+        let matching = newer.by_ref().filter(|event| {
+            search.as_mut().map_or(event.message().is_some(), |search| search.accepts(event))
+        });
+        let events =
+            matching.take(FOLLOWED_EVENTS_MAX).filter_map(|event| event.to_entry(registry)).collect();
         NewEvents { events, cursor: position(newer.len()), has_gap }
     }
 }
@@ -320,7 +336,22 @@ impl History {
 impl Messages {
     /// Records the outcome of a message that was never stored for a device.
     pub(crate) fn note_unstored(&mut self, number: DeviceNumber, msg_id: &MsgId, kind: TraceEventKind) {
-        self.history.record_first(number, NO_ID, msg_id, kind);
+        self.note_unstored_for(number, msg_id, kind, "");
+    }
+
+    /// Like [`Self::note_unstored`], with the message's destination.
+    pub(crate) fn note_unstored_for(
+        &mut self,
+        number: DeviceNumber,
+        msg_id: &MsgId,
+        kind: TraceEventKind,
+        to: &str,
+    ) {
+        self.history.record_first(number, (NO_ID, msg_id), kind, to);
+    }
+
+    pub(crate) fn history_mut(&mut self) -> &mut History {
+        &mut self.history
     }
 
     pub(crate) fn take_history(&mut self, count: usize) -> Vec<StoredEvent> {
@@ -329,7 +360,10 @@ impl Messages {
         if new.len() < count.min(history.events_max / 2) {
             return Vec::new();
         }
-        let drained = new.map(|event| event.to_stored()).collect();
+        // Each drain defines its texts again, because the stored events of an earlier one may be deleted first.
+        let mut texts = RecentTexts::default();
+        let mut drained = Vec::with_capacity(new.len());
+        new.for_each(|event| event.store(&mut texts, &mut drained));
         history.drained_until = history.end.sequence;
         history.events.drain(..history.events.len().saturating_sub(DRAINED_EVENTS_MAX));
         drained
@@ -342,13 +376,12 @@ mod tests {
 
     #[test]
     fn full_ring_drops_oldest_events() {
-        assert_eq!(size_of::<Event>(), 32);
         let mut history = History::new(3, 5);
         let id = Id::new(1, 1);
         let msg_id = MsgId([7; 24]);
         history.now_ms = 10;
-        history.record_first(DeviceNumber(1), id, &msg_id, TraceEventKind::Stored);
-        history.record_first(DeviceNumber(1), Id::new(1, 2), &MsgId([8; 24]), TraceEventKind::Stored);
+        history.record_first(DeviceNumber(1), (id, &msg_id), TraceEventKind::Stored, "Q");
+        history.record_first(DeviceNumber(1), (Id::new(1, 2), &MsgId([8; 24])), TraceEventKind::Stored, "Q");
         history.record(DeviceNumber(1), id, TraceEventKind::HandedOut);
         assert_eq!(
             (history.search(HistorySearch::for_key(TraceKey::MsgId(msg_id))).found.len(), history.since_ms),
@@ -366,27 +399,5 @@ mod tests {
         let mut disabled = History::new(0, 5);
         disabled.record(DeviceNumber(1), id, TraceEventKind::HandedOut);
         assert!(disabled.events.is_empty());
-    }
-
-    #[test]
-    fn every_event_kind_round_trips() {
-        let reason = NonZeroU16::new(2_053);
-        let plain = [
-            TraceEventKind::Stored,
-            TraceEventKind::Parked,
-            TraceEventKind::Withdrawn,
-            TraceEventKind::HandedOut,
-            TraceEventKind::WaitsAgain,
-        ];
-        let outcomes = Counter::ALL.iter().map(|outcome| TraceEventKind::Ended(*outcome, reason));
-        for kind in plain
-            .into_iter()
-            .chain(outcomes)
-            .chain([TraceEventKind::Discarded(reason), TraceEventKind::Discarded(None)])
-        {
-            let event =
-                Event { at_ms: 5, id: Id::new(3, 4), tag: u64::MAX, number: DeviceNumber(u32::MAX), kind };
-            assert_eq!(Event::from_stored(&event.to_stored()), Some(event));
-        }
     }
 }

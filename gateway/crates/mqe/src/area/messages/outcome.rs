@@ -31,6 +31,8 @@ pub(crate) enum Outcome {
     Returned,
     /// It was parked, and is put to its destination again.
     PutAgain,
+    /// It was parked, and the same unit stores it for another device.
+    Redirected,
     /// It was parked, and goes to the new owner of its slot.
     Rerouted,
     /// The device's new gateway has it.
@@ -53,7 +55,7 @@ impl Outcome {
             Self::Displaced => Counter::Displaced,
             Self::Purged | Self::Replaced | Self::Cancelled => Counter::Purged,
             Self::Forced(_) => Counter::Forced,
-            Self::Returned | Self::PutAgain => Counter::Returned,
+            Self::Returned | Self::PutAgain | Self::Redirected => Counter::Returned,
             Self::Moved | Self::Rerouted => Counter::Moved,
             Self::Lost => Counter::LostNonPersistent,
             Self::Copying | Self::RolledBack => return None,
@@ -79,6 +81,7 @@ impl Outcome {
         match self {
             Self::Replaced => Some(TraceEventKind::REPLACED),
             Self::Cancelled => Some(TraceEventKind::CANCELLED),
+            Self::Redirected => Some(TraceEventKind::REDIRECTED),
             Self::RolledBack => Some(TraceEventKind::Withdrawn),
             _ => Some(TraceEventKind::Ended(self.counter()?, reason)),
         }
@@ -88,6 +91,7 @@ impl Outcome {
         match self {
             Self::Replaced => Some(CopyState::Replaced),
             Self::Cancelled => Some(CopyState::Cancelled),
+            Self::Redirected => Some(CopyState::Discarded),
             _ => Some(CopyState::after(self.counter()?, self.dead_letter_reason().is_some())),
         }
     }

@@ -166,6 +166,14 @@ impl Tracking {
 }
 
 impl Messages {
+    /// Takes a finished message out of its record, because a copy in another record stands for it.
+    pub(crate) fn uncount_copy(&mut self, id: Id) {
+        let records = &mut self.tracking.records;
+        if let Some(at) = records.find(id) {
+            records.update(at, |copy| copy.has_returned = true);
+        }
+    }
+
     pub(crate) fn set_tracking_rules(&mut self, rules: TrackingRules) {
         self.tracking.rules = Some(rules);
     }

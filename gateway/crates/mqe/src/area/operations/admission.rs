@@ -30,6 +30,8 @@ pub enum Intake {
     Deliver,
     /// The same, for a dead letter. It is known to be old, so it never follows a version that was put later.
     Retry,
+    /// Like `Retry`, for a parked message that the same unit deletes. The gateway's totals have it already.
+    Redirect,
     /// See [`Area::park`].
     Park,
     /// See [`Area::merge_message`].
@@ -79,9 +81,17 @@ impl Area {
         let route = if intake == Intake::Merge {
             Route::Merged
         } else {
-            Route::New { is_retry: intake == Intake::Retry }
+            Route::New { is_retry: matches!(intake, Intake::Retry | Intake::Redirect) }
         };
-        let plan = self.messages.plan(now, (&self.registry, to), (message, envelope), route, unit)?;
+        let plan = match self.messages.plan(now, (&self.registry, to), (message, envelope), route, unit) {
+            // These limits are checked last.
+            Err(EnqueueError::AllFull { .. } | EnqueueError::TooMany { .. })
+                if intake == Intake::Redirect =>
+            {
+                self.messages.plan_unchecked(now, (&self.registry, to), message, route)
+            }
+            plan => plan?,
+        };
         Ok(Admission { number: to.number, new, plan })
     }
 

@@ -43,6 +43,12 @@ impl Area {
         self.messages.tracking().delivery(msg_id)
     }
 
+    /// Returns the number of a summary's copies that came from another member while parked, and were then redirected.
+    #[doc(hidden)]
+    pub fn redirected_imports(&self, summary: &DueSummary) -> u64 {
+        self.messages.redirected_imports(summary.msg_id, summary.first)
+    }
+
     /// Iterates over the records of messages to groups whose id is below `before`, newest first.
     #[doc(hidden)]
     pub fn group_deliveries(&self, before: Option<Id>) -> impl Iterator<Item = (Id, DeliveryView)> {

@@ -1,5 +1,7 @@
 //! Message history, operator notices and presence changes.
 
+use std::net::IpAddr;
+
 use mq_wire::{MsgId, Reason};
 use store::Id;
 use store::history::Event as StoredEvent;
@@ -8,7 +10,8 @@ use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{DeviceNumber, Notice, SenderMistake};
 use crate::area::messages::{
-    Counter, EventCursor, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey,
+    Counter, EventCursor, Happening, HistoryEntry, HistorySearch, NewEvents, TraceEntry, TraceEventKind,
+    TraceKey, VisitView,
 };
 use crate::area::registry::DisconnectReason;
 
@@ -33,12 +36,49 @@ impl Area {
 
     /// Records that a device's put was accepted, or refused with a reason code.
     pub fn note_put(&mut self, device: &DeviceName, msg_id: &MsgId, refused: Option<Reason>) {
+        self.note_put_to(device, (msg_id, ""), refused);
+    }
+
+    /// Like [`Self::note_put`], with the put's destination.
+    #[doc(hidden)]
+    pub fn note_put_to(
+        &mut self,
+        device: &DeviceName,
+        (msg_id, to): (&MsgId, &str),
+        refused: Option<Reason>,
+    ) {
         let outcome = if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken };
-        self.note_undelivered_to(
-            device,
-            msg_id,
-            TraceEventKind::Ended(outcome, refused.and_then(TraceEventKind::reason)),
-        );
+        let kind = TraceEventKind::Ended(outcome, refused.and_then(TraceEventKind::reason));
+        let number = self.registry.find(device).map_or(DeviceNumber::NONE, |found| found.number);
+        self.messages.note_unstored_for(number, msg_id, kind, to);
+    }
+
+    /// Records that the gateway refused a login or another request in the name of a device, if that exists.
+    #[doc(hidden)]
+    pub fn note_refusal(&mut self, device: &DeviceName, address: Option<IpAddr>, text: &str) {
+        if let Some(number) = self.registry.device_number(device) {
+            self.messages.history_mut().record_refusal(number, address, text);
+        }
+    }
+
+    /// Records an operator's action on a device, if that exists. The action began at `at_ms`.
+    #[doc(hidden)]
+    pub fn note_action(&mut self, device: &DeviceName, at_ms: u64, text: &str) {
+        if let Some(number) = self.registry.device_number(device) {
+            self.messages.history_mut().record_action(number, at_ms, text);
+        }
+    }
+
+    /// Describes a device's connections since the start, if it has had any.
+    #[doc(hidden)]
+    pub fn visits(&self, device: &DeviceName, now_ms: u64) -> Option<VisitView> {
+        self.messages.history().visits(self.registry.device_number(device)?, now_ms)
+    }
+
+    /// Returns whether a connected device has a message that it has not deferred.
+    #[doc(hidden)]
+    pub fn has_ready_message(&self, device: &DeviceName) -> bool {
+        self.registry.find(device).is_some_and(|device| self.messages.ready_count(device, false) > 0)
     }
 
     /// Returns the events of a message that are in the ring buffer, oldest first.
@@ -59,16 +99,16 @@ impl Area {
 
     /// Adds the events in the ring buffer to a search, and returns its results, oldest first.
     pub fn finish_search(&self, search: HistorySearch) -> Vec<TraceEntry> {
-        self.finish_search_with_totals(search).0
+        self.finish_search_with_totals(search).0.iter().filter_map(HistoryEntry::of_message).collect()
     }
 
-    /// Like [`Area::finish_search`], and also counts all events of each kind, including those too old to be
+    /// Like [`Area::finish_search`], with the events of devices, and also counts all events of each kind, including those too old to be
     /// returned.
     #[doc(hidden)]
     pub fn finish_search_with_totals(
         &self,
         search: HistorySearch,
-    ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
+    ) -> (Vec<HistoryEntry>, Vec<(Happening, u64)>) {
         self.messages.history().finish_search(search, &self.registry)
     }
 
@@ -85,7 +125,7 @@ impl Area {
         self.messages.history().end
     }
 
-    /// Returns the next events after a cursor: those that match `search`, or all without one.
+    /// Returns the next events after a cursor: those that match `search`, or those of all messages without one.
     #[doc(hidden)]
     pub fn events_after(&self, after: EventCursor, search: Option<&mut HistorySearch>) -> NewEvents {
         self.messages.history().events_after(after, search, &self.registry)

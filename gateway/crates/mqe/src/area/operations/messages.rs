@@ -97,6 +97,18 @@ impl Area {
         self.drain_parked(device, Outcome::PutAgain, batch)
     }
 
+    /// Deletes one parked message in `commit`, which stores it for another device. Returns whether it was parked.
+    #[doc(hidden)]
+    pub fn take_parked(&mut self, device: &DeviceName, id: Id, commit: &mut Commit) -> bool {
+        let Ok(number) = self.parked_number(device) else { return false };
+        let Some(message) = self.messages.take_waiting(&self.registry[number], id) else { return false };
+        let mut tx = Transaction::continuing(commit);
+        self.messages.finish(message, Outcome::Redirected, &mut tx);
+        self.messages.uncount_copy(id);
+        *commit = self.messages.save(tx, None);
+        true
+    }
+
     /// Returns the number of pending reports.
     pub fn pending_report_count(&self) -> usize {
         self.messages.reports().len()

@@ -3,6 +3,7 @@
 //! For an MQTT or HTTP device, the caller calls [`Area::login`], [`Area::set_login_params`] and [`Area::hello`], then
 //! [`Area::take_session_snapshot`] on WELCOME, and [`Area::apply_session_actions`] from then on.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use mq_wire::Reason;
@@ -26,6 +27,19 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
+        self.hello_from(None, (conn, request), hello, batch, out);
+    }
+
+    /// Like [`Self::hello`], and records the client's address.
+    #[doc(hidden)]
+    pub fn hello_from(
+        &mut self,
+        address: Option<IpAddr>,
+        (conn, request): (ConnId, RequestId),
+        hello: &Hello,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) {
         let Some(version) = hello.common_version() else {
             let Hello { version: low, version_max: high, .. } = hello;
             let text = format!(
@@ -37,7 +51,10 @@ impl Area {
             return refuse(conn, request, ErrorCode::PROTOCOL, "a second HELLO on one connection", out);
         }
         match self.find_or_enrol(hello.device, batch) {
-            Ok(number) => self.exchange().open(number, (conn, request), (hello, version), batch, out),
+            Ok(number) => {
+                address.into_iter().for_each(|address| self.registry.record_address(number, address));
+                self.exchange().open(number, (conn, request), (hello, version), batch, out);
+            }
             Err(EnrolError::Unknown) => {
                 let text = format!("device {} is not known here", hello.device);
                 refuse(conn, request, ErrorCode::UNKNOWN_DEVICE, text, out);

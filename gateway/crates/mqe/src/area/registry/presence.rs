@@ -3,7 +3,7 @@
 use crate::DeviceId;
 use crate::area::common::DeviceNumber;
 
-/// Why a device is no longer connected, or no longer belongs to this gateway.
+/// Why a device is no longer connected, or no longer belongs to this gateway. The order is part of the history's format.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -31,6 +31,19 @@ pub enum DisconnectReason {
 }
 
 impl DisconnectReason {
+    pub(crate) const ALL: [Self; 10] = [
+        Self::Closed,
+        Self::Lost,
+        Self::Timeout,
+        Self::Error,
+        Self::Idle,
+        Self::Revoked,
+        Self::Disabled,
+        Self::Moved,
+        Self::Removed,
+        Self::Restart,
+    ];
+
     /// Returns the name that presence events use.
     pub fn name(self) -> &'static str {
         match self {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use store::Batch;
 
 use super::link::Link;
-use super::{Exchange, Sessions};
+use super::{Exchange, Protocol, Sessions};
 use crate::area::common::{AreaEffect, DeviceNumber, refuse, refuse_after_durable};
 use crate::area::messages::{Counter, Resumption, Transaction};
 use crate::area::registry::{Credential, Device, DisconnectReason, Role};
@@ -107,13 +107,14 @@ impl Exchange<'_> {
             needs = self.registry.last_access_change(needs);
         }
         self.messages.on_connected(number);
+        let protocol = join.as_ref().map(|join| join.protocol);
         let old = self.sessions.attach(Link {
             conn,
             number,
             session,
             incarnation,
             resumed: false,
-            protocol: join.as_ref().map(|join| join.protocol),
+            protocol,
             suspected_poison: None,
             waiting_get: None,
             is_selective: false,
@@ -136,8 +137,17 @@ impl Exchange<'_> {
                 "a newer connection of this device took over",
                 out,
             );
+            self.record_end(&old, None);
             self.on_link_closed(&old);
         }
+        // An HTTP device may send often and poll seldom.
+        let expected = match protocol {
+            Some(Protocol::Http) => self.messages.mailbox(number).in_doubt_count() as u64,
+            _ => self.messages.usage(number).messages,
+        };
+        let has_messages = expected > 0 && !self.registry[number].access_state().paused;
+        let address = self.registry.last_address(number);
+        self.messages.history_mut().record_connection(number, (protocol, address), has_messages);
         if let Some(join) = join {
             self.open_hosted_session(number, (conn, session), *join, batch);
             needs = self.messages.last_change();
@@ -253,6 +263,7 @@ impl Exchange<'_> {
         let number = link.number;
         if reason.is_some() {
             self.registry.presence_changes.push(number, reason);
+            self.record_end(&link, reason);
         }
         self.registry.last_seen.record(number, self.messages.now().wall_ms);
         self.on_link_closed(&link);
@@ -277,6 +288,9 @@ impl Exchange<'_> {
         };
         // This also concerns an HTTP device between two requests, which has no connection.
         self.registry.presence_changes.push(number, Some(reason));
+        if self.sessions.links(number).any(|link| !link.is_http()) {
+            self.messages.history_mut().record_disconnection(number, Some(reason));
+        }
         let waiting = self.sessions.take_waiting_hellos(number).into_iter().map(|(conn, ..)| conn);
         for conn in Vec::from_iter(waiting.chain(self.sessions.links(number).map(|link| link.conn))) {
             refuse_after_durable(Some(self.messages.last_change()), conn, RequestId(0), code, text, out);
@@ -314,6 +328,13 @@ impl Exchange<'_> {
     ) {
         refuse(conn, request, code, text, out);
         self.close(conn, Some(DisconnectReason::Error));
+    }
+
+    /// Records the end of a connection in the history. That of an HTTP request is not an event.
+    fn record_end(&mut self, link: &Link, reason: Option<DisconnectReason>) {
+        if !link.is_http() {
+            self.messages.history_mut().record_disconnection(link.number, reason);
+        }
     }
 
     /// Changes a device's record in a transaction of its own.

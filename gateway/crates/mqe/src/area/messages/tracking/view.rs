@@ -286,6 +286,18 @@ impl Messages {
         })
     }
 
+    /// Counts the copies from `from` on that came from another member and were redirected, which [`Self::copies`] omits.
+    pub(crate) fn redirected_imports(&self, msg_id: MsgId, from: CopyRef) -> u64 {
+        let records = &self.tracking.records;
+        let is_redirected = |(id, record): &(Id, &Record)| {
+            let copy = records.copy_at(CopyRef { record: *id, position: 0 });
+            record.origin == Origin::Imported
+                && !record.is_summarized()
+                && copy.is_some_and(|copy| copy.has_returned && copy.state == CopyState::Discarded)
+        };
+        records.with_msg_id(msg_id, from.record).filter(is_redirected).count() as u64
+    }
+
     pub(crate) fn is_redundant(&self, id: Id) -> bool {
         let records = &self.tracking.records;
         // A wave is not for its whole group, so only its copies are taken over.

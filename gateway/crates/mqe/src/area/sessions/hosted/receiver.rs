@@ -7,9 +7,9 @@
 
 use store::Batch;
 
-use super::session::{Protocol, Session};
+use super::session::Session;
 use super::{HostedSessions, UNNUMBERED};
-use crate::area::common::{AreaEffect, DeviceNumber, NoticeKind};
+use crate::area::common::{AreaEffect, DeviceNumber, NoticeKind, Protocol};
 use crate::area::messages::{Counter, Transaction};
 use crate::area::sessions::Exchange;
 use crate::area::sessions::link::Link;

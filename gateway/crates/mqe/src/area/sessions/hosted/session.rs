@@ -7,7 +7,7 @@ use store::{Commit, Id};
 
 use super::SessionParams;
 use super::subscriptions::subscriptions_in;
-use crate::area::common::{DeviceNumber, keys};
+use crate::area::common::{DeviceNumber, Protocol, keys};
 use crate::area::registry::Registry;
 use crate::peer::{put_list, read_list};
 use crate::wire::Cursor;
@@ -17,17 +17,6 @@ pub(super) const WHAT: &str = "hosted session";
 
 /// The maximum number of requests per device whose correlation data is kept.
 pub const CORRELATIONS_MAX: usize = 64;
-
-/// A protocol whose session state the gateway keeps on behalf of the device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum Protocol {
-    /// MQTT 3.1.1 or 5.
-    #[default]
-    Mqtt = 0,
-    /// HTTP.
-    Http = 1,
-}
 
 /// The granted QoS of each topic filter that a device can subscribe to. The caller defines their order.
 pub type Filters = [Option<u8>; 3];

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use store::{Batch, Commit};
 
 use super::UNNUMBERED;
-use super::session::{Filters, InFlightSlot, PacketIdClaim, Protocol, Session};
+use super::session::{Filters, InFlightSlot, PacketIdClaim, Session};
 use super::wills::WillId;
-use crate::area::common::{AreaEffect, DeviceNumber, NoticeKind, keys};
+use crate::area::common::{AreaEffect, DeviceNumber, NoticeKind, Protocol, keys};
 use crate::area::messages::{Outcome, Transaction};
 use crate::area::sessions::deliver::Window;
 use crate::area::sessions::link::{Link, WaitingGet};
