@@ -1,5 +1,5 @@
 // ESLint's recommended rules. In the console's script, the type checker finds undefined names.
-const nodeGlobals = { console: "readonly", process: "readonly", setTimeout: "readonly" };
+const nodeGlobals = { Buffer: "readonly", console: "readonly", process: "readonly", setTimeout: "readonly" };
 module.exports = [
   require("@eslint/js").configs.recommended,
   { files: ["gateway/**/*.js"], rules: { "no-undef": "off" } },

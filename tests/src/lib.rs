@@ -18,6 +18,7 @@ pub mod fault_proxy;
 pub mod fleet_stress;
 pub mod frames;
 pub mod ha;
+pub mod identity_provider;
 pub mod java;
 pub mod jms;
 pub mod ledger;

@@ -37,7 +37,7 @@ class ConsoleTest(unittest.TestCase):
         options.binary_location = shutil.which("chromium") or ""
         for flag in ["headless", "disable-gpu", "disable-quic", "no-first-run", "disable-background-networking",
                      "disable-component-update", "disable-sync", "disable-dev-shm-usage", "hide-scrollbars",
-                     "window-size=1360,1000", "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]:
+                     "window-size=1360,1000", "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"]:
             options.add_argument("--" + flag)
         if os.geteuid() == 0:
             options.add_argument("--no-sandbox")

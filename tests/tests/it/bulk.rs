@@ -91,7 +91,8 @@ fn states_show_devices_that_need_attention() {
         ("stuck", "HELD"),
         ("refused", "WRONG"),
         ("no-token", "BARE"),
-        ("attention", "BARE FULL HELD WRONG"),
+        ("attention", "BARE FULL WRONG"),
+        ("held", "HELD IDLE"),
     ] {
         assert_eq!(in_state(&service, state), expected);
         assert_eq!(service.status()["area"]["states"][state], expected.split(' ').count());

@@ -40,7 +40,7 @@ fn lists_export_as_csv() {
     service.wait_until_transferred();
     for (line, part) in [
         ("devices list", "\n'-A1,"),
-        ("operators list", "operator,role\n'=1+1,admin\n"),
+        ("operators list", "operator,role,groups,expires_utc,last_used_utc\n'=1+1,admin,,,\n"),
         ("users list", "user,groups\n'@ann,\"a,b\"\n"),
         ("groups list", "\nnorth,group,,2,2,"),
         ("messages list list", ",ORDERS,"),

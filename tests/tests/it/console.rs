@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::{DEVICE_SIM, GATEWAY, run_tool};
 
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 const MARKUP: &str = "<script>document.title='run'</script><img src=x onerror=alert(1)><b>bold</b>";
 
 pub(crate) fn add_operator(service: &Service, name: &str, role: &str) -> String {
@@ -37,7 +37,7 @@ fn audited_actions(service: &Service, file: &str) -> Vec<String> {
 }
 
 /// Returns the command that runs a class of browser tests, or `None` if a tool is missing.
-fn browser_tests(class: &str) -> Option<Command> {
+pub(crate) fn browser_tests(script: &str, class: &str) -> Option<Command> {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let axe = tests.join("../target/lint/node_modules/axe-core/axe.min.js");
     let has_selenium = Command::new("/usr/bin/python3").args(["-c", "import selenium"]).output();
@@ -47,7 +47,7 @@ fn browser_tests(class: &str) -> Option<Command> {
     }
     tools::program("chromium").and(tools::program("chromedriver"))?;
     let mut command = Command::new("/usr/bin/python3");
-    command.arg("-B").arg(tests.join("interop/python/console_browser.py")).arg(class).env("AXE", axe);
+    command.arg("-B").arg(tests.join("interop/python").join(script)).arg(class).env("AXE", axe);
     Some(command)
 }
 
@@ -80,7 +80,7 @@ fn fleet_with_faults() -> Service {
     crate::inputs::assert_shell(&service, &script, true, "");
     let mut mq = app(&service);
     for (devices, text) in
-        [("STUCK STUCK DOOMED", "x"), ("MARKUP OFF", MARKUP), ("UNKNOWN_1 STRAY TYPO", "parked")]
+        [("STUCK STUCK DOOMED", "x"), ("MARKUP OFF", MARKUP), ("UNKNOWN_1 STRAY TYPO MANY_055", "parked")]
     {
         for device in devices.split(' ') {
             mq.put_one(&format!("ORDERS%{device}"), "GATE1", text).unwrap();
@@ -135,13 +135,13 @@ impl Operator {
 
 #[test]
 fn pages_are_accessible_in_chromium() {
-    let Some(browser) = browser_tests("Appearance") else { return };
+    let Some(browser) = browser_tests("console_browser.py", "Appearance") else { return };
     run_browser(browser, &fleet_with_faults());
 }
 
 #[test]
 fn operator_fixes_faults_in_chromium() {
-    let Some(browser) = browser_tests("Tasks") else { return };
+    let Some(browser) = browser_tests("console_browser.py", "Tasks") else { return };
     let service = fleet_with_faults();
     let stuck = Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder());
     let stuck = stuck.start_pull(&["--max", "3", "--wait", "300"]);
@@ -150,7 +150,7 @@ fn operator_fixes_faults_in_chromium() {
     assert!(stuck.wait(TIMEOUT).assert_success().stdout.contains("from the console"));
     assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1);
     assert_eq!(app(&service).drain("DEV.QUEUE.2")[0].data, "retried");
-    for device in ["MARKUP", "UNKNOWN-1", "STRAY", "MANY099", "MANY077"] {
+    for device in ["MARKUP", "UNKNOWN-1", "STRAY", "MANY099", "MANY077", "MANY055"] {
         assert_eq!(service.device(device).unwrap()["waiting"], 1, "{device}");
     }
     let token = service.folder().join("token");
@@ -315,7 +315,7 @@ fn remedies_are_commands_in_json_and_buttons_in_pages() {
     assert_eq!(paused["why"][0], "it is paused; run `devices resume PUMP7`");
     assert_eq!(paused["findings"][0]["text"], "it is paused");
     let page = admin.open("device?name=PUMP7");
-    assert!(page.contains("<p>It is paused.</p>") && page.contains("value=\"resume-device\""), "{page}");
+    assert!(page.contains("<p>It is paused.\n") && page.contains("value=\"resume-device\""), "{page}");
 
     for (device, fact, clause, action) in [
         ("NEW4", "device NEW4; 1 message is parked for it", ": `park release NEW4`", "release-parked"),

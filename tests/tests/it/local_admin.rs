@@ -49,7 +49,7 @@ fn local_commands_work_with_broken_certificate() {
         data.display()
     );
     let output = run(service.folder(), &commands);
-    for part in ["needs the admin role\nrefused", "invalid token"] {
+    for part in ["needs the admin role, or for some actions the support role\nrefused", "invalid token"] {
         assert!(output.contains(part), "{part}: {output}");
     }
     assert!(!output.contains("did not create"), "{output}");

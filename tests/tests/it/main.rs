@@ -91,6 +91,7 @@ mod simulator;
 mod slow_link;
 mod start_errors;
 mod successes;
+mod support;
 mod tls;
 mod tools;
 mod trigger_monitor;

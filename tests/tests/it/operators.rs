@@ -50,8 +50,8 @@ fn roles_are_enforced_audited_and_reloaded() {
     let (reader, admin) =
         (add_operator(&service, "helpdesk", "read-only"), add_operator(&service, "ann", "admin"));
     assert_eq!(
-        run_tool(&service, &["operators", "list"]),
-        "OPERATOR  ROLE\nann       admin\nhelpdesk  read-only\n"
+        run_tool(&service, &["operators", "list", "--csv"]),
+        "operator,role,groups,expires_utc,last_used_utc\nann,admin,,,\nhelpdesk,read-only,,,\n"
     );
     assert!(
         expect_refusal(&service, &["operators", "add", "ann", "--role", "admin"]).contains("already exists")
@@ -117,7 +117,8 @@ fn restore_replays_operator_removals() {
     let [backup, old] =
         [service.folder().join("backup"), service.data()].map(|path| path.display().to_string());
     run_tool(&restored, &["store", "restore", &backup, "--replay", &old]);
-    assert_eq!(run_tool(&restored, &["operators", "list"]), "OPERATOR  ROLE\nann       admin\n");
+    let list = run_tool(&restored, &["operators", "list"]);
+    assert!(list.contains("\nann ") && !list.contains("bob"), "{list}");
 }
 
 #[test]

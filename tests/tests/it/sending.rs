@@ -68,7 +68,7 @@ fn sent_message_survives_crash_unchanged() {
     succeeds(
         &service,
         "gw send TILL-1 FILES --file blob --priority 7 --expiry 2h --property shop=secret7",
-        "FILES at TILL_1",
+        "FILES at TILL-1",
     );
     service.kill();
     service.restart();
@@ -144,7 +144,10 @@ fn followers_see_only_their_events() {
     service.restart();
     Device::new(DEVICE_SIM, service.devices(), "DEV1", service.folder()).pull(1);
     let history = [("DEV1", "stored"), ("DEV1", "sent"), ("DEV1", "delivered")];
-    expect_events(&mut by_device, &history);
+    expect_events(
+        &mut by_device,
+        &[("DEV1", "operator_action"), history[0], ("DEV1", "connected"), history[1], history[2]],
+    );
     expect_events(&mut by_message, &history);
     expect_events(&mut all, &history[1..]);
     assert!(by_message.wait(TIMEOUT).assert_success().stderr.contains("may be missing"));

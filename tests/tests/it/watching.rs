@@ -318,11 +318,11 @@ fn device_put_trace_survives_crash() {
         .push("DEV.QUEUE.1", &["up".to_owned()]);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let msg_id = app.drain("DEV.QUEUE.1")[0].md.msg_id;
-    wait::until("the event on disk", TIMEOUT, || (service.metric("mqe_history_events") == 1.0).then_some(()));
+    wait::until("the event on disk", TIMEOUT, || (service.metric("mqe_history_events") >= 3.0).then_some(()));
     service.kill();
     service.restart();
-    for name in [msg_id.to_string(), "DEV1".to_owned()] {
-        let events = run_json(&service, &format!("trace {name}"))["events"].clone();
-        assert_eq!([column(&events, "event"), column(&events, "device")], [["put_taken"], ["DEV1"]]);
-    }
+    let events = |name: &str| run_json(&service, &format!("trace {name}"))["events"].clone();
+    let of_message = events(&msg_id.to_string());
+    assert_eq!([column(&of_message, "event"), column(&of_message, "device")], [["put_taken"], ["DEV1"]]);
+    assert_eq!(column(&events("DEV1"), "event")[..2], ["connected", "put_taken"]);
 }
