@@ -193,16 +193,29 @@ fn wait_for_list(service: &Service, is_ready: impl Fn(&Value) -> bool) {
     });
 }
 
-/// Lets every device connect and disconnect as fast as possible.
+/// Measures the cost of presence events.
 pub(crate) async fn presence(table: &mut Table) {
+    let events = "[devices]\nevents_queue = 'EVENTS'";
+    reconnect_storm(
+        table,
+        &[("no events", "", 0), ("events", events, 1_000_000), ("a full queue", events, 0)],
+    )
+    .await;
+}
+
+/// Measures the cost of recording connections. There are fewer rounds than a device's allowance, so each is recorded.
+pub(crate) async fn history(table: &mut Table) {
+    reconnect_storm(table, &[("history", "", 0), ("no history", "[admin]\ntrace_events_max = 0", 0)]).await;
+}
+
+/// Lets every device connect and disconnect as fast as possible. A variant is a name, a configuration and the maximum
+/// depth of the queue for events.
+async fn reconnect_storm(table: &mut Table, variants: &[(&'static str, &str, u32)]) {
     let numbers = Vec::from_iter(0..scaled(FLEET / 4));
     let mut sides = Vec::new();
-    for (name, queue, depth) in
-        [("no events", "", 0), ("events", "EVENTS", 1_000_000), ("a full queue", "EVENTS", 0)]
-    {
-        let mut service = Service::prepare(&program()).with_config(&format!(
-            "[limits]\nhellos_per_second_max = 1000000\n[devices]\nevents_queue = '{queue}'"
-        ));
+    for &(name, config, depth) in variants {
+        let mut service = Service::prepare(&program())
+            .with_config(&format!("[limits]\nhellos_per_second_max = 1000000\n{config}"));
         service.restart();
         service.mqsc(&format!("DEFINE QLOCAL(EVENTS) MAXDEPTH({depth})"));
         let devices = register(&service, &numbers).await;

@@ -18,6 +18,7 @@
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `rollouts` | Current messages for 10,000 new devices, and five waves to 100,000, against plain group messages |
 //! | `presence` | The cost of presence events in a reconnect storm |
+//! | `history` | The cost of recording the connections of that storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
 //! | `operators` | With 100,000 devices: pausing against enrolling, and the cost of consoles and a follower |
 //!
@@ -44,7 +45,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 15] = [
+const PARTS: [&str; 16] = [
     "mqtt",
     "templates",
     "native",
@@ -58,6 +59,7 @@ const PARTS: [&str; 15] = [
     "withdrawal",
     "rollouts",
     "presence",
+    "history",
     "exits",
     "operators",
 ];
@@ -87,6 +89,7 @@ fn main() {
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "rollouts" => rollouts::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
+                "history" => fleet::history(&mut table).await,
                 "exits" => exits::run(&mut table).await,
                 "operators" => operators::run(&mut table).await,
                 _ => space::backlog(&mut table).await,
