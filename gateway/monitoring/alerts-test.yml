@@ -150,6 +150,19 @@ tests:
               runbook: guide/troubleshooting.md#mqecertificateexpiring
   - interval: 1m
     input_series:
+      - {series: 'mqe_devices_in_state{state="paused"}', values: 500x20}
+      - {series: 'mqe_devices_in_state{state="not-receiving"}', values: 0x5 1x15}
+    alert_rule_test:
+      - {alertname: MqeDevicesNotReceiving, eval_time: 9m}
+      - alertname: MqeDevicesNotReceiving
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, state: not-receiving}
+            exp_annotations:
+              summary: Devices connect but receive nothing. See `mqe-gateway devices list --state not-receiving`.
+              runbook: guide/troubleshooting.md#mqedevicesnotreceiving
+  - interval: 1m
+    input_series:
       - {series: 'mqe_rollouts_paused', values: 0x5 1x5}
     alert_rule_test:
       - {alertname: MqeRolloutPaused, eval_time: 5m}

@@ -90,6 +90,13 @@ groups:
         annotations:
           summary: No backup has succeeded for hours. See `systemctl status mqe-gateway-backup`.
           runbook: guide/troubleshooting.md#mqebackupoverdue
+      - alert: MqeDevicesNotReceiving
+        expr: mqe_devices_in_state{state="not-receiving"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Devices connect but receive nothing. See `mqe-gateway devices list --state not-receiving`.
+          runbook: guide/troubleshooting.md#mqedevicesnotreceiving
       - alert: MqeRolloutPaused
         expr: mqe_rollouts_paused > 0
         labels: {severity: warning}
