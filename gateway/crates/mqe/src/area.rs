@@ -48,14 +48,13 @@ pub use common::{
 pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 #[doc(hidden)]
 pub use messages::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, Happening, HistoryEntry, KeptMessage,
-    KeptStats, RecountError, ResultCounts, ResultState, SuspectView, TotalLimits, TrackingRules,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, Happening, HistoryEntry, HistoryPage,
+    KeptMessage, KeptStats, RecountError, ResultCounts, ResultState, SuspectView, TotalLimits, TrackingRules,
     TrackingStats, Treatment, UncheckedMessage, VisitView,
 };
 pub use messages::{
-    Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, NewEvents, OffloadIndexError,
-    OffloadRequest, ParkedView, PurgeSummary, TraceEntry, TraceEventKind, TraceKey, Usage,
-    rebuild_offloaded_entries,
+    Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,
+    ParkedView, PurgeSummary, TraceEntry, TraceEventKind, TraceKey, Usage, rebuild_offloaded_entries,
 };
 pub use moves::MoveView;
 #[doc(hidden)]

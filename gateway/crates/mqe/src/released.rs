@@ -70,8 +70,9 @@ pub(crate) mod area {
     use store::{Batch, Commit, Deletion, DiskSpace, Id, UnitId};
 
     use crate::area::{
-        AccessState, Area, AreaEffect, Class, Classes, MoveView, OffloadRequest, OnboardError, SessionAction,
-        SessionParams, SessionSnapshot, TraceKey, WillId,
+        AccessState, Area, AreaEffect, Class, Classes, EventCursor, Happening, HistoryEntry, HistoryPage,
+        HistorySearch, MoveView, OffloadRequest, OnboardError, SessionAction, SessionParams, SessionSnapshot,
+        TraceEntry, TraceEventKind, TraceKey, WillId,
     };
     pub use crate::area::{
         AccessState as Standing, EnqueueError as Undelivered, EnqueueOutcome as Accepted,
@@ -84,7 +85,40 @@ pub(crate) mod area {
     use crate::outbox::Outbox;
     use crate::{ConnId, DecodeError, DeviceId, DeviceName, Incarnation, Now, RequestId};
 
+    /// A [`HistoryPage`] with only the events of messages.
+    #[doc(hidden)]
+    #[derive(Debug)]
+    #[non_exhaustive]
+    pub struct NewEvents {
+        pub events: Vec<TraceEntry>,
+        pub cursor: EventCursor,
+        pub has_gap: bool,
+    }
+
     impl Area {
+        #[doc(hidden)]
+        pub fn events_after(&self, after: EventCursor, search: Option<&mut HistorySearch>) -> NewEvents {
+            let HistoryPage { events, cursor, has_gap } = self.history_after(after, search);
+            NewEvents {
+                events: events.iter().filter_map(HistoryEntry::of_message).collect(),
+                cursor,
+                has_gap,
+            }
+        }
+
+        #[doc(hidden)]
+        pub fn finish_search_with_totals(
+            &self,
+            search: HistorySearch,
+        ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
+            let (events, totals) = self.finish_history_search(search);
+            let totals = totals.into_iter().filter_map(|(happening, count)| match happening {
+                Happening::Message(kind) => Some((kind, count)),
+                _ => None,
+            });
+            (events.iter().filter_map(HistoryEntry::of_message).collect(), totals.collect())
+        }
+
         #[doc(hidden)]
         pub fn poll_cold(&mut self) -> Option<OffloadRequest> {
             self.poll_offload_request()

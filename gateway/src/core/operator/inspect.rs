@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
 use mqe::area::{
-    EventCursor, Happening, HistoryEntry, HistorySearch, MessageState, MessageView, NewEvents, TraceKey,
+    EventCursor, Happening, HistoryEntry, HistoryPage, HistorySearch, MessageState, MessageView, TraceKey,
     device_of_owner,
 };
 use store::{BodyRef, Candidates, Id, Lookup, Position};
@@ -120,7 +120,7 @@ impl Core {
                 let (since_ms, events_max) = self.area.history_coverage();
                 let stored_since_ms =
                     self.process.history.as_ref().and_then(|history| history.stats().0.since_ms);
-                let (events, totals) = self.area.finish_search_with_totals(search);
+                let (events, totals) = self.area.finish_history_search(search);
                 reply(
                     responder,
                     TraceResult {
@@ -174,9 +174,9 @@ impl Core {
         &self,
         after: Option<EventCursor>,
         search: Option<&mut HistorySearch>,
-    ) -> Option<NewEvents> {
+    ) -> Option<HistoryPage> {
         let (_, events_max) = self.area.history_coverage();
-        (events_max > 0).then(|| self.area.events_after(after.unwrap_or(self.area.event_cursor()), search))
+        (events_max > 0).then(|| self.area.history_after(after.unwrap_or(self.area.event_cursor()), search))
     }
 
     /// Runs the pending operations whose queues are loaded. They must run immediately, because a queue may be

@@ -53,7 +53,7 @@ use evict::OffloadedQueues;
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 use history::History;
 pub use history::{
-    EventCursor, Happening, HistoryEntry, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey,
+    EventCursor, Happening, HistoryEntry, HistoryPage, HistorySearch, TraceEntry, TraceEventKind, TraceKey,
     VisitView,
 };
 pub use limits::TotalLimits;

@@ -118,7 +118,7 @@ impl std::fmt::Display for EventCursor {
 #[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct NewEvents {
+pub struct HistoryPage {
     /// The matching events, oldest first.
     pub events: Vec<HistoryEntry>,
     /// The position at which to continue.
@@ -314,7 +314,7 @@ impl History {
         after: EventCursor,
         mut search: Option<&mut HistorySearch>,
         registry: &Registry,
-    ) -> NewEvents {
+    ) -> HistoryPage {
         let end = self.end;
         if let Some(search) = &mut search
             && let Some(sequence) = search.offered_until.take()
@@ -329,7 +329,7 @@ impl History {
         });
         let events =
             matching.take(FOLLOWED_EVENTS_MAX).filter_map(|event| event.to_entry(registry)).collect();
-        NewEvents { events, cursor: position(newer.len()), has_gap }
+        HistoryPage { events, cursor: position(newer.len()), has_gap }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{DeviceNumber, Notice, SenderMistake};
 use crate::area::messages::{
-    Counter, EventCursor, Happening, HistoryEntry, HistorySearch, NewEvents, TraceEntry, TraceEventKind,
+    Counter, EventCursor, Happening, HistoryEntry, HistoryPage, HistorySearch, TraceEntry, TraceEventKind,
     TraceKey, VisitView,
 };
 use crate::area::registry::DisconnectReason;
@@ -99,16 +99,13 @@ impl Area {
 
     /// Adds the events in the ring buffer to a search, and returns its results, oldest first.
     pub fn finish_search(&self, search: HistorySearch) -> Vec<TraceEntry> {
-        self.finish_search_with_totals(search).0.iter().filter_map(HistoryEntry::of_message).collect()
+        self.finish_history_search(search).0.iter().filter_map(HistoryEntry::of_message).collect()
     }
 
     /// Like [`Area::finish_search`], with the events of devices, and also counts all events of each kind, including those too old to be
     /// returned.
     #[doc(hidden)]
-    pub fn finish_search_with_totals(
-        &self,
-        search: HistorySearch,
-    ) -> (Vec<HistoryEntry>, Vec<(Happening, u64)>) {
+    pub fn finish_history_search(&self, search: HistorySearch) -> (Vec<HistoryEntry>, Vec<(Happening, u64)>) {
         self.messages.history().finish_search(search, &self.registry)
     }
 
@@ -127,7 +124,7 @@ impl Area {
 
     /// Returns the next events after a cursor: those that match `search`, or those of all messages without one.
     #[doc(hidden)]
-    pub fn events_after(&self, after: EventCursor, search: Option<&mut HistorySearch>) -> NewEvents {
+    pub fn history_after(&self, after: EventCursor, search: Option<&mut HistorySearch>) -> HistoryPage {
         self.messages.history().events_after(after, search, &self.registry)
     }
 

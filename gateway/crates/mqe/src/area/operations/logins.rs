@@ -128,6 +128,14 @@ impl Area {
         self.settings.logins.require_token
     }
 
+    /// Records the address from which a device has logged in.
+    #[doc(hidden)]
+    pub fn record_address(&mut self, device: &DeviceName, caller: LoginClientInfo) {
+        if let (Some(number), Some(address)) = (self.registry.device_number(device), caller.address) {
+            self.registry.record_address(number, address);
+        }
+    }
+
     /// Returns the address of a device's last login since the gateway started.
     #[doc(hidden)]
     pub fn last_address(&self, device: &DeviceName) -> Option<IpAddr> {
