@@ -1,0 +1,111 @@
+package mqe.device;
+
+import java.util.concurrent.locks.ReentrantLock;
+
+/** Creates the library's tables, and runs one transaction at a time. */
+final class Database {
+    private static final long FORMAT = 1;
+    private static final String[] SCHEMA = {
+        "CREATE TABLE IF NOT EXISTS mqe_state (format INTEGER NOT NULL, device TEXT NOT NULL, incarnation INTEGER NOT NULL DEFAULT 0,"
+            + " sequence INTEGER NOT NULL DEFAULT 0, last_reserved INTEGER NOT NULL DEFAULT 0, restore_evidence TEXT)",
+        "CREATE TABLE IF NOT EXISTS mqe_reservations (id INTEGER PRIMARY KEY, asked_ms INTEGER NOT NULL)",
+        "CREATE TABLE IF NOT EXISTS mqe_handled (id INTEGER PRIMARY KEY, uid TEXT NOT NULL UNIQUE)",
+        "CREATE TABLE IF NOT EXISTS mqe_outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, is_result INTEGER NOT NULL, target TEXT NOT NULL,"
+            + " headers TEXT NOT NULL, sequence INTEGER NOT NULL DEFAULT 0, refusal TEXT, body BLOB)",
+        "CREATE INDEX IF NOT EXISTS mqe_outbox_refusal ON mqe_outbox (refusal)",
+    };
+
+    final Storage storage;
+    // Fair, so that a stream of messages cannot starve the sender or the application's threads.
+    private final ReentrantLock lock = new ReentrantLock(true);
+
+    /** The statements of a transaction or a read. */
+    interface Body<T, E extends Exception> {
+        T run() throws E, StorageException;
+    }
+
+    /** Decides from a transaction's result whether it commits. */
+    interface Verdict<T> {
+        boolean commits(T result);
+    }
+
+    Database(Storage storage, String deviceId) throws StorageException {
+        this.storage = storage;
+        write(() -> {
+            for (String statement : SCHEMA) {
+                storage.execute(statement);
+            }
+            if (storage.query("SELECT 1 FROM mqe_state").isEmpty()) {
+                storage.execute("INSERT INTO mqe_state (format, device) VALUES (?, ?)", FORMAT, deviceId);
+            }
+            if (number(state("format")) != FORMAT) {
+                throw new StorageException("a newer version of mqe-device wrote this database; upgrade the library", null);
+            }
+            if (!deviceId.equals(state("device"))) {
+                throw new StorageException("the database belongs to " + state("device") + "; give " + deviceId + " its own", null);
+            }
+            return null;
+        });
+    }
+
+    static long number(Object column) {
+        return ((Number) column).longValue();
+    }
+
+    /** Returns the highest id in a table, or 0 if it is empty. */
+    long lastId(String table) throws StorageException {
+        return read(() -> number(storage.query("SELECT COALESCE(MAX(id), 0) FROM " + table).get(0)[0]));
+    }
+
+    /** Returns a column of the single row in mqe_state. */
+    Object state(String column) throws StorageException {
+        return read(() -> storage.query("SELECT " + column + " FROM mqe_state").get(0)[0]);
+    }
+
+    <T> T read(Body<T, RuntimeException> body) throws StorageException {
+        lock.lock();
+        try {
+            return body.run();
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    <T, E extends Exception> T write(Body<T, E> body) throws E, StorageException {
+        return write(body, result -> true);
+    }
+
+    <T, E extends Exception> T write(Body<T, E> body, Verdict<T> verdict) throws E, StorageException {
+        if (lock.isHeldByCurrentThread()) {
+            throw new IllegalStateException("transactions cannot be nested; use the Transaction that was passed in");
+        }
+        lock.lock();
+        try {
+            storage.begin();
+            T result;
+            try {
+                result = body.run();
+                if (verdict.commits(result)) {
+                    storage.commit();
+                    return result;
+                }
+            } catch (Throwable failure) {
+                rollBackAfter(failure);
+                throw failure;
+            }
+            storage.rollback();
+            return result;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void rollBackAfter(Throwable failure) {
+        try {
+            storage.rollback();
+        } catch (StorageException | RuntimeException e) {
+            // SQLite has already rolled back after some errors, such as a full disk.
+            failure.addSuppressed(e);
+        }
+    }
+}

@@ -1,0 +1,15 @@
+package mqe.device;
+
+/**
+ * The gateway has seen a later state of the device than the database has.
+ * The device stays stopped, even after a restart, until {@link Device#acceptRestore} is called.
+ */
+public final class RestoredDatabaseException extends DeviceException {
+    private static final long serialVersionUID = 1L;
+
+    RestoredDatabaseException(String evidence) {
+        super("the database was restored or copied, or another program uses this device id: " + evidence
+                + ". It may lack messages that were confirmed, and its outbox may hold puts that were sent."
+                + " Put the latest database back, or reconcile the data and call Device.acceptRestore", null);
+    }
+}

@@ -1,0 +1,16 @@
+package mqe.device;
+
+/** The database failed, or belongs to another device. */
+public final class StorageException extends DeviceException {
+    private static final long serialVersionUID = 1L;
+
+    /**
+     * Creates the exception, for implementations of {@link Storage}.
+     *
+     * @param message what failed
+     * @param cause the database's own exception, or null
+     */
+    public StorageException(String message, Throwable cause) {
+        super(message, cause);
+    }
+}

@@ -1,0 +1,164 @@
+package mqe.device;
+
+import java.io.BufferedInputStream;
+import java.io.DataInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.charset.StandardCharsets;
+import java.util.List;
+import java.util.Map;
+import java.util.Queue;
+import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.Collectors;
+import javax.net.ServerSocketFactory;
+
+/** A scripted gateway on loopback. It writes raw bytes, so that a test can lose or truncate a response. */
+final class MockGateway implements AutoCloseable {
+    /** Closes the connection without a response. */
+    static final String LOST = "";
+
+    final AtomicLong counter = new AtomicLong();
+    final ServerSocket server;
+    /** The response to every request, if set. */
+    volatile String always;
+    private final List<Request> requests = new CopyOnWriteArrayList<>();
+    private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
+
+    static final class Request {
+        final Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+        String line;
+        String body;
+    }
+
+    MockGateway() throws IOException {
+        this(ServerSocketFactory.getDefault());
+    }
+
+    MockGateway(ServerSocketFactory factory) throws IOException {
+        server = factory.createServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
+        spawn(this::accept);
+    }
+
+    static String response(int status, String body, String... headers) {
+        StringBuilder text = new StringBuilder("HTTP/1.1 " + status + " X\r\n");
+        for (String header : headers) {
+            text.append(header).append("\r\n");
+        }
+        return text + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
+    }
+
+    String url() {
+        return "http://127.0.0.1:" + server.getLocalPort();
+    }
+
+    /** Sets the next responses to the requests whose line contains {@code part}. */
+    void script(String part, String... responses) {
+        for (String response : responses) {
+            scripts.computeIfAbsent(part, key -> new ConcurrentLinkedQueue<>()).add(response);
+        }
+    }
+
+    List<Request> requests(String part) {
+        return requests.stream().filter(request -> request.line.contains(part)).collect(Collectors.toList());
+    }
+
+    /** Returns each attempt at a put as "INCARNATION/SEQUENCE BODY". */
+    List<String> puts() {
+        return requests("/queues/").stream()
+                .map(put -> put.headers.get("Mq-Incarnation") + "/" + put.headers.get("Mq-Sequence") + " " + put.body)
+                .collect(Collectors.toList());
+    }
+
+    @Override
+    public void close() throws IOException {
+        server.close();
+    }
+
+    private static void spawn(Runnable task) {
+        Thread thread = new Thread(task);
+        thread.setDaemon(true);
+        thread.start();
+    }
+
+    private void accept() {
+        try {
+            while (true) {
+                Socket socket = server.accept();
+                spawn(() -> serve(socket));
+            }
+        } catch (IOException e) {
+            // The test has closed the server.
+        }
+    }
+
+    private void serve(Socket accepted) {
+        try (Socket socket = accepted) {
+            DataInputStream in = new DataInputStream(new BufferedInputStream(socket.getInputStream()));
+            while (true) {
+                Request request = read(in);
+                requests.add(request);
+                String response = respond(request.line);
+                if (response == null) {
+                    // A long poll lasts until the client disconnects.
+                    in.readByte();
+                    return;
+                }
+                socket.getOutputStream().write(response.getBytes(StandardCharsets.UTF_8));
+                if (!response.contains("\r\n\r\n") || response.contains("X-Truncated")) {
+                    return;
+                }
+            }
+        } catch (IOException e) {
+            // The client has disconnected.
+        }
+    }
+
+    private String respond(String line) {
+        if (always != null) {
+            return always;
+        }
+        long number = line.contains("/incarnations") ? counter.incrementAndGet() : 0;
+        for (Map.Entry<String, Queue<String>> script : scripts.entrySet()) {
+            if (line.contains(script.getKey()) && !script.getValue().isEmpty()) {
+                return script.getValue().poll();
+            }
+        }
+        if (number != 0) {
+            return response(201, "", "Mq-Incarnation: " + number);
+        }
+        return line.contains("/messages/next") ? null : response(line.contains("/queues/") ? 201 : 204, "");
+    }
+
+    private static Request read(DataInputStream in) throws IOException {
+        Request request = new Request();
+        request.line = readLine(in).replace(" HTTP/1.1", "");
+        for (String line = readLine(in); !line.isEmpty(); line = readLine(in)) {
+            String[] parts = line.split(": ", 2);
+            request.headers.put(parts[0], parts[1]);
+        }
+        // A request that waits for "100 Continue" gets the final response instead.
+        boolean hasBody = request.headers.containsKey("Content-Length") && !request.headers.containsKey("Expect");
+        byte[] body = new byte[hasBody ? Integer.parseInt(request.headers.get("Content-Length")) : 0];
+        in.readFully(body);
+        request.body = new String(body, StandardCharsets.UTF_8);
+        return request;
+    }
+
+    private static String readLine(InputStream in) throws IOException {
+        StringBuilder line = new StringBuilder();
+        for (int next = in.read(); next != '\n'; next = in.read()) {
+            if (next < 0) {
+                throw new IOException("the connection was closed");
+            }
+            line.append((char) next);
+        }
+        return line.toString().replace("\r", "");
+    }
+}
