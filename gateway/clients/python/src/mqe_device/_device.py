@@ -1,0 +1,378 @@
+"""The device: its public methods, and the order of its requests and commits."""
+
+from __future__ import annotations
+
+import logging
+import math
+import sqlite3
+import ssl
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NoReturn
+from urllib.parse import quote
+
+from ._errors import (
+    DeviceError,
+    InvalidInputError,
+    Reject,
+    Release,
+    RestoredDatabaseError,
+    check_number,
+)
+from ._link import Backoff, Link, Unavailable
+from ._messages import BINARY, TEXT, Message, Put, check_address, encode, parse_message, put_headers
+from ._store import Store
+
+BACKOFF_FIRST_SECONDS = 0.1
+# The number of puts between two polls, so that a long outbox does not hold up receiving.
+PUTS_PER_TURN = 64
+
+_log = logging.getLogger("mqe_device")
+
+
+@dataclass(frozen=True)
+class _Settlement:
+    """The request that confirms, rejects or releases a message."""
+
+    method: str
+    path: str
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+class Device:
+    """Receives and sends exactly once and in order, with its state in the application's database.
+
+    `addresses` are the URLs of the gateway's nodes, as a list or separated by commas. `tls` replaces the
+    default context for https. `poll_seconds` is the length of a long poll, and so the longest delay for a put
+    from another connection. After a failure, the delay doubles up to `backoff_seconds_max`.
+
+    Only one object per database may call `run`, `receive` and `flush`. Other threads and processes can send
+    through a `Device` with their own connection.
+    """
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str],
+        device_id: str,
+        db: sqlite3.Connection,
+        *,
+        token: str | None = None,
+        tls: ssl.SSLContext | None = None,
+        poll_seconds: int = 5,
+        backoff_seconds_max: int = 60,
+    ) -> None:
+        self._poll_seconds = check_number("poll_seconds", poll_seconds, 1, 30)
+        check_number("backoff_seconds_max", backoff_seconds_max, 1, 86_400)
+        self._link = Link(addresses, device_id, token, tls)
+        self._store = Store(db, device_id)
+        self._sending = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
+        self._receiving = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
+        self._settlement: _Settlement | None = None
+        # Whether a checkpoint covers the last handled message, and the last put that one covers.
+        self._is_checked = False
+        self._checked_put = 0
+        # The last put that may have reached the gateway, which is unknown until the first checkpoint.
+        self._attempted_put: int | None = None
+        self._conflicting_put: int | None = None
+
+    def send(
+        self,
+        queue: str,
+        body: str | bytes,
+        *,
+        properties: Mapping[str, str] | None = None,
+        content_type: str | None = None,
+        reply_to: str | None = None,
+        correlation_id: str | None = None,
+        priority: int | None = None,
+        expiry: int | None = None,
+    ) -> None:
+        """Add a message for QUEUE or QUEUE@QMGR to the outbox. This needs no network.
+
+        It is an INSERT on the application's connection, and commits with the application's other changes.
+        `expiry` is in seconds from the message's arrival at the gateway.
+        """
+        headers = put_headers(
+            content_type=content_type or (TEXT if isinstance(body, str) else BINARY),
+            properties=properties,
+            reply_to=reply_to,
+            correlation_id=correlation_id,
+            priority=priority,
+            expiry=expiry,
+        )
+        self._store.add(check_address(queue), headers, encode(body), is_result=False)
+
+    def reply(
+        self,
+        request: Message,
+        body: str | bytes,
+        *,
+        properties: Mapping[str, str] | None = None,
+        content_type: str | None = None,
+    ) -> None:
+        """Like `send`, to the request's reply-to queue and with its correlation id."""
+        if request.reply_to is None:
+            raise InvalidInputError("the message has no reply-to queue; check Message.reply_to first")
+        self.send(
+            request.reply_to,
+            body,
+            properties=properties,
+            content_type=content_type,
+            correlation_id=request.correlation_id,
+        )
+
+    def report_applied(self, message: Message) -> None:
+        """Like `send`, for the result that the device has applied a message."""
+        self._report(message, "applied")
+
+    def report_failed(self, message: Message, text: str = "") -> None:
+        """Like `report_applied`, for a failure. The gateway keeps 200 bytes of the text."""
+        self._report(message, f"failed: {text[:200]}")
+
+    def run(self, handler: Callable[[Message], object]) -> NoReturn:
+        """Receive and send until the handler raises an exception, or a `DeviceError` occurs."""
+        while True:
+            self.receive(handler)
+
+    def receive(self, handler: Callable[[Message], object], timeout: float | None = None) -> bool:
+        """Pass the next message to `handler`, and send the outbox before and afterwards.
+
+        The handler runs in a transaction, which it must not end. An exception rolls it back and, unless it is
+        `Reject` or `Release`, propagates and leaves the message unconfirmed.
+
+        Returns False if no message arrived within `timeout` seconds. A request in progress can take longer.
+        """
+        self._check_usable()
+        deadline = _deadline(timeout)
+        while True:
+            self._send_some()
+            delivery = self._poll(deadline)
+            is_new = delivery is not None and self._handle(handler, *delivery)
+            self._settle()
+            if is_new:
+                self._send_some()
+                return True
+            # A new message may wait behind a repeated or expired one, so poll again after the deadline.
+            if delivery is None and time.monotonic() >= deadline:
+                return False
+            self._pause(min(self._receiving.remaining(), self._until_next_put()), deadline)
+
+    def flush(self, timeout: float | None = None) -> bool:
+        """Send the outbox without receiving. Returns False if puts still wait after `timeout` seconds."""
+        self._check_usable()
+        deadline = _deadline(timeout)
+        while True:
+            self._settle()
+            self._send_some()
+            if self._store.next_put() is None:
+                return True
+            if time.monotonic() >= deadline:
+                return False
+            self._pause(self._sending.remaining(), deadline)
+
+    def pending(self) -> list[Put]:
+        """Return the puts that wait in the outbox, oldest first."""
+        return self._store.puts(refused=False)
+
+    def refused(self) -> list[Put]:
+        """Return the puts that were refused for good. They are kept until `remove_refused`."""
+        return self._store.puts(refused=True)
+
+    def remove_refused(self, put: Put) -> None:
+        """Delete a refused put. Like `send`, this is part of the application's transaction."""
+        self._store.remove_refused(put)
+
+    def accept_restore(self, *, resend: bool) -> None:
+        """Continue after `RestoredDatabaseError`, once no other copy of the database is in use.
+
+        The pending puts may have been sent before. `resend` sends them again, or else they become `refused`.
+        """
+        # Do nothing without a restore, because new numbers could duplicate a put.
+        if self._store.state().restored is not None:
+            self._store.accept_restore(resend=resend)
+            self._is_checked = False
+
+    def close(self) -> None:
+        """Close the connection to the gateway. The database stays open, and the next call reconnects."""
+        self._link.close()
+
+    def __enter__(self) -> Device:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def _report(self, message: Message, result: str) -> None:
+        if not message.wants_result or message.message_id is None:
+            raise InvalidInputError("the message asks for no result; check Message.wants_result first")
+        self._store.add(message.message_id, {"Content-Type": TEXT}, encode(result), is_result=True)
+
+    def _check_usable(self) -> None:
+        # An open transaction could contain puts that the application then rolls back.
+        self._store.check_no_transaction()
+        evidence = self._store.state().restored
+        if evidence is not None:
+            raise RestoredDatabaseError(evidence)
+
+    def _checkpoint(self) -> None:
+        """Advance the gateway's counter of incarnations, and compare it with the database's.
+
+        This precedes the first request, and any request that makes a commit irreversible: a confirmation or a
+        new put. A copy from before that commit then has an old counter, even if it never sends anything.
+        """
+        last_put = self._store.last_put_id()
+        counter = self._store.state().counter
+        # Connect first, because every recorded request that gets no response weakens the comparison.
+        self._link.connect()
+        self._store.begin_reservation(time.time())
+        try:
+            response = self._link.request("POST", "/incarnations")
+        except DeviceError:
+            self._store.cancel_reservation()
+            raise
+        number = response.field("incarnation")
+        if response.status != 201 or not isinstance(number, int):
+            if response.status in (404, 421):
+                self._store.cancel_reservation()
+            raise response.unavailable()
+        self._store.finish_reservation(number, time.time())
+        if counter is not None and number <= counter:
+            _log.warning("the gateway has lost part of this device's history; it may repeat messages")
+        if self._attempted_put is None:
+            first = self._store.next_put()
+            self._attempted_put = 0 if first is None else first.id
+        self._is_checked = True
+        self._checked_put = last_put
+
+    def _poll(self, deadline: float) -> tuple[Message, str] | None:
+        """Return the next message and its ETag."""
+        if self._settlement is not None or self._receiving.remaining() > 0:
+            return None
+        try:
+            if not self._is_checked:
+                self._checkpoint()
+            wait = min(self._poll_seconds, self._until_next_put(), max(0.0, deadline - time.monotonic()))
+            response = self._link.request("GET", f"/messages/next?wait={math.ceil(wait)}")
+            if response.status == 204:
+                self._receiving.reset()
+                return None
+            if response.status != 200 or "mq-uid" not in response.headers:
+                raise response.unavailable()
+        except Unavailable as error:
+            _postpone(self._receiving, "receive", error)
+            return None
+        return parse_message(response.headers, response.body), response.headers.get("etag", "*")
+
+    def _handle(self, handler: Callable[[Message], object], message: Message, etag: str) -> bool:
+        """Decide how to settle a message, and return whether the handler was called."""
+        path = "/messages/" + quote(message.uid, safe="")
+        if self._store.is_handled(message.uid):
+            self._settlement = _Settlement("DELETE", path)
+            return False
+        if message.expiry == 0:
+            # The gateway repeats an expired message only because the device might have stored it.
+            self._settlement = _Settlement("POST", f"{path}/release", {"If-Match": etag})
+            return False
+        try:
+            with self._store.handling(message.uid):
+                handler(message)
+        except Reject as rejection:
+            self._settlement = _Settlement("POST", f"{path}/reject?reason={rejection.reason}")
+        except Release as release:
+            query = f"?delay={release.delay}" if release.delay else ""
+            self._settlement = _Settlement("POST", f"{path}/release{query}", {"If-Match": etag})
+        else:
+            self._settlement = _Settlement("DELETE", path)
+            self._is_checked = False
+        return True
+
+    def _settle(self) -> None:
+        settlement = self._settlement
+        if settlement is None or self._receiving.remaining() > 0:
+            return
+        try:
+            if not self._is_checked:
+                self._checkpoint()
+            response = self._link.request(settlement.method, settlement.path, settlement.headers)
+            if response.status != 204:
+                raise response.unavailable()
+        except Unavailable as error:
+            _postpone(self._receiving, "settle a message", error)
+            return
+        self._settlement = None
+        self._receiving.reset()
+
+    def _send_some(self) -> None:
+        for _ in range(PUTS_PER_TURN):
+            put = self._store.next_put()
+            if put is None or self._sending.remaining() > 0:
+                return
+            try:
+                if not self._is_checked or put.id > self._checked_put:
+                    self._checkpoint()
+                refusal = self._send_result(put) if put.is_result else self._send_message(put)
+            except Unavailable as error:
+                _postpone(self._sending, f"send to {put.destination}", error)
+                return
+            self._store.finish(put, refusal)
+            self._sending.reset()
+            if refusal is not None:
+                _log.error("put %d to %s is kept as refused: %s", put.id, put.destination, refusal)
+
+    def _send_message(self, put: Put) -> str | None:
+        """Return the reason if the put is refused for good."""
+        state = self._store.state()
+        headers = {
+            **put.headers,
+            "Mq-Incarnation": str(state.incarnation),
+            "Mq-Sequence": str(state.sequence),
+        }
+        is_first_attempt = put.id != self._attempted_put
+        self._attempted_put = put.id
+        response = self._link.request("POST", "/queues/" + quote(put.destination, safe=""), headers, put.body)
+        repeat = response.headers.get("mq-repeat")
+        # Only the latest number is ever repeated, and the gateway can always verify that one.
+        if repeat == "unverified" or (repeat is not None and is_first_attempt):
+            raise self._store.mark_restored(f"the gateway already has put number {state.sequence}")
+        if response.status == 201:
+            return None
+        if response.status in (400, 403, 413, 422):
+            return response.describe()
+        if response.status == 409:
+            # A gateway that was itself restored also responds with 409. A checkpoint then renews the numbers.
+            self._checkpoint()
+            if self._store.state().counter != self._store.state().incarnation:
+                raise self._store.mark_restored(response.describe())
+        raise response.unavailable()
+
+    def _send_result(self, put: Put) -> str | None:
+        """Like `_send_message`. A result needs no number, because repeating it changes nothing."""
+        response = self._link.request("POST", "/results/" + quote(put.destination), put.headers, put.body)
+        if response.status == 204:
+            return None
+        if response.status in (400, 404, 413):
+            return response.describe()
+        # 409 refuses a failure after a success, but is also the passing effect of another login.
+        if response.status == 409 and put.body != b"applied":
+            if self._conflicting_put == put.id:
+                return response.describe()
+            self._conflicting_put = put.id
+        raise response.unavailable()
+
+    def _until_next_put(self) -> float:
+        return math.inf if self._store.next_put() is None else self._sending.remaining()
+
+    def _pause(self, seconds: float, deadline: float) -> None:
+        seconds = min(seconds, self._poll_seconds, deadline - time.monotonic())
+        if seconds > 0:
+            time.sleep(seconds)
+
+
+def _deadline(timeout: float | None) -> float:
+    return math.inf if timeout is None else time.monotonic() + timeout
+
+
+def _postpone(backoff: Backoff, action: str, error: Unavailable) -> None:
+    backoff.fail(error.retry_after)
+    _log.warning("cannot %s; retrying in %.1f s: %s", action, backoff.remaining(), error)

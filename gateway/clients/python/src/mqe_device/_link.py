@@ -1,0 +1,215 @@
+"""The HTTP connection to whichever of the gateway's nodes is active, and the delays between attempts."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import selectors
+import ssl
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from urllib.parse import quote, urlsplit
+
+from ._errors import AccessDeniedError, InvalidInputError, MovedError
+from ._messages import check_text
+
+CONNECT_SECONDS = 10.0
+# The gateway takes up to 30 seconds for a rejection, or for a put to a remote queue manager.
+RESPONSE_SECONDS = 45.0
+RETRY_AFTER_SECONDS_MAX = 3_600
+# The proxy of a sharded gateway can misdirect a request while the device moves between members.
+MISDIRECTIONS_MAX = 5
+
+_DEVICE_ID = re.compile(r"[A-Za-z0-9._%:-]{1,48}")
+_URL = re.compile(r"https?://([\w-]{1,63}(\.[\w-]{1,63})*\.?|\[[0-9A-Fa-f:.]+\])(:\d+)?(/[\w./~%-]*)?", re.A)
+
+
+class Unavailable(Exception):
+    """A request has failed or has no known outcome, and must be repeated."""
+
+    def __init__(self, text: str, retry_after: float = 0) -> None:
+        super().__init__(text)
+        self.retry_after = retry_after
+
+
+@dataclass(frozen=True)
+class Response:
+    """A complete response, with header names in lower case."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    def field(self, name: str) -> object:
+        """Return a field of a JSON body, or None."""
+        with suppress(ValueError, AttributeError):
+            return json.loads(self.body).get(name)
+        return None
+
+    def describe(self) -> str:
+        error = self.field("error")
+        return f"HTTP {self.status}: {error}" if error else f"HTTP {self.status}"
+
+    def unavailable(self) -> Unavailable:
+        seconds = self.headers.get("retry-after", "")
+        retry_after = min(float(seconds), RETRY_AFTER_SECONDS_MAX) if seconds.isdecimal() else 0
+        return Unavailable(self.describe(), retry_after)
+
+
+class Backoff:
+    """The time of the next attempt. The delay doubles, with jitter to spread a fleet's attempts."""
+
+    def __init__(self, first: float, longest: float) -> None:
+        self._first = first
+        self._longest = longest
+        self._delay = first
+        self._due = time.monotonic()
+
+    def remaining(self) -> float:
+        return max(0.0, self._due - time.monotonic())
+
+    def fail(self, retry_after: float) -> None:
+        self._due = time.monotonic() + retry_after + random.uniform(self._delay / 2, self._delay)
+        self._delay = min(self._delay * 2, self._longest)
+
+    def reset(self) -> None:
+        self._delay = self._first
+
+
+class Link:
+    """Sends a device's requests. http.client follows no redirects and ignores proxy variables."""
+
+    def __init__(
+        self, addresses: str | Sequence[str], device_id: str, token: str | None, tls: ssl.SSLContext | None
+    ) -> None:
+        listed = addresses.split(",") if isinstance(addresses, str) else addresses
+        self._addresses = [_check_url(address.strip()) for address in listed]
+        if not self._addresses:
+            raise InvalidInputError("expected at least one address")
+        is_secure = [address.startswith("https:") for address in self._addresses]
+        if (tls is not None or any(is_secure)) and not all(is_secure):
+            raise InvalidInputError("with TLS, every address must start with https://")
+        self._tls = ssl.create_default_context() if tls is None and all(is_secure) else tls
+        check_text(device_id, _DEVICE_ID, "a device id of 1 to 48 letters, digits and ._%:-")
+        self._device_path = "/v1/devices/" + quote(device_id, safe="")
+        if token and not re.fullmatch(r"[!-~]([ -~]*[!-~])?", token):
+            raise InvalidInputError("the token must be printable ASCII, without a line end or outer spaces")
+        self._credentials = {"Authorization": f"Bearer {token}"} if token else {}
+        self._connection: HTTPConnection | None = None
+        self._was_unavailable = False
+        self._misdirections = dict.fromkeys(self._addresses, 0)
+
+    def connect(self) -> HTTPConnection:
+        """Return a connection to an active node, trying each address at most once."""
+        if self._connection is not None and _is_open(self._connection):
+            return self._connection
+        self.close()
+        failures = []
+        retry_after = 0.0
+        for _ in self._addresses:
+            try:
+                self._connection = self._open(self._addresses[0])
+                return self._connection
+            except Unavailable as error:
+                failures.append(f"{self._addresses[0]}: {error}")
+                retry_after = max(retry_after, error.retry_after)
+                self._leave_node()
+        raise Unavailable("; ".join(failures), retry_after)
+
+    def request(
+        self, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes | None = None
+    ) -> Response:
+        """Send one request, and raise for the statuses that mean the same for every request."""
+        connection = self.connect()
+        address = self._addresses[0]
+        target = urlsplit(address).path + self._device_path + path
+        try:
+            response = _exchange(connection, method, target, {**self._credentials, **(headers or {})}, body)
+        except Unavailable:
+            self.close()
+            raise
+        # One 503 may only mean a full queue, which is no reason to leave the node.
+        if response.status == 421 or (response.status >= 500 and self._was_unavailable):
+            self._leave_node()
+        self._was_unavailable = response.status >= 500
+        if response.status == 421:
+            self._misdirections[address] += 1
+            if min(self._misdirections.values()) >= MISDIRECTIONS_MAX:
+                raise MovedError(f"{response.describe()}; give the device the address of its new gateway")
+        elif response.status < 300:
+            self._misdirections[address] = 0
+        # Only a 403 with an MQ reason code is about the put rather than the device.
+        if response.status == 401 or (response.status == 403 and response.field("reason") is None):
+            raise AccessDeniedError(
+                f"the gateway refused the device: {response.describe()}; "
+                "check its id and its token or certificate, and that it is enrolled and enabled"
+            )
+        return response
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _leave_node(self) -> None:
+        self.close()
+        self._addresses.append(self._addresses.pop(0))
+
+    def _open(self, address: str) -> HTTPConnection:
+        url = urlsplit(address)
+        if self._tls is None:
+            connection = HTTPConnection(url.netloc, timeout=CONNECT_SECONDS)
+        else:
+            connection = HTTPSConnection(url.netloc, timeout=CONNECT_SECONDS, context=self._tls)
+        try:
+            # A request without an effect finds a standby or frozen node before an outcome can be in doubt.
+            response = _exchange(connection, "HEAD", url.path + "/v1/openapi.json", {}, None)
+            if response.status >= 500:
+                raise response.unavailable()
+        except Unavailable:
+            connection.close()
+            raise
+        connection.timeout = RESPONSE_SECONDS
+        if connection.sock is not None:
+            connection.sock.settimeout(RESPONSE_SECONDS)
+        return connection
+
+
+def _check_url(address: str) -> str:
+    with suppress(ValueError):
+        if _URL.fullmatch(address) and urlsplit(address).port != 0:
+            return address.rstrip("/")
+    # The message omits the address, which could contain a password.
+    raise InvalidInputError("each address must be a URL such as https://gate.example.com:8080, with no user")
+
+
+def _is_open(connection: HTTPConnection) -> bool:
+    """An idle connection becomes readable only when the other end closes it."""
+    if connection.sock is None:
+        return False
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return not selector.select(0)
+
+
+def _exchange(
+    connection: HTTPConnection, method: str, target: str, headers: Mapping[str, str], body: bytes | None
+) -> Response:
+    try:
+        if connection.sock is None:
+            connection.connect()
+        # The gateway refuses an oversized body without reading it, and its response is still readable.
+        with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+            connection.request(method, target, body, headers)
+        with connection.getresponse() as response:
+            # http.client accepts a response that breaks off in its headers as one with an empty body.
+            if response.length is None and not response.chunked:
+                raise Unavailable("the response is incomplete")
+            names = {name.lower(): value for name, value in response.getheaders()}
+            return Response(response.status, names, response.read())
+    except (OSError, HTTPException) as error:
+        raise Unavailable(f"{type(error).__name__}: {error}") from error

@@ -1,0 +1,132 @@
+"""A small model of the gateway's HTTP listener, whose responses a test can replace or lose."""
+
+import json
+import sqlite3
+import threading
+import unittest
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
+
+from mqe_device import Device
+
+# Overrides: perform the request without responding, or close the connection without performing it.
+LOSE_RESPONSE = "lose the response"
+LOSE_REQUEST = "lose the request"
+TIMEOUT = 30
+
+
+class Cut(bytes):
+    """An override after which the connection closes."""
+
+
+def response(status, headers=(), body=b"", **fields):
+    body = json.dumps(fields).encode() if fields else body
+    lines = [f"HTTP/1.1 {status} -", *(f"{name}: {value}" for name, value in dict(headers).items())]
+    return "\r\n".join([*lines, f"Content-Length: {len(body)}", "", ""]).encode() + body
+
+
+class FakeGateway(ThreadingHTTPServer):
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.counter = 1
+        self.messages = []
+        self.puts = {}
+        self.requests = []
+        # For a part of the request line, the overrides of the next requests. None leaves one unchanged.
+        self.overrides = {}
+
+    def add(self, uid, headers=()):
+        standard = {"Mq-Uid": uid, "Mq-Queue": "ORDERS", "Mq-Reply-To": "BACK@QM1", "ETag": '"7"'}
+        self.messages.append({**standard, **dict(headers)})
+
+    def bodies(self):
+        return list(self.puts.values())
+
+    def lines(self, part):
+        return [line for line, _ in self.requests if part in line]
+
+    def perform(self, line, headers, body):
+        if line.startswith("HEAD"):
+            return response(200)
+        if "/incarnations" in line:
+            self.counter += 1
+            return response(201, incarnation=self.counter)
+        if "/messages/next" in line:
+            return response(200, self.messages[0], b"order") if self.messages else response(204)
+        if "/queues/" in line:
+            numbers = (headers["Mq-Incarnation"], headers["Mq-Sequence"])
+            is_repeat = numbers in self.puts
+            if self.puts.setdefault(numbers, body) != body:
+                return response(409, error="reused")
+            return response(201, {"Mq-Repeat": "verified"} if is_repeat else {})
+        self.messages = [message for message in self.messages if f"/{message['Mq-Uid']}" not in line]
+        return response(204)
+
+
+class Handler(BaseHTTPRequestHandler):
+    def respond(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        line = f"{self.command} {self.path}"
+        self.server.requests.append((line, self.headers))
+        waiting = [rest for part, rest in self.server.overrides.items() if part in line and rest]
+        override = waiting[0].pop(0) if waiting else None
+        if override in (None, LOSE_RESPONSE):
+            data = self.server.perform(line, self.headers, body)
+        if override in (LOSE_REQUEST, LOSE_RESPONSE):
+            return
+        self.wfile.write(override or data)
+        self.close_connection = isinstance(override, Cut)
+
+    do_HEAD = do_GET = do_POST = do_DELETE = respond
+
+
+class DeviceTest(unittest.TestCase):
+    """Provides a gateway, a database with a ledger, and a device."""
+
+    def setUp(self):
+        for patch in (
+            mock.patch("mqe_device._device.BACKOFF_FIRST_SECONDS", 0.001),
+            mock.patch("mqe_device._device._log"),
+        ):
+            patch.start()
+            self.addCleanup(patch.stop)
+        self.reset()
+
+    def reset(self):
+        self.gateway = self.start_gateway()
+        self.db = self.database()
+        self.db.execute("CREATE TABLE ledger (uid TEXT)")
+        self.open()
+
+    def start_gateway(self):
+        gateway = FakeGateway()
+        threading.Thread(target=gateway.serve_forever, args=(0.005,), daemon=True).start()
+        self.addCleanup(gateway.server_close)
+        self.addCleanup(gateway.shutdown)
+        return gateway
+
+    def database(self):
+        db = sqlite3.connect(":memory:")
+        self.addCleanup(db.close)
+        return db
+
+    def open(self, addresses=None):
+        """Replace the device, as a restart does."""
+        self.device = Device(addresses or self.gateway.url, "TILL:1", self.db, token="secret")
+        self.addCleanup(self.device.close)
+
+    def record(self, message):
+        self.db.execute("INSERT INTO ledger VALUES (?)", (message.uid,))
+
+    def answer(self, message):
+        self.record(message)
+        self.device.reply(message, message.uid)
+
+    def ledger(self):
+        return [uid for (uid,) in self.db.execute("SELECT uid FROM ledger")]
+
+    def send(self, *bodies):
+        with self.db:
+            for body in bodies:
+                self.device.send("SALES", body)
