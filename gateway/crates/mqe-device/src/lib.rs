@@ -20,9 +20,10 @@ mod storage;
 
 use std::time::Duration;
 
-use bytes::Bytes;
+pub use bytes::Bytes;
 pub use mq_wire::{QMgrName, QName, Reason};
 use mqe::device_end::DeviceState;
+pub use mqe::fields::{FieldError, Fields, Value};
 pub use mqe::frame::{ErrorCode, PutOutcome};
 pub use mqe::{DeviceId, DeviceMessage, DeviceName, Sequence, Uid};
 pub use mqe_tls::{Connector, Files as TlsFiles};
@@ -58,6 +59,23 @@ pub struct Received {
 }
 
 impl Received {
+    /// Returns a property if it is text. `message.properties` has the [`Value`] of every type.
+    pub fn text_property(&self, name: &str) -> Option<&str> {
+        match self.message.properties.get(name)? {
+            Value::Ascii(text) | Value::Unicode(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the sender asks for a result, which [`Self::applied`] or [`Self::failed`] builds.
+    pub fn wants_result(&self) -> bool {
+        match self.message.properties.get("mqe_result") {
+            Some(Value::Boolean(wanted)) => *wanted,
+            Some(Value::Ascii(text) | Value::Unicode(text)) => text.eq_ignore_ascii_case("true"),
+            _ => false,
+        }
+    }
+
     /// Builds a reply for [`Device::answer`] by MQ's conventions. It is addressed to the reply-to queue, and
     /// its CorrelId is the request's MsgId, or the request's CorrelId if the request asks for that. Returns
     /// `None` if there is no reply-to queue.
@@ -399,4 +417,30 @@ pub fn text_message(queue: QName, text: impl Into<Bytes>) -> DeviceMessage {
 /// Returns the name of a simulated device: a prefix and five digits.
 pub fn device_name(prefix: &str, number: u32) -> Result<DeviceName, mq_wire::NameError> {
     DeviceName::new(&format!("{prefix}{number:05}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn properties_are_read_by_type() {
+        for (value, text, wants_result) in [
+            (None, None, false),
+            (Some(Value::Boolean(true)), None, true),
+            (Some(Value::Boolean(false)), None, false),
+            (Some(Value::Ascii("TRUE".into())), Some("TRUE"), true),
+            (Some(Value::Unicode("false".into())), Some("false"), false),
+            (Some(Value::Int(1)), None, false),
+        ] {
+            let mut message = text_message(QName::BLANK, "");
+            if let Some(value) = value {
+                message.properties.set("mqe_result", value).unwrap();
+            }
+            let uid = Uid::from_text(&format!("{}-1-1", "0".repeat(32))).unwrap();
+            let received = Received { uid, deliveries: 1, again: false, message };
+            assert_eq!(received.text_property("mqe_result"), text);
+            assert_eq!(received.wants_result(), wants_result);
+        }
+    }
 }
