@@ -1,0 +1,46 @@
+//! Runs the till of each device library through the black-box suite in `interop/tills`.
+
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::process::{self, Process};
+use integration_tests::tools;
+
+use crate::GATEWAY;
+
+const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/tills/suite.py");
+/// The suite has a deadline for each of its steps, so this is only a last resort.
+const TIMEOUT: Duration = Duration::from_secs(3_600);
+
+#[test]
+fn python_till_is_exact() {
+    let has_packaging =
+        Command::new("/usr/bin/python3").args(["-c", "import pip, setuptools, wheel"]).output();
+    if !has_packaging.is_ok_and(|output| output.status.success()) {
+        return tools::skip_or_fail("python3-pip, python3-setuptools or python3-wheel is not installed");
+    }
+    run_suite(&["--language", "python"]);
+}
+
+#[test]
+fn java_till_is_exact() {
+    let Some(_) = tools::program("mvn") else { return };
+    let Some(_) = tools::program("javac") else { return };
+    run_suite(&["--language", "java"]);
+}
+
+#[test]
+fn rust_till_is_exact() {
+    run_suite(&["--language", "rust", "--rust-till", env!("CARGO_BIN_EXE_till-under-test")]);
+}
+
+fn run_suite(arguments: &[&str]) {
+    let Some(python) = tools::program("python3") else { return };
+    let folder = process::folder();
+    let mut command = Command::new(python);
+    command.args(["-B", SUITE, "--gateway", GATEWAY]).args(arguments);
+    if tools::is_full_run() {
+        command.arg("--full");
+    }
+    Process::run("tills", command, folder.path(), TIMEOUT).assert_success();
+}
