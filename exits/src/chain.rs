@@ -8,6 +8,7 @@
 //!
 //! `stages` divides the exits, `pool` queues a stage's work, `instance` is a worker thread, and `job` is a slice of
 //! a batch. `call` runs one message under `guard`, `progress` collects the results, and `retry` computes back-offs.
+//! `serial` runs a message again if it has read outdated state.
 
 mod call;
 mod guard;
@@ -16,11 +17,13 @@ mod job;
 mod pool;
 mod progress;
 mod retry;
+mod serial;
 mod stages;
 mod temporary;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -36,11 +39,12 @@ use crate::attempts::Attempts;
 use crate::devices::NoDevices;
 use crate::{
     ChainStatus, DeviceDirectory, Direction, ExitActivity, ExitConfig, ExitError, ExitMessage, ExitSection,
-    Registry, STOPPED_BY_MSG_EXIT, Tap,
+    PendingWrites, Registry, STOPPED_BY_MSG_EXIT, StateAccess, StateReader, Tap,
 };
 use call::ExitSpec;
 use progress::Halt;
 use retry::Retries;
+use serial::{Batch, Results};
 use stages::{Settings, Stages};
 
 /// The result of [`Chain::process`] for one message. Each explanation names the exit.
@@ -70,6 +74,16 @@ pub enum ChainOutcome {
         /// A human-readable explanation.
         why: String,
     },
+}
+
+/// The result of [`Chain::process_with_state`].
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ProcessedBatch {
+    pub outcomes: Vec<ChainOutcome>,
+    /// The state accesses of the messages that have passed or were refused, by their index in the batch.
+    pub accesses: BTreeMap<usize, StateAccess>,
 }
 
 /// The result of [`Chain::run`] for one message.
@@ -163,6 +177,12 @@ impl<'a> ChainBuilder<'a> {
         Self { sections, settings: Settings { devices, is_gateway: true, ..self.settings }, ..self }
     }
 
+    /// Gives the exits their committed state.
+    #[doc(hidden)]
+    pub fn with_state(self, state: Arc<dyn StateReader>) -> Self {
+        Self { settings: Settings { state: Some(state), ..self.settings }, ..self }
+    }
+
     /// Continues the statistics, metrics and taps of the exits that have the same names in `previous`.
     #[doc(hidden)]
     pub fn continuing(self, previous: Option<&'a Chain>) -> Self {
@@ -198,6 +218,7 @@ impl Chain {
         let settings = Settings {
             gateway_names: Arc::default(),
             devices: Arc::new(NoDevices),
+            state: None,
             instances: None,
             is_gateway: false,
             mode: ExecutionMode::Threads,
@@ -231,31 +252,43 @@ impl Chain {
     ///
     /// Requires a tokio runtime with the time driver enabled.
     pub async fn process(&self, batch: Vec<ExitMessage>) -> Vec<ChainOutcome> {
-        let Some(origin) = batch.first().map(|message| message.origin().clone()) else { return Vec::new() };
+        self.process_with_state(batch, &PendingWrites::default()).await.outcomes
+    }
+
+    /// Like [`Self::process`], for a caller that commits the exits' state. The messages see the `pending` writes, and add theirs.
+    #[doc(hidden)]
+    pub async fn process_with_state(
+        &self,
+        batch: Vec<ExitMessage>,
+        pending: &PendingWrites,
+    ) -> ProcessedBatch {
+        let Some(origin) = batch.first().map(|message| message.origin().clone()) else {
+            return ProcessedBatch::default();
+        };
         let _batch = self.reload_lock.read().await;
         let stages = self.stages();
-        let count = batch.len();
-        let retry_counts = lock(&self.attempts).counts(&batch);
-        let mut progress = stages.run(&batch, retry_counts).await;
-        let mut outcomes = progress.take_outcomes(count);
+        let retries = lock(&self.attempts).counts(&batch);
+        let first_number = stages.take_numbers(batch.len());
+        let Results { mut outcomes, halt, accesses } =
+            Batch { stages: &stages, messages: &batch, retries, first_number, pending }.run().await;
         let mut attempts = lock(&self.attempts);
         batch[..outcomes.len()].iter().for_each(|message| attempts.record_outcome(message));
         let mut retries = lock(&self.retries);
-        if !matches!(progress.halt, Some((0, Halt::Retry { .. }))) {
+        if !outcomes.is_empty() || !matches!(halt, Some(Halt::Retry { .. })) {
             retries.clear(&origin);
         }
-        let Some((input, halt)) = progress.halt else { return outcomes };
+        let Some(halt) = halt else { return ProcessedBatch { outcomes, accesses } };
         let is_closed = matches!(halt, Halt::Close(_));
         let (retry_after, why) = match halt {
             Halt::Retry { exit, why } => {
                 let now = stages.settings.mode.now();
-                attempts.record_retry(&batch[input], &exit, now);
+                attempts.record_retry(&batch[outcomes.len()], &exit, now);
                 (Some(retries.record(origin, exit, why.clone(), now)), why)
             }
             Halt::Close(why) | Halt::Stop(why) => (None, why),
         };
-        outcomes.resize(count, ChainOutcome::Held { retry_after, is_closed, why });
-        outcomes
+        outcomes.resize(batch.len(), ChainOutcome::Held { retry_after, is_closed, why });
+        ProcessedBatch { outcomes, accesses }
     }
 
     /// Like [`Self::process`], for exits that neither discard nor emit messages. If one does, the message is
@@ -313,6 +346,8 @@ impl Chain {
                 metrics: exit.monitor.metrics.all(),
                 waiting_devices: devices().count(),
                 device_wait_reason: devices().min_by_key(|wait| wait.since).map(|wait| wait.why.clone()),
+                problem: exit.problem.current(),
+                state_bytes_max: exit.section.state_bytes_max,
             }
         };
         stages.exits().zip(status.exits).map(activity).collect()

@@ -9,7 +9,7 @@ use mq_wire::QMgrName;
 use crate::config::default_message_bytes_max;
 use crate::devices::NoDevices;
 use crate::emitted::Emitted;
-use crate::{DeviceDirectory, DeviceInfo, ExitError, ExitMessage};
+use crate::{DeviceDirectory, DeviceInfo, ExitError, ExitMessage, ExitState, StableId};
 
 /// The direction in which a message travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -141,6 +141,8 @@ pub struct ExitContext {
     init: InitContext,
     origin: Origin,
     message_number: u64,
+    pub(crate) stable_id: StableId,
+    pub(crate) state: ExitState,
     /// The number of times that this exit has asked to retry the message.
     pub(crate) retries: u32,
     user_area: ExitUserArea,
@@ -160,6 +162,8 @@ impl ExitContext {
 
     fn with_devices(init: InitContext, origin: Origin, devices: Arc<dyn DeviceDirectory>) -> Self {
         Self {
+            state: ExitState::new(Arc::clone(&init.exit_name)),
+            stable_id: StableId::default(),
             init,
             origin,
             message_number: 0,
@@ -197,6 +201,20 @@ impl ExitContext {
     pub fn emit(&mut self, mut message: ExitMessage) {
         message.origin = self.origin.clone();
         self.emitted.push(message);
+    }
+
+    /// Returns the exit's durable keys, whose changes are committed with the message.
+    pub fn state(&mut self) -> &mut ExitState {
+        &mut self.state
+    }
+
+    /// Returns an id that is the same in every attempt at the message, also after a restart or takeover. Each emitted
+    /// message and each member's copy has its own. Use it to make a side effect idempotent.
+    ///
+    /// It is not the application's MsgId. An MQTT publication or unnumbered HTTP put that the device sends again, and a
+    /// dead letter that is retried, count as new messages.
+    pub fn stable_id(&self) -> StableId {
+        self.stable_id
     }
 
     /// Looks up a device's class and groups. Pass [`ExitMessage::device`] for the destination, or [`Self::source`]
@@ -272,7 +290,8 @@ impl ExitContext {
         self.retries.saturating_add(1)
     }
 
-    /// Returns the exit's state between calls. Each instance and position in the chain has its own.
+    /// Returns the exit's memory between calls. Each instance and position in the chain has its own. For data that must
+    /// last, use [`Self::state`].
     pub fn user_area(&mut self) -> &mut ExitUserArea {
         &mut self.user_area
     }

@@ -34,7 +34,7 @@ use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXI
 /// The chain creates one object per instance. There is about one instance per core, or a single one if an exit is
 /// [`serial`](Self::serial). An object is called for one message at a time, on a thread with its own
 /// single-threaded tokio runtime. An exit may await timers and sockets, and tasks that it spawns in `init`
-/// keep running between calls. State can be kept between calls in [`ExitContext::user_area`], without locks.
+/// keep running between calls. Values can be kept between calls in [`ExitContext::user_area`], without locks.
 ///
 /// If its section sets `concurrency`, the exit has one object instead, whose calls overlap while they await.
 ///
@@ -44,7 +44,8 @@ use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXI
 /// # Requirements
 ///
 /// - **An exit may run twice for one message**: after a crash, after a broken connection, or when an earlier
-///   message of the same batch stopped the channel. Side effects must be idempotent.
+///   message of the same batch stopped the channel. Side effects must be idempotent: see
+///   [`ExitContext::stable_id`]. Changes to [`ExitContext::state`] take effect exactly once.
 /// - A call may be cancelled at any `.await` once its time limit has passed. If it computes or blocks
 ///   instead, its thread is abandoned and a new instance with a new object replaces it.
 /// - Instances run in parallel, so an exit may see a later message before an earlier one, although messages
@@ -139,6 +140,11 @@ pub enum ExitResponse {
 }
 
 impl ExitResponse {
+    /// Returns whether the message's transaction can still be committed.
+    pub(crate) fn accepts(&self) -> bool {
+        matches!(self, Self::Ok | Self::SuppressExit | Self::Discard { .. })
+    }
+
     /// Returns [`Self::Retry`].
     pub fn retry(why: impl std::fmt::Display) -> Self {
         Self::Retry { why: why.to_string() }

@@ -18,6 +18,7 @@ pub mod channel;
 mod config;
 mod context;
 mod decompress;
+mod deduplicate;
 mod destination_from;
 mod destination_rewrite;
 mod devices;
@@ -35,15 +36,18 @@ mod released;
 mod section;
 mod setup;
 mod size_limit;
+mod stable_id;
+mod state;
 pub mod testing;
 mod undelivered;
 
 pub use access_list::AccessList;
 pub use audit::Audit;
-pub use chain::{Chain, ChainBuilder, ChainOutcome, Verdict};
+pub use chain::{Chain, ChainBuilder, ChainOutcome, ProcessedBatch, Verdict};
 pub use config::{ExitConfig, OnFailure};
 pub use context::{Direction, ExitContext, ExitUserArea, InitContext, Origin};
 pub use decompress::Decompress;
+pub use deduplicate::Deduplicate;
 pub use destination_from::DestinationFrom;
 pub use destination_rewrite::{
     Destination, DestinationRewrite, EXACT_MARK, OnError, OnlyIfQMgr, Order, Outcome, Part, RewriteOptions,
@@ -55,13 +59,17 @@ pub use exit::{ExitResponse, ExitResult, ReceiveExit};
 pub use header_stamp::HeaderStamp;
 pub use masking::mask_secrets;
 pub use message::{ExitMessage, PayloadMut, XqhMut};
-pub use monitor::{CallSample, ChainStatus, Counter, ExitActivity, ExitStatus, Histogram, Metric, Tap};
+pub use monitor::{
+    CallSample, ChainStatus, Counter, ExitActivity, ExitStatus, Histogram, Metric, ProblemReporter, Tap,
+};
 pub use options::DataOptions;
 pub use rate_limit::RateLimit;
 pub use registry::Registry;
 pub use section::{ExitSection, Selector};
 pub use setup::{ConfigPath, ExitSetup, OptionsTable, Secret, read_secret};
 pub use size_limit::SizeLimit;
+pub use stable_id::StableId;
+pub use state::{ExitState, PendingWrites, StateAccess, StateKey, StateReader, StateWrite};
 pub use undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 
 /// Re-exported for custom exits, along with the crates whose types appear in the traits.

@@ -12,7 +12,7 @@ use mq_wire::{
     Reader, Writer,
 };
 
-use crate::{Direction, Origin};
+use crate::{Direction, Origin, StableId};
 use application::SeparateProperties;
 pub(crate) use application::decode;
 use content::Content;
@@ -25,18 +25,41 @@ pub struct ExitMessage {
     descriptor: Arc<Mqmd>,
     content: Content,
     separate_properties: Option<SeparateProperties>,
+    /// The id of a message that enters the chain, if its MsgId does not identify it.
+    pub(crate) stable_id: Option<StableId>,
+    /// For an emitted message that leaves the chain, the `may_emit` of its exit's section.
+    pub(crate) may_emit: Option<Arc<[String]>>,
 }
 
 /// # Headers and raw bytes
 impl ExitMessage {
     /// Creates a message as read from a transmission queue.
     pub fn new(origin: Origin, descriptor: Mqmd, bytes: impl Into<Bytes>) -> Self {
+        Self::from_content(origin, descriptor, Content::Shared(bytes.into()))
+    }
+
+    fn from_content(origin: Origin, descriptor: Mqmd, content: Content) -> Self {
         Self {
             origin,
             descriptor: Arc::new(descriptor),
-            content: Content::Shared(bytes.into()),
+            content,
             separate_properties: None,
+            stable_id: None,
+            may_emit: None,
         }
+    }
+
+    /// Sets the id that exits see, for a message that is not from a transmission queue.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stable_id(self, id: StableId) -> Self {
+        Self { stable_id: Some(id), ..self }
+    }
+
+    /// Returns the patterns of the destinations that the emitting exit's section authorises, if it has any.
+    #[doc(hidden)]
+    pub fn may_emit(&self) -> Option<Arc<[String]>> {
+        self.may_emit.clone()
     }
 
     /// Creates a message by prepending a transmission header in the native encoding.
@@ -62,7 +85,7 @@ impl ExitMessage {
             correl_id: header.msg_desc.msg_id.into(),
             ..header.msg_desc.clone()
         };
-        Self { origin, descriptor: Arc::new(descriptor), content, separate_properties: None }
+        Self::from_content(origin, descriptor, content)
     }
 
     /// MQFMT_XMIT_Q_HEADER: the format of a message that starts with an MQXQH.

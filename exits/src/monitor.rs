@@ -1,10 +1,12 @@
 //! The observation of an exit: its statistics, its own metrics and its taps.
 
 mod metrics;
+mod problem;
 mod stats;
 mod tap;
 
 pub use metrics::{Counter, Histogram, Metric};
+pub use problem::ProblemReporter;
 pub(crate) use stats::compute_shares;
 pub use stats::{ChainStatus, ExitActivity, ExitStatus};
 pub use tap::{CallSample, Tap};

@@ -9,8 +9,8 @@ use crate::chain::catch_panic;
 use crate::channel::{AllowPartners, ChannelExitConstructor, Deflate, ExitPoint};
 use crate::undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredRule};
 use crate::{
-    AccessList, Audit, DataOptions, Decompress, DestinationFrom, DestinationRewrite, ExitConfig, ExitError,
-    ExitSection, ExitSetup, HeaderStamp, RateLimit, ReceiveExit, SizeLimit,
+    AccessList, Audit, DataOptions, Decompress, Deduplicate, DestinationFrom, DestinationRewrite, ExitConfig,
+    ExitError, ExitSection, ExitSetup, HeaderStamp, RateLimit, ReceiveExit, SizeLimit,
 };
 
 /// Creates an exit. Each chain instance calls it once, so that a hung instance shares nothing with its
@@ -49,6 +49,7 @@ impl Registry {
         registry.register(AccessList::KIND, |config| Ok(Arc::new(AccessList::from_data(&config.data)?)));
         registry.register(SizeLimit::KIND, |config| Ok(Arc::new(SizeLimit::from_data(&config.data)?)));
         registry.register(Decompress::KIND, |config| Ok(Arc::new(Decompress::from_data(&config.data)?)));
+        registry.register(Deduplicate::KIND, |config| Ok(Arc::new(Deduplicate::from_data(&config.data)?)));
         // The `audit` and `rate-limit` exits each share one object across all instances.
         let shared = SharedExits::new();
         registry.register(RateLimit::KIND, move |config| {

@@ -1,6 +1,8 @@
 //! A whole `[[exit]]` section: the released [`ExitConfig`], and the keys that it has no fields for.
 
+use std::fmt;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mq_wire::field_text;
@@ -14,10 +16,11 @@ use crate::{
 
 /// The maximum number of overlapping calls.
 const CONCURRENCY_MAX: usize = 1_000;
+const STATE_BYTES_MAX_DEFAULT: u64 = 256 << 20;
 
 /// The configuration of an exit in the chain.
 #[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(from = "Keys")]
 #[non_exhaustive]
 pub struct ExitSection {
@@ -30,7 +33,36 @@ pub struct ExitSection {
     pub retries_failures: bool,
     /// The number of retries after which a message is refused, or `None` for no limit.
     pub retries_max: Option<NonZeroU32>,
+    /// The size of the exit's state beyond which a message that enlarges it must wait.
+    pub state_bytes_max: u64,
+    /// Patterns for the destinations that the exit's emitted messages may go to, whatever their sender's rights.
+    pub may_emit: Arc<[String]>,
     pub options: OptionsTable,
+}
+
+/// The nodes of a gateway compare a digest of this text, so it omits the newer keys while they have their defaults.
+impl fmt::Debug for ExitSection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            config,
+            selector,
+            concurrency,
+            retries_failures,
+            retries_max,
+            state_bytes_max,
+            may_emit,
+            options,
+        } = self;
+        let mut text = f.debug_struct("ExitSection");
+        text.field("config", config).field("selector", selector).field("concurrency", concurrency);
+        text.field("retries_failures", retries_failures)
+            .field("retries_max", retries_max)
+            .field("options", options);
+        if *state_bytes_max != STATE_BYTES_MAX_DEFAULT || !may_emit.is_empty() {
+            text.field("state_bytes_max", state_bytes_max).field("may_emit", may_emit);
+        }
+        text.finish()
+    }
 }
 
 /// The messages that an exit is called for. An empty list selects all.
@@ -105,8 +137,16 @@ impl ExitSection {
 
 impl From<ExitConfig> for ExitSection {
     fn from(config: ExitConfig) -> Self {
-        let (selector, options) = Default::default();
-        Self { config, selector, concurrency: None, retries_failures: false, retries_max: None, options }
+        Self {
+            config,
+            selector: Selector::default(),
+            concurrency: None,
+            retries_failures: false,
+            retries_max: None,
+            state_bytes_max: STATE_BYTES_MAX_DEFAULT,
+            may_emit: Arc::default(),
+            options: OptionsTable::default(),
+        }
     }
 }
 
@@ -134,6 +174,9 @@ struct Keys {
     on_failure: Option<FailureAction>,
     #[serde(default)]
     retries_max: u32,
+    state_bytes_max: Option<u64>,
+    #[serde(default)]
+    may_emit: Vec<String>,
     direction: Option<Directions>,
     #[serde(default)]
     sources: Vec<String>,
@@ -185,6 +228,8 @@ impl From<Keys> for ExitSection {
             concurrency: keys.concurrency,
             retries_failures: keys.on_failure == Some(FailureAction::Retry),
             retries_max: NonZeroU32::new(keys.retries_max),
+            state_bytes_max: keys.state_bytes_max.unwrap_or(STATE_BYTES_MAX_DEFAULT),
+            may_emit: keys.may_emit.into(),
             options: OptionsTable::new(keys.options),
         }
     }

@@ -14,7 +14,7 @@ pub use table::OptionsTable;
 use crate::chain::catch_panic;
 use crate::monitor::ExitMonitor;
 use crate::registry::Constructor;
-use crate::{Counter, ExitConfig, ExitError, ExitSection, Histogram, ReceiveExit};
+use crate::{Counter, ExitConfig, ExitError, ExitSection, Histogram, ProblemReporter, ReceiveExit};
 
 /// Provides an exit's constructor with its options and metrics.
 ///
@@ -24,13 +24,20 @@ use crate::{Counter, ExitConfig, ExitError, ExitSection, Histogram, ReceiveExit}
 pub struct ExitSetup {
     section: ExitSection,
     monitor: Arc<ExitMonitor>,
+    pub(crate) problem: ProblemReporter,
     has_read_options: Cell<bool>,
     has_read_data: Cell<bool>,
 }
 
 impl ExitSetup {
     pub(crate) fn new(section: ExitSection, monitor: Arc<ExitMonitor>) -> Self {
-        Self { section, monitor, has_read_options: Cell::new(false), has_read_data: Cell::new(false) }
+        Self {
+            section,
+            monitor,
+            problem: ProblemReporter::default(),
+            has_read_options: Cell::new(false),
+            has_read_data: Cell::new(false),
+        }
     }
 
     /// Deserialises the section's `options` table. An unknown key is an error, and errors give the line and column.
@@ -56,6 +63,11 @@ impl ExitSetup {
     /// share it, and it survives a reload.
     pub fn histogram(&self, name: &str, help: &str, bounds: &[f64]) -> Result<Histogram, ExitError> {
         self.monitor.metrics.histogram(name, help, bounds)
+    }
+
+    /// Returns the handle through which the exit reports a problem to operators.
+    pub fn problem_reporter(&self) -> ProblemReporter {
+        self.problem.clone()
     }
 
     pub(crate) fn config(&self) -> &ExitConfig {

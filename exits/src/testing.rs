@@ -28,7 +28,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use mq_wire::{
     Ccsid, ChannelName, Chars, Coding, DataDescription, Encoding, FormatName, MessageFlags, Mqmd, Mqmde,
     Mqxqh, Properties, PropertyValue, QMgrName, QName, Reason, Writer, prepend_properties,
@@ -36,9 +36,11 @@ use mq_wire::{
 
 use crate::attempts::Attempts;
 use crate::channel::{ChannelContext, ChannelDefinition, FailedPut};
+use crate::state::{Call, MemoryState, Run};
 use crate::{
     DeviceInfo, Direction, ExitConfig, ExitContext, ExitError, ExitMessage, ExitResponse, ExitSection,
-    ExitSetup, InitContext, Origin, ReceiveExit, UndeliveredMessage,
+    ExitSetup, InitContext, Origin, PendingWrites, ReceiveExit, StableId, StateKey, StateReader,
+    UndeliveredMessage,
 };
 
 /// A builder for a message on a transmission queue. Names are not validated, because exits receive whatever
@@ -291,6 +293,7 @@ pub struct Harness<E> {
     devices: BTreeMap<String, DeviceInfo>,
     section: ExitSection,
     attempts: Attempts,
+    state: Arc<MemoryState>,
 }
 
 impl<E: ReceiveExit> Harness<E> {
@@ -312,6 +315,7 @@ impl<E: ReceiveExit> Harness<E> {
             devices: BTreeMap::new(),
             section,
             attempts: Attempts::default(),
+            state: Arc::default(),
         }
     }
 
@@ -335,13 +339,23 @@ impl<E: ReceiveExit> Harness<E> {
         self.context.emitted.take()
     }
 
+    /// Returns the committed value of a key of the exit's [state](ExitContext::state).
+    pub fn state(&self, key: impl AsRef<[u8]>) -> Option<Bytes> {
+        self.state.get(&StateKey::new(Arc::clone(&self.init.exit_name), Bytes::copy_from_slice(key.as_ref())))
+    }
+
+    /// Lets time pass for the exit's state. Its keys expire only through this.
+    pub fn advance(&mut self, time: Duration) {
+        self.state.advance(time);
+    }
+
     /// Calls [`ReceiveExit::init`].
     pub async fn init(&self) -> Result<(), ExitError> {
         self.exit.init(&self.init).await
     }
 
     /// Calls [`ReceiveExit::receive`], without the chain's time limit, panic guard and size limit. The default limits
-    /// on emitted messages apply.
+    /// on emitted messages apply. Changes to the state are committed if the exit passes or discards the message.
     ///
     /// After a retry, pass the original message again to make the next [attempt](ExitContext::attempt).
     pub async fn run(&mut self, message: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
@@ -351,8 +365,17 @@ impl<E: ReceiveExit> Harness<E> {
         let original = message.clone();
         let name = self.init.exit_name();
         self.context.retries = self.attempts.counts(std::slice::from_ref(&original))[0].of(name);
-        let mut response = self.exit.receive(&mut self.context, message).await?;
-        self.context.emitted.check()?;
+        self.context.stable_id = StableId::of(&original);
+        let run = Run::new(Some(Arc::clone(&self.state) as _), PendingWrites::default(), true);
+        let is_copy = self.context.is_copy();
+        self.context.state.begin(Call { run: Arc::clone(&run), input: 0, is_copy, is_out_of_turn: false });
+        let result = self.exit.receive(&mut self.context, message).await;
+        let result = result.and_then(|response| self.context.emitted.check().map(|()| response));
+        self.context
+            .state
+            .end(!self.context.is_dry_run() && result.as_ref().is_ok_and(ExitResponse::accepts));
+        run.finish().into_values().for_each(|access| self.state.commit(access));
+        let mut response = result?;
         if let ExitResponse::Retry { why } = &response {
             let Some(why) = self.section.explain_exhaustion(self.context.retries, why) else {
                 self.attempts.record_retry(&original, name, Instant::now());

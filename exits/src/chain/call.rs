@@ -14,7 +14,11 @@ use super::progress::{Halt, Item, Step};
 use crate::emitted::EMITTED_MAX;
 use crate::monitor::ExitMonitor;
 use crate::registry::Constructor;
-use crate::{CallSample, ExitError, ExitMessage, ExitResponse, ExitSection, OnFailure, STOPPED_BY_MSG_EXIT};
+use crate::state::Call;
+use crate::{
+    CallSample, ExitError, ExitMessage, ExitResponse, ExitSection, OnFailure, ProblemReporter,
+    STOPPED_BY_MSG_EXIT,
+};
 
 /// An exit of a running chain.
 pub(super) struct ExitSpec {
@@ -23,6 +27,8 @@ pub(super) struct ExitSpec {
     /// The position in the chain, from 1.
     pub(super) number: usize,
     pub(super) monitor: Arc<ExitMonitor>,
+    /// Unlike the monitor, this does not survive a reload, which replaces the objects that would clear it.
+    pub(super) problem: ProblemReporter,
     /// Whether the exit has returned MQXCC_SUPPRESS_EXIT.
     pub(super) is_suppressed: AtomicBool,
     /// Whether the exit is called for group copies. Set when an instance starts.
@@ -65,6 +71,13 @@ pub(super) async fn run_exits(
         slot.inspect(|slot| slot.enter_exit(item.next_exit, before.as_ref(), start));
         let had_header = has_header.unwrap_or_else(|| item.message.has_xqh());
         context.begin(item.message.origin(), item.number);
+        context.stable_id = item.stable_id;
+        context.state.begin(Call {
+            run: Arc::clone(&item.run),
+            input: item.input,
+            is_copy,
+            is_out_of_turn: item.is_out_of_turn,
+        });
         context.retries = item.retries.of(spec.name());
         context.receives_copies = pool.settings.is_gateway
             && spec.receives_copies.load(Relaxed)
@@ -88,6 +101,7 @@ pub(super) async fn run_exits(
         let copy = if is_copy { before.as_ref().map(|copy| &copy.message) } else { None };
         let result =
             result.and_then(|response| spec.check(response, &item.message, &emitted, lost_header, copy));
+        context.state.end(result.as_ref().is_ok_and(ExitResponse::accepts));
         if is_tapped && let Some(before) = &before {
             item.message.freeze();
             spec.monitor.taps.offer(&CallSample {
@@ -127,7 +141,15 @@ impl ExitSpec {
         monitor: Arc<ExitMonitor>,
     ) -> Self {
         let (is_suppressed, receives_copies) = Default::default();
-        Self { section, constructor, number, monitor, is_suppressed, receives_copies }
+        Self {
+            section,
+            constructor,
+            number,
+            monitor,
+            problem: ProblemReporter::default(),
+            is_suppressed,
+            receives_copies,
+        }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -211,7 +233,13 @@ impl ExitSpec {
             }
         }
         stats.emitted.inc_by(emitted.len() as u64);
-        items.extend(emitted.into_iter().map(|message| Item { message, is_emitted: true, ..item.clone() }));
+        items.extend(emitted.into_iter().enumerate().map(|(index, message)| Item {
+            message,
+            stable_id: item.stable_id.of_emitted(exit, index),
+            is_emitted: true,
+            may_emit: Some(&self.section.may_emit).filter(|patterns| !patterns.is_empty()).cloned(),
+            ..item.clone()
+        }));
         Step::Replace(items)
     }
 

@@ -220,7 +220,8 @@ async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>)
     for spec in &pool.exits {
         let config = &spec.section.config;
         let startup_error = |error| crate::masking::mask_error(error).during_startup(spec.name());
-        let setup = ExitSetup::new(spec.section.clone(), Arc::clone(&spec.monitor));
+        let mut setup = ExitSetup::new(spec.section.clone(), Arc::clone(&spec.monitor));
+        setup.problem = spec.problem.clone();
         let exit = setup.construct(&spec.constructor).map_err(startup_error)?;
         any_is_serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
         let inline_bytes_max =

@@ -216,16 +216,21 @@ impl Pool {
     fn submit(&self, items: Vec<Item>) -> Vec<Slice> {
         let mut state = lock(&self.state);
         let count = items.iter().filter(|item| !self.has_passed(item)).count().max(1);
-        let size = count.div_ceil(self.slice_count(count, state.instances.len()));
+        let is_sequential = items.first().is_some_and(|item| item.run.is_sequential);
+        let slice_count = if is_sequential { 1 } else { self.slice_count(count, state.instances.len()) };
+        let size = count.div_ceil(slice_count);
+        let mut previous_input = None;
         let mut slices = Vec::new();
         let mut rest = items.into_iter().peekable();
         while let Some(first_input) = rest.peek().map(|item| item.input) {
             let mut items = Vec::with_capacity(size);
             let mut count = 0;
-            while let Some(item) = rest.next_if(|item| count < size || self.has_passed(item)) {
+            while let Some(mut item) = rest.next_if(|item| count < size || self.has_passed(item)) {
                 count += usize::from(!self.has_passed(&item));
+                item.is_out_of_turn = previous_input == Some(item.input);
                 items.push(item);
             }
+            previous_input = items.last().map(|item| item.input);
             let (reply, results) = oneshot::channel();
             slices.push(Slice { first_input, results });
             self.enqueue(&mut state, Box::new(Job::new(items, reply)), VecDeque::push_back);

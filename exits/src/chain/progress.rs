@@ -1,14 +1,16 @@
 //! The progress of a batch through the chain. An input becomes any number of messages, which succeed or fail together.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use mq_wire::Reason;
 
 use super::ChainOutcome;
-use crate::ExitMessage;
 use crate::attempts::RetryCounts;
+use crate::state::Run;
+use crate::{ExitMessage, StableId};
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -18,10 +20,16 @@ pub(super) struct Item {
     pub(super) input: usize,
     /// The input's number since the chain was started.
     pub(super) number: u64,
+    pub(super) stable_id: StableId,
     pub(super) is_emitted: bool,
+    /// The destinations that the section of the emitting exit authorises.
+    pub(super) may_emit: Option<Arc<[String]>>,
     /// The number of the input's emitted messages, which all of its items share once there are any.
     pub(super) emitted_count: Option<Arc<AtomicUsize>>,
     pub(super) retries: RetryCounts,
+    pub(super) run: Arc<Run>,
+    /// Whether another worker of the current stage has an earlier message of the same input.
+    pub(super) is_out_of_turn: bool,
     /// The index within the current stage of the first exit that has yet to run.
     pub(super) next_exit: usize,
 }
@@ -91,17 +99,20 @@ impl Progress {
         items
     }
 
-    /// Returns the outcomes of the `count` inputs, or of those before the halt.
-    pub(super) fn take_outcomes(&mut self, count: usize) -> Vec<ChainOutcome> {
+    /// Returns the outcomes of the inputs, or of those before the halt.
+    pub(super) fn take_outcomes(&mut self, inputs: Range<usize>) -> Vec<ChainOutcome> {
         let mut items = self.take_items().into_iter().peekable();
-        let end = self.halt.as_ref().map_or(count, |(input, _)| *input);
+        let end = self.halt.as_ref().map_or(inputs.end, |(input, _)| *input);
         let outcome = |input| {
             let message =
                 items.next_if(|item| item.input == input && !item.is_emitted).map(|item| item.message);
             let emitted = std::iter::from_fn(|| items.next_if(|item| item.input == input));
-            let emitted = Vec::from_iter(emitted.map(|item| item.message));
+            let emitted = Vec::from_iter(emitted.map(|mut item| {
+                item.message.may_emit = item.may_emit;
+                item.message
+            }));
             self.refused.remove(&input).unwrap_or(ChainOutcome::Passed { message, emitted })
         };
-        (0..end).map(outcome).collect()
+        (inputs.start..end).map(outcome).collect()
     }
 }

@@ -9,16 +9,16 @@ use mq_wire::QMgrName;
 use super::ExecutionMode;
 use super::call::ExitSpec;
 use super::pool::Pool;
-use super::progress::{Item, Progress};
-use crate::attempts::RetryCounts;
+use super::progress::Progress;
 use crate::monitor::compute_shares;
-use crate::{ChainStatus, DeviceDirectory, ExitError, ExitMessage};
+use crate::{ChainStatus, DeviceDirectory, ExitError, StateReader};
 
 /// The settings that all stages share.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) gateway_names: Arc<[QMgrName]>,
     pub(super) devices: Arc<dyn DeviceDirectory>,
+    pub(super) state: Option<Arc<dyn StateReader>>,
     pub(super) instances: Option<NonZeroUsize>,
     /// Whether the chain is a gateway's. It then gets the copies of group messages, and a stage that serves both
     /// directions has one more worker than a direction may use.
@@ -60,24 +60,23 @@ impl Stages {
         self.pools.iter().flat_map(|pool| &pool.exits)
     }
 
-    pub(super) async fn run(&self, batch: &[ExitMessage], retries: Vec<RetryCounts>) -> Progress {
-        let first = self.submitted.fetch_add(batch.len() as u64, Relaxed) + 1;
-        let item = |(input, (message, retries))| Item {
-            message,
-            input,
-            number: first + input as u64,
-            is_emitted: false,
-            emitted_count: None,
-            retries,
-            next_exit: 0,
-        };
-        let mut progress = Progress::default();
-        progress.items = batch.iter().cloned().zip(retries).enumerate().map(item).collect();
+    /// Returns the first of `count` new message numbers.
+    pub(super) fn take_numbers(&self, count: usize) -> u64 {
+        self.submitted.fetch_add(count as u64, Relaxed) + 1
+    }
+
+    pub(super) async fn run(&self, progress: &mut Progress) {
         for pool in &self.pools {
-            progress.items.iter_mut().for_each(|item| item.next_exit = 0);
-            pool.run(&mut progress).await;
+            for item in &mut progress.items {
+                item.next_exit = 0;
+                item.is_out_of_turn = false;
+            }
+            pool.run(progress).await;
         }
-        progress
+    }
+
+    pub(super) fn state_bytes_max(&self, exit: &str) -> u64 {
+        self.exits().find(|spec| spec.name() == exit).map_or(0, |spec| spec.section.state_bytes_max)
     }
 
     pub(super) fn status(&self) -> ChainStatus {

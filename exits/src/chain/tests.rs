@@ -5,6 +5,7 @@ mod emitting;
 mod inline;
 mod retries;
 mod sections;
+mod state;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -546,7 +547,7 @@ async fn startup_errors_name_the_exit() {
     assert_eq!(
         start_error("rewrite", "").await,
         failed(
-            "unknown exit kind \"rewrite\"; known kinds are access-list, audit, decompress, destination-from, destination-rewrite, header-stamp, rate-limit, scripted, serial, size-limit"
+            "unknown exit kind \"rewrite\"; known kinds are access-list, audit, decompress, deduplicate, destination-from, destination-rewrite, header-stamp, rate-limit, scripted, serial, size-limit"
         )
     );
 }

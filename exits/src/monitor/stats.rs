@@ -83,6 +83,9 @@ pub struct ExitActivity {
     pub waiting_devices: usize,
     /// The explanation for the device that has waited longest.
     pub device_wait_reason: Option<String>,
+    /// The problem that the exit has reported.
+    pub problem: Option<String>,
+    pub state_bytes_max: u64,
 }
 
 /// A chain's statistics since it was started.

@@ -1,0 +1,203 @@
+//! The `deduplicate` exit. It uses only this crate's public API, so it can be copied and adapted.
+
+use std::time::Duration;
+
+use blake2::{Blake2b256, Digest};
+
+use crate::DataOptions;
+use crate::prelude::*;
+
+const RETENTION_S_DEFAULT: u64 = 86_400;
+const RETENTION_S_MAX: u64 = 3_650 * 86_400;
+/// The length above which a key is replaced by its digest, to bound its memory. A UUID fits, with its prefix.
+const PLAIN_KEY_BYTES_MAX: usize = 38;
+/// The length of each of the two digests in a value.
+const MARK_BYTES: usize = 3;
+
+/// `deduplicate`: discards a message if an accepted one has had the same key.
+///
+/// | Option | Values |
+/// |---|---|
+/// | `key` | `property:NAME`; required |
+/// | `retention` | How long a key is remembered, such as `90m` or `7d`; default `24h` |
+/// | `per` | `total` (the default), `device` (each device has its own keys) |
+/// | `on_missing` | `pass` (the default), `fail` (a message without the key is refused) |
+///
+/// The two directions have separate keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Deduplicate {
+    property: String,
+    retention: Duration,
+    per_device: bool,
+    requires_key: bool,
+}
+
+impl Deduplicate {
+    /// The exit's kind in the configuration.
+    pub const KIND: &'static str = "deduplicate";
+
+    /// Creates the exit from its data string.
+    pub fn from_data(data: &str) -> ExitResult<Self> {
+        let mut options = DataOptions::parse(data)?;
+        let key = options.take("key").unwrap_or_default();
+        let property = match key.strip_prefix("property:") {
+            Some("JMSCorrelationID") => "jms.Cid",
+            Some(name) if !name.is_empty() && !name.contains([' ', '"', '\'', '*', '|']) => name,
+            _ => return Err(ExitError::option("key", "is required, and must be property:NAME")),
+        };
+        let retention_s = options.take_amount("retention", "seconds", 1, RETENTION_S_MAX)?;
+        let exit = Self {
+            property: property.to_owned(),
+            retention: Duration::from_secs(retention_s.unwrap_or(RETENTION_S_DEFAULT)),
+            per_device: options.take_choice("per", &[("total", false), ("device", true)])?,
+            requires_key: options.take_choice("on_missing", &[("pass", false), ("fail", true)])?,
+        };
+        options.finish(&["key", "retention", "per", "on_missing"])?;
+        Ok(exit)
+    }
+
+    /// Returns the key in the state: `m:` from MQ or `d:` from a device, any device's name, and the property's value.
+    fn state_key(&self, cx: &ExitContext, message: &ExitMessage, value: &str) -> ExitResult<String> {
+        let is_from_mq = cx.direction() == Direction::FromMq;
+        let direction = if is_from_mq { 'm' } else { 'd' };
+        let key = match self.per_device {
+            false => format!("{direction}:{value}"),
+            true if is_from_mq => format!("{direction}:{}:{value}", message.device()?),
+            true => format!("{direction}:{}:{value}", cx.source()),
+        };
+        Ok(match key.len() {
+            ..=PLAIN_KEY_BYTES_MAX => key,
+            _ => format!("{direction}#{}", hex::encode(&Blake2b256::digest(key)[..16])),
+        })
+    }
+}
+
+/// Returns what recognises a message from MQ if it later becomes a dead letter and is retried: a digest of its MsgId and
+/// put time, which a retry keeps, and one of its stable id, which a retry changes. A sender's repeat changes both, and a
+/// queue manager's changes neither.
+fn marks(cx: &ExitContext, message: &ExitMessage) -> ExitResult<Vec<u8>> {
+    let md = message.xqh()?.msg_desc;
+    if cx.direction() == Direction::FromDevice || md.msg_id.is_none() {
+        return Ok(Vec::new());
+    }
+    let put = Blake2b256::digest([&md.msg_id.0[..], md.put_date.trimmed(), md.put_time.trimmed()].concat());
+    Ok([&put[..MARK_BYTES], &Blake2b256::digest(cx.stable_id())[..MARK_BYTES]].concat())
+}
+
+fn is_retried_dead_letter(first: &[u8], current: &[u8]) -> bool {
+    first != current && first.get(..MARK_BYTES) == current.get(..MARK_BYTES)
+}
+
+#[async_trait]
+impl ReceiveExit for Deduplicate {
+    async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        let name = &self.property;
+        let value = message.property(name)?.filter(|value| *value != PropertyValue::Null);
+        let Some(value) = value.map(|value| value.to_string()).filter(|value| !value.is_empty()) else {
+            return Ok(match self.requires_key {
+                true => ExitResponse::suppress(format!("the message has no property {name}")),
+                false => ExitResponse::Ok,
+            });
+        };
+        let key = self.state_key(cx, message, &value)?;
+        let marks = marks(cx, message)?;
+        match cx.state().get(&key)? {
+            None => cx.state().set(&key, marks, self.retention)?,
+            // An earlier exit may have emitted clones of one message.
+            Some(first) if cx.state().has_written(&key)? || is_retried_dead_letter(&first, &marks) => {}
+            Some(_) => {
+                return Ok(ExitResponse::discard(format!("an earlier message has had the same {name}")));
+            }
+        }
+        Ok(ExitResponse::Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::MsgId;
+
+    use super::*;
+    use crate::testing::{Harness, TestMessage};
+
+    fn order(device: &str, key: &str) -> TestMessage {
+        TestMessage::to("Q", device).property("order", key)
+    }
+
+    fn harness(options: &str) -> Harness<Deduplicate> {
+        Harness::new(Deduplicate::from_data(&format!("key=property:order {options}")).unwrap())
+    }
+
+    async fn passes(harness: &mut Harness<Deduplicate>, mut message: ExitMessage) -> bool {
+        harness.run(&mut message).await.unwrap() == ExitResponse::Ok
+    }
+
+    #[tokio::test]
+    async fn second_message_is_discarded_if_its_key_is_equal() {
+        let long = |last: char| format!("{}{last}", "x".repeat(300));
+        for (options, first, second, expected) in [
+            ("", order("DEV1", "7"), order("DEV2", "7"), false),
+            ("", order("DEV1", "7"), order("DEV1", "8"), true),
+            ("", order("DEV1", "7").dry_run(), order("DEV1", "7"), true),
+            ("", order("DEV1", "7"), order("QM1", "7").from_device("DEV1"), true),
+            ("", order("DEV1", ""), order("DEV1", ""), true),
+            ("", order("DEV1", &long('a')), order("DEV1", &long('a')), false),
+            ("", order("DEV1", &long('a')), order("DEV1", &long('b')), true),
+            ("on_missing=fail", order("DEV1", "7"), TestMessage::to("Q", "DEV1"), false),
+            ("per=device", order("DEV1", "7"), order("DEV2", "7"), true),
+            (
+                "per=device",
+                order("QM1", "7").from_device("DEV1"),
+                order("QM1", "7").from_device("DEV2"),
+                true,
+            ),
+            (
+                "per=device",
+                order("QM1", "7").from_device("DEV1"),
+                order("QM2", "7").from_device("DEV1"),
+                false,
+            ),
+        ] {
+            let mut harness = harness(options);
+            let case = format!("{options} {first:?} {second:?}");
+            assert!(passes(&mut harness, first.build()).await, "{case}");
+            assert_eq!(passes(&mut harness, second.build()).await, expected, "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn duplicates_do_not_extend_the_retention() {
+        let mut harness = harness("retention=10m");
+        for (minutes, expected) in [(0, true), (9, false), (1, true), (1, false)] {
+            harness.advance(Duration::from_secs(minutes * 60));
+            assert_eq!(passes(&mut harness, order("DEV1", "7").build()).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn retried_dead_letter_is_no_duplicate_of_itself() {
+        let mut harness = harness("");
+        for (own_id, transmission_id, expected) in
+            [(1, 11, true), (1, 11, false), (2, 12, false), (1, 13, true)]
+        {
+            let mut message = order("DEV1", "7").descriptor(|md| md.msg_id = MsgId([own_id; 24])).build();
+            message.descriptor_mut().msg_id = MsgId([transmission_id; 24]);
+            assert_eq!(passes(&mut harness, message).await, expected, "{own_id} {transmission_id}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_option() {
+        for (data, option) in [
+            ("", "key"),
+            ("key=order", "key"),
+            ("key=property:a retention=0", "retention"),
+            ("key=property:a retention=soon", "retention"),
+            ("key=property:a ttl=5", "ttl"),
+        ] {
+            let error = Deduplicate::from_data(data).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("option {option} ")), "{error}");
+        }
+    }
+}
