@@ -76,6 +76,8 @@ pub(crate) struct DeviceServer {
     pub(crate) ack_timeout: Duration,
     /// The web origins that may use the HTTP listener.
     pub(crate) origins: Vec<String>,
+    /// Whether the W3C trace headers of an HTTP put become properties.
+    pub(crate) keeps_trace_context: bool,
     /// Notified when an MQTT will message may be due.
     pub(crate) wills: Notify,
     /// Cancelled when shutdown begins, so that connections notify their devices.

@@ -11,7 +11,7 @@ pub(crate) mod csv;
 mod dead_letters;
 mod definitions;
 mod delivery;
-mod exits;
+pub(crate) mod exits;
 mod fleet;
 mod groups;
 mod ha;

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use mq_wire::Reason;
 
-pub(crate) use address::{AddressSettings, resolve_delivery};
+pub(crate) use address::{AddressSettings, resolve_delivery, resolve_emitted};
 pub(crate) use blocking::SetAsideRequest;
 pub(crate) use control::{
     DesiredState, SourceControl, SourceKind, Sources, State, stop_or_pause_requested, wait_to_resume,

@@ -19,18 +19,20 @@ mod tests;
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use device_sim::device::{Device, DeviceError, DeviceId, DeviceOptions, NewPut, PutOutcome};
+use device_sim::device::{Device, DeviceError, DeviceId, DeviceOptions, NewPut, PutOutcome, StateLocation};
 use mq_client::{ClientError, ConnectOptions, Connection};
 use mq_wire::{
     GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, NameError, OpenOptions, PropertyNameError, PutOptions, QMgrName,
     Reason,
 };
 use mqe_exits::Registry;
-use tokio::sync::oneshot;
+use tempfile::TempDir;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::schema::ListenerReport;
@@ -56,6 +58,10 @@ pub struct TestGateway {
     stop: CancellationToken,
     /// The gateway has its own runtime, so that it can stop while `drop` blocks the test's.
     thread: Option<JoinHandle<anyhow::Result<()>>>,
+    reloads: mpsc::Sender<embedded::ReloadRequest>,
+    registry: Arc<Registry>,
+    /// Holds the configuration, the gateway's data and the devices' state.
+    directory: TempDir,
 }
 
 /// A failure of a [`TestGateway`].
@@ -155,46 +161,97 @@ impl TestGateway {
         self.join().await
     }
 
+    /// Stops the gateway, and starts it again with the same data and new instances of the exits. The listeners get new
+    /// addresses. The devices keep the messages that they have received.
+    pub async fn restart(&mut self) -> Result<(), TestError> {
+        for device in std::mem::take(&mut self.devices).into_values() {
+            device.close(Duration::ZERO).await?;
+        }
+        self.join().await?;
+        self.launch().await
+    }
+
+    /// Replaces the configuration and reloads it, as SIGHUP does: the exits are started again even if they have not
+    /// changed. Other changes may need a [restart](Self::restart). After an error, the old configuration remains.
+    pub async fn reload(&self, config: &str) -> Result<(), TestError> {
+        let old = std::fs::read(self.config_file()).map_err(failed)?;
+        std::fs::write(self.config_file(), config).map_err(failed)?;
+        let reloaded = async {
+            self.load_config()?;
+            let (responder, response) = oneshot::channel();
+            self.reloads.send(responder).await.map_err(|_| failed("it has stopped"))?;
+            response.await.map_err(failed)?.map(drop).map_err(|problem| failed(problem.to_string()))
+        };
+        let outcome = reloaded.await;
+        if outcome.is_err() {
+            std::fs::write(self.config_file(), old).map_err(failed)?;
+        }
+        outcome
+    }
+
     pub(crate) async fn start(registry: Registry, config: &str) -> Result<Self, TestError> {
-        let failed = |error: std::io::Error| TestError::Gateway(error.into());
-        let directory = tempfile::tempdir().map_err(failed)?;
-        let file = directory.path().join("mqe-gateway.toml");
-        std::fs::write(&file, config).map_err(failed)?;
-        let overrides = Overrides {
-            data: Some(directory.path().join("data")),
+        let mut gateway = Self {
+            timeout: Duration::from_secs(30),
+            listeners: Vec::new(),
+            devices: BTreeMap::new(),
+            stop: CancellationToken::new(),
+            thread: None,
+            reloads: mpsc::channel(1).0,
+            registry: Arc::new(registry),
+            directory: tempfile::tempdir().map_err(failed)?,
+        };
+        std::fs::write(gateway.config_file(), config).map_err(failed)?;
+        gateway.launch().await?;
+        Ok(gateway)
+    }
+
+    fn config_file(&self) -> PathBuf {
+        self.directory.path().join("mqe-gateway.toml")
+    }
+
+    fn overrides(&self) -> Overrides {
+        Overrides {
+            data: Some(self.directory.path().join("data")),
             listen_mq: Some(ANY_PORT),
             listen_devices: Some(ANY_PORT),
             listen_admin: Some(ANY_PORT),
             ..Overrides::default()
-        };
-        let mut config = Config { ha: Default::default(), ..Config::load(Some(&file), &overrides)? };
+        }
+    }
+
+    fn load_config(&self) -> Result<Config, TestError> {
+        let mut config =
+            Config { ha: Default::default(), ..Config::load(Some(&self.config_file()), &self.overrides())? };
         for listen in [&mut config.mqtt.listen, &mut config.http.listen, &mut config.admin.monitoring_listen]
         {
             *listen = listen.and(Some(ANY_PORT));
         }
         config.listeners.iter_mut().for_each(|listener| listener.listen = Some(ANY_PORT));
-        let invocation =
-            Invocation { file: Some(file), overrides, registry: Arc::new(registry), is_tool: |_| false };
-        let (ready, listeners) = oneshot::channel();
-        let stop = CancellationToken::new();
-        let stopped = stop.clone();
-        let thread = thread::Builder::new().name("test-gateway".to_owned()).spawn(move || {
-            embedded::run(config, invocation, ready, &stopped)?;
-            Ok(directory.close()?)
-        });
-        let mut gateway = Self {
-            timeout: Duration::from_secs(30),
-            listeners: Vec::new(),
-            devices: BTreeMap::new(),
-            stop,
-            thread: Some(thread.map_err(failed)?),
+        Ok(config)
+    }
+
+    async fn launch(&mut self) -> Result<(), TestError> {
+        let config = self.load_config()?;
+        let invocation = Invocation {
+            file: Some(self.config_file()),
+            overrides: self.overrides(),
+            registry: Arc::clone(&self.registry),
+            is_tool: |_| false,
         };
+        let (ready, listeners) = oneshot::channel();
+        let (reloads, reload_requests) = mpsc::channel(1);
+        self.reloads = reloads;
+        self.stop = CancellationToken::new();
+        let stop = self.stop.clone();
+        let run = move || embedded::run(config, invocation, ready, reload_requests, &stop);
+        self.thread =
+            Some(thread::Builder::new().name("test-gateway".to_owned()).spawn(run).map_err(failed)?);
         match listeners.await {
-            Ok(listeners) => gateway.listeners = listeners,
+            Ok(listeners) => self.listeners = listeners,
             // Startup failed, and the thread returns the cause.
-            Err(_) => gateway.join().await?,
+            Err(_) => self.join().await?,
         }
-        Ok(gateway)
+        Ok(())
     }
 
     async fn join(&mut self) -> Result<(), TestError> {
@@ -224,11 +281,17 @@ impl TestGateway {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let id: DeviceId = name.parse()?;
-                let options = DeviceOptions::new(address.to_string(), id.name());
+                let place =
+                    StateLocation::Directory(self.directory.path().join("devices").join(hex::encode(name)));
+                let options = DeviceOptions { place, ..DeviceOptions::new(address.to_string(), id.name()) };
                 entry.insert(Device::open_as(id, options, None).await?)
             }
         })
     }
+}
+
+fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> TestError {
+    TestError::Gateway(error.into())
 }
 
 impl Drop for TestGateway {

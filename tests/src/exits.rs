@@ -12,7 +12,7 @@ use mqe_exits::channel::{
     SegmentResponse,
 };
 use mqe_exits::prelude::*;
-use mqe_exits::{UndeliveredAction, UndeliveredMessage, UndeliveredRule};
+use mqe_exits::{ProblemReporter, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 use mqe_gateway::GatewayBuilder;
 
 /// Registers all test exits.
@@ -34,6 +34,9 @@ pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
         .rule("park-all", |_| Ok(Arc::new(ParkAllRule)))
         .exit_with("by-file", ExitSetup::options::<FileCommandExit>)
         .exit_with("wait", ExitSetup::options::<WaitExit>)
+        .exit_with("number", ExitSetup::options::<NumberExit>)
+        .exit_with("copy", ExitSetup::options::<CopyExit>)
+        .exit_with("alarm", |setup| Ok(AlarmExit(setup.problem_reporter())))
         .exit_with("prefix", prefix::Prefix::new)
         .exit_with("lookup", lookup::Lookup::new)
         .exit_with("xml-to-json", |_| Ok(xml_to_json::XmlToJson))
@@ -237,6 +240,63 @@ impl ReceiveExit for WaitExit {
     async fn receive(&self, _: &mut ExitContext, _: &mut ExitMessage) -> ExitResult {
         if let Some(ms) = self.ms {
             _ = tokio::time::timeout(Duration::from_millis(ms), std::future::pending::<()>()).await;
+        }
+        Ok(ExitResponse::Ok)
+    }
+}
+
+/// A receive exit that numbers all messages in its state, and sets the properties `number` and `stable_id`.
+#[derive(serde::Deserialize)]
+struct NumberExit {
+    /// Whether it asks for a retry instead.
+    #[serde(default)]
+    retries: bool,
+}
+
+#[async_trait]
+impl ReceiveExit for NumberExit {
+    async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        if self.retries {
+            return Ok(ExitResponse::retry(format!("stable id {}", cx.stable_id())));
+        }
+        let last = cx.state().get("last")?.and_then(|value| str::from_utf8(&value).ok()?.parse::<i64>().ok());
+        let number = last.unwrap_or(0) + 1;
+        // Let other calls overlap between the read and the write.
+        tokio::task::yield_now().await;
+        cx.state().set("last", number.to_string(), Duration::MAX)?;
+        message.set_property("number", number)?;
+        message.set_property("stable_id", cx.stable_id().to_string())?;
+        Ok(ExitResponse::Ok)
+    }
+}
+
+/// A receive exit that emits a copy of each message to a queue.
+#[derive(serde::Deserialize)]
+struct CopyExit {
+    queue: String,
+    queue_manager: String,
+}
+
+#[async_trait]
+impl ReceiveExit for CopyExit {
+    async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        let mut copy = message.clone();
+        copy.set_queue(&self.queue)?;
+        copy.set_device(&self.queue_manager)?;
+        cx.emit(copy);
+        Ok(ExitResponse::Ok)
+    }
+}
+
+/// A receive exit that reports each message's text as its problem. An empty message clears it.
+struct AlarmExit(ProblemReporter);
+
+#[async_trait]
+impl ReceiveExit for AlarmExit {
+    async fn receive(&self, _: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        match &*message.text()? {
+            "" => self.0.clear(),
+            text => self.0.report(text),
         }
         Ok(ExitResponse::Ok)
     }

@@ -39,15 +39,23 @@ pub enum Payload {
     Binary(usize),
     /// Printable ASCII in the format MQSTR, which is subject to code page conversion.
     Text(usize),
+    /// Any bytes, with a random UUID as the property `order`.
+    Keyed(usize),
 }
 
 impl Payload {
     /// Returns a new body.
     pub fn generate(self) -> Bytes {
         static SEED: AtomicUsize = AtomicUsize::new(0);
-        let (Self::Binary(length) | Self::Text(length)) = self;
+        let (Self::Binary(length) | Self::Text(length) | Self::Keyed(length)) = self;
         let mut body = vec![0; length];
-        SmallRng::seed_from_u64(SEED.fetch_add(1, Ordering::Relaxed) as u64).fill_bytes(&mut body);
+        let mut random = SmallRng::seed_from_u64(SEED.fetch_add(1, Ordering::Relaxed) as u64);
+        random.fill_bytes(&mut body);
+        if let Self::Keyed(_) = self {
+            let mut key = format!("{:016x}{:016x}", random.next_u64(), random.next_u64());
+            [8, 13, 18, 23].into_iter().for_each(|at| key.insert(at, '-'));
+            return with_key(key, &body.into()).1;
+        }
         if let Self::Text(_) = self {
             body.iter_mut().for_each(|byte| *byte = b'0' + (*byte & 63));
         }
@@ -59,6 +67,11 @@ impl Payload {
         match self {
             Self::Binary(_) => Mqmd { format: FormatName::NONE, ..persistent() },
             Self::Text(_) => persistent(),
+            Self::Keyed(_) => {
+                let mut md = persistent();
+                with_key(String::new(), &Bytes::new()).0.apply_to(&mut md);
+                md
+            }
         }
     }
 }
@@ -111,6 +124,17 @@ pub fn sender_destinations(devices: &[usize], sender: usize, messages: usize) ->
 /// Puts `messages` persistent messages for each device, and waits until all are on the devices' own queues.
 pub async fn put_backlog(service: &Service, devices: &[usize], messages: usize, bytes: usize) {
     put_payloads(service, devices, messages, Payload::Binary(bytes)).await;
+}
+
+/// Returns binary data with the property `order` in front.
+fn with_key(key: String, data: &Bytes) -> (mq_wire::DataDescription, Bytes) {
+    let mut properties = mq_wire::Properties::default();
+    properties.set("order", mq_wire::PropertyValue::String(key)).unwrap();
+    mq_wire::prepend_properties(
+        &properties,
+        mq_wire::DataDescription::from_md(&Payload::Binary(0).descriptor()),
+        data,
+    )
 }
 
 /// Like [`put_backlog`], but for any kind of body.

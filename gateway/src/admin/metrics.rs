@@ -349,6 +349,10 @@ const EXITS: &[Metric<ExitReport>] = &[
     ("mqe_exit_waiting_devices", Gauge, "Devices whose next put is waiting for a retry by the exit.", |e| {
         e.waiting_devices
     }),
+    ("mqe_exit_problem", Gauge, "1 while the exit reports a problem.", |e| e.problem.is_some().into()),
+    ("mqe_exit_state_keys", Gauge, "Keys in the exit's state.", |e| e.state_keys),
+    ("mqe_exit_state_bytes", Gauge, "Size of the exit's state.", |e| e.state_bytes),
+    ("mqe_exit_state_limit_bytes", Gauge, "The exit's state_bytes_max.", |e| e.state_bytes_max),
     ("mqe_exit_call_mean_seconds", Gauge, "Mean duration of an exit call.", |e| e.mean_us),
     ("mqe_exit_call_longest_seconds", Gauge, "Maximum duration of an exit call.", |e| e.max_us),
 ];

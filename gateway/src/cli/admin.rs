@@ -8,6 +8,7 @@ pub(super) mod dead_letters;
 pub(super) mod delivery;
 mod device_list;
 pub(super) mod devices;
+mod exit_state;
 pub(super) mod exits;
 pub(super) mod explain_trigger;
 pub(super) mod groups;

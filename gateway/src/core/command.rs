@@ -17,7 +17,10 @@ use super::delivery::outbox::OutboxCommand;
 use super::event_loop::Turn;
 use super::storage::bodies::MessageRecords;
 use super::storage::offload::LoadResult;
-use super::{AdminCommand, Core, DeviceCommand, MqCommand, ObjectCommand, OperationResult, SourceCommand};
+use super::{
+    AdminCommand, Core, DeviceCommand, EmittedPut, MqCommand, ObjectCommand, OperationResult, SourceCommand,
+    StateUse,
+};
 
 /// A command to the core.
 #[derive(Debug)]
@@ -187,6 +190,7 @@ pub(crate) struct ExitEffects {
     pub(crate) retry_after: Duration,
     /// The explanation of a refusal or retry, for a dead letter.
     pub(crate) explanation: Option<String>,
+    pub(crate) state: Option<Arc<StateUse>>,
 }
 
 /// A device's put that has run through the exits.
@@ -208,6 +212,8 @@ pub(crate) struct DevicePutBody {
     pub(crate) q_mgr: QMgrName,
     /// The reply token in the message, and the device queue that it maps to.
     pub(crate) token: Option<(QName, QName)>,
+    /// For an emitted message, the `may_emit` of the exit's section.
+    pub(crate) may_emit: Option<Arc<[String]>>,
     pub(crate) message: DeviceMessage,
 }
 
@@ -247,6 +253,8 @@ pub(crate) struct Transfer {
     pub(crate) explanation: Option<String>,
     /// The original, if the exits have changed more than its address and a hub will pass it to a member.
     pub(crate) before_exits: Option<Box<DeviceMessage>>,
+    /// The exits' use of their state. That for emitted messages is part of their original's.
+    pub(crate) state: Option<Arc<StateUse>>,
 }
 
 /// Identifies a message while its source is processing it.
@@ -275,6 +283,8 @@ pub(crate) enum Delivery {
     Outbox { source: String, message: Box<DeviceMessage> },
     /// Puts the message to one of the gateway's own queues, or to the target of a reply token.
     Queue { message: Box<DeviceMessage> },
+    /// Puts an emitted message to a queue manager.
+    Emitted(Box<EmittedPut>),
     /// The message has no valid destination. It is always refused, so that the configured rule for
     /// undelivered messages applies.
     Undeliverable { reason: Reason, detail: String },
@@ -312,6 +322,8 @@ pub(crate) struct TransferResult {
     pub(crate) discarded: u64,
     /// The refused messages, in order. They remain on the transmission queue.
     pub(crate) refused: Vec<RefusedMessage>,
+    /// The message whose exits must run again, because the state that they used has changed. None is refused then.
+    pub(crate) outdated: Option<MessageKey>,
     /// The messages that were not transferred, in order: the refused ones and those blocked by them.
     pub(crate) remaining: VecDeque<Transfer>,
     /// The position at which the transfers are durable.

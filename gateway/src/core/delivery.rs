@@ -5,6 +5,7 @@ pub(super) mod control;
 pub(super) mod copies;
 pub(super) mod dead_letter;
 pub(super) mod dropped_reports;
+pub(super) mod emitted;
 pub(super) mod explanation;
 pub(super) mod outbox;
 pub(super) mod redrive;

@@ -8,7 +8,7 @@ pub(super) mod passwords;
 pub(super) mod permissions;
 pub(super) mod registry;
 
-use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions, UserId};
+use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
 use mqe::area::{Counter, DisconnectReason, EnqueueError, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
@@ -23,6 +23,7 @@ use super::command::{
     RejectedMessage,
 };
 use super::event_loop::{Core, Turn};
+use super::exit_state::Holder;
 use super::lanes::Lane;
 use super::sharding::Sender;
 use crate::core::{DeviceCommand, RefusedAction, to_mq_even_if_expired};
@@ -89,7 +90,7 @@ impl Core {
     }
 
     /// Applies puts that have run through the exits, in sequence order. After one gets BUSY, so do all later
-    /// ones, to preserve their order (exactly-once.md#device-to-mq).
+    /// ones, to preserve their order (exactly-once.md#device-to-mq). From an outdated one on, the connection submits them again.
     pub(super) fn apply_device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
         let mut retry_ms = None;
         for put in puts {
@@ -98,6 +99,9 @@ impl Core {
             let exit_delay_ms = put.options.exits.retry_after.as_millis() as u32;
             let id = PutId { device: put.device, fingerprint: put.options.fingerprint };
             if retry_ms.is_none() {
+                if self.is_put_outdated(&put, turn) {
+                    return;
+                }
                 if self.apply_device_put(conn, id, put, turn) {
                     self.blocked_puts.finish(id, &mut turn.batch);
                 } else {
@@ -108,6 +112,10 @@ impl Core {
                 self.area.put_busy(conn, request, sequence, retry_ms, &mut turn.area_effects);
             }
         }
+    }
+
+    fn is_put_outdated(&self, put: &DevicePut, turn: &Turn) -> bool {
+        !self.exit_state.is_current(put.options.exits.state.as_deref(), None, turn.now.wall_ms)
     }
 
     /// Applies one put. Returns `false`, without responding, if it was refused temporarily and is still undecided.
@@ -166,6 +174,9 @@ impl Core {
                     options.correlation,
                     &mut written.commit,
                 );
+                // The device may still be told of a refusal, after which it must be able to send the put again.
+                let held = entry.and_then(|entry| self.exit_state.hold(written.unit, Holder::Entry(entry)));
+                written.commit.changes.extend(held);
                 self.commit_put(device, written, turn);
                 if entry.is_some() {
                     self.area.put_waits(turn.mqe_now(), conn, request, sequence);
@@ -224,6 +235,9 @@ impl Core {
             }
             routed
         });
+        if outcome.is_ok() {
+            self.exit_state.stage(options.exits.state.as_deref(), unit, turn.now.wall_ms);
+        }
         if let Err(reason) = outcome
             && options.dead_letter_on_refusal
             && !(can_wait && RefusedBy::Gateway(reason).is_temporary())
@@ -401,20 +415,20 @@ impl Core {
                 .map(|()| None)
                 .map_err(|error| error.reason());
         }
-        let user = self.authorise_put(device, body)?;
+        let rights = self.authorise_put(device, body)?;
         if self.sharding.is_some() {
-            return self.send_put(device, body, unit, turn);
+            return self.send_put((device, rights), body, unit, turn);
         }
         let is_to_device =
             DeviceName::try_from(body.q_mgr).is_ok_and(|target| self.area.device(&target).is_some());
-        self.forward_device_message((device, user), (body, is_to_device), msg_id, (unit, commit), turn)
+        self.forward_device_message((device, rights), (body, is_to_device), msg_id, (unit, commit), turn)
     }
 
     /// Forwards a device's message to another device, an outbox or the embedded queue manager. `is_to_device` is whether a
     /// device has the name of its queue manager.
     pub(super) fn forward_device_message(
         &mut self,
-        (device, user): (DeviceName, UserId),
+        (device, rights): (DeviceName, Rights),
         (body, is_to_device): (&DevicePutBody, bool),
         msg_id: &mut MsgId,
         (unit, commit): (UnitId, &mut Commit),
@@ -457,7 +471,7 @@ impl Core {
             user: Chars::truncated(device.as_str()),
             appl_name: ApplName::truncated(device.as_str()),
             appl_type: ApplType::USER,
-            rights: Rights::DeviceAs(user),
+            rights,
             context: PutContext::Default,
         };
         let put = TransactionalPut { queue, q_mgr, md, body: payload };
@@ -477,6 +491,7 @@ impl Core {
                 _ => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
             },
             Err(Reason::NOT_AUTHORIZED) => {
+                let user = self.rules(&device).user;
                 Err(self.not_authorized(device, format!("put to {queue}: user {user} is not authorised")))
             }
             Err(reason) => Err(reason),
@@ -530,6 +545,7 @@ impl Core {
     /// Drops what a unit has for devices, outboxes and members. Returns the deletions for the records that it wrote.
     pub(super) fn forget_unit(&mut self, unit: UnitId) -> Vec<Deletion> {
         self.sharding.iter_mut().for_each(|sharding| sharding.on_unit_ended(unit, false));
+        self.exit_state.forget_unit(unit);
         let mut written = self.area.on_rollback(unit);
         written.extend(self.outbox.unit_dropped(unit));
         written

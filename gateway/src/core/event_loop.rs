@@ -85,6 +85,7 @@ pub(crate) struct Core {
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
     pub(super) blocked_puts: BlockedPuts,
+    pub(super) exit_state: super::exit_state::ExitState,
     pub(super) kept: super::operator::kept::KeptChanges,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<DeviceOutput>>>,
     pub(super) last_maintenance: Instant,
@@ -198,6 +199,7 @@ impl Core {
             uptime,
             dropped_reports,
             blocked_puts,
+            exit_state,
             kept,
             ..
         } = state;
@@ -211,6 +213,7 @@ impl Core {
             disk_space: space.subscribe(),
             audit: context.audit.clone(),
             lease: context.lease.clone(),
+            exit_state: Arc::clone(&context.exit_state),
             starts_services: queue_manager.starts_services(),
         });
         let now = clock::instant();
@@ -244,6 +247,7 @@ impl Core {
             submitted: Position::default(),
             dropped_reports,
             blocked_puts,
+            exit_state,
             kept,
             devices: HashMap::new(),
             last_maintenance: now,
@@ -509,6 +513,7 @@ impl Core {
             // The copying may be blocked for a long time.
             self.cached_original = None;
             self.record_history(1);
+            self.maintain_exit_state(turn.now.wall_ms, &mut turn.batch);
             DESCRIPTORS.set_segments(self.store.stat().segments);
             if self.store.in_flight() == 0 || self.store.durable() != self.last_sync_progress.0 {
                 self.last_sync_progress = (self.store.durable(), now);

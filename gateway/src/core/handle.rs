@@ -38,6 +38,7 @@ pub(crate) struct Generation {
     pub(super) starts_services: bool,
     pub(super) audit: Audit,
     pub(super) lease: Option<Arc<Lease>>,
+    pub(super) exit_state: Arc<super::SharedState>,
 }
 
 /// A handle for sending commands to the core. Each connection has its own, created with
@@ -98,6 +99,10 @@ impl CoreHandle {
     /// Returns whether the store is being recovered.
     pub(crate) fn is_recovering(&self) -> bool {
         self.generations.get().journal_failed.is_cancelled()
+    }
+
+    pub(crate) fn exit_state(&self) -> &Arc<super::SharedState> {
+        &self.generation.exit_state
     }
 
     /// Returns this connection's id, which is unique within the process.

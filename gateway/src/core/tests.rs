@@ -105,6 +105,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         default_source: None,
         serving: Arc::new(AtomicBool::new(true)),
         exits: None,
+        exit_state: Arc::default(),
         topology: super::watch::channel(Arc::default()).0,
         state_factory: Arc::new(DEFAULT_FACTORY),
     }
@@ -132,7 +133,13 @@ impl Harness {
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered) = MemStore::new(Some(Arc::<DurabilityNotifier>::clone(&notifier)));
         let wiring = test_context(notifier);
-        let state = RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap();
+        let state = RecoveredState::build(
+            Box::new(store),
+            recovered,
+            &DEFAULT_FACTORY,
+            Arc::clone(&wiring.exit_state),
+        )
+        .unwrap();
         let core = Core::new(state, durable, wiring);
         let (out, responses) = mpsc::unbounded_channel();
         let mut harness = Self { core, responses, calls: 0 };
@@ -250,6 +257,7 @@ impl Harness {
                 reporter: None,
                 explanation: None,
                 before_exits: None,
+                state: None,
             }
         };
         locked.iter().map(deliver).collect()

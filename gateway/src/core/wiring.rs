@@ -52,6 +52,8 @@ pub(crate) struct CoreContext {
     pub(crate) serving: Arc<AtomicBool>,
     /// The exits for the copies of group messages. `None` in tests of the core alone.
     pub(crate) exits: Option<SharedChain>,
+    /// The committed state of the exits.
+    pub(crate) exit_state: Arc<super::SharedState>,
     /// The lease, if the store is mirrored.
     pub(crate) lease: Option<Arc<store::mirror::Lease>>,
     /// Publishes the topology of a sharded gateway, which may not be durable yet.

@@ -7,16 +7,16 @@ use mq_wire::{Chars, DataDescription, Mqmd, Mqxqh, QMgrName, QName, Reason};
 use mqe::area::{PutCheck, PutDigest, Repeat};
 use mqe::frame::Put;
 use mqe::result::is_result_queue;
-use mqe::{ConnId, DeviceMessage, DeviceName, RequestId};
-use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, jms_safe_address};
+use mqe::{ConnId, DeviceMessage, DeviceName, Incarnation, RequestId};
+use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, StableId, jms_safe_address};
 use store::BODY_FILE_BYTES;
 use twox_hash::XxHash64;
 
 use super::DeviceServer;
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, ExitEffects, Lane,
-    Stopped, reply_token,
+    Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, ExitAttempt, ExitEffects,
+    Lane, SessionCommand, Stopped, reply_token,
 };
 use crate::net::MemoryReservation;
 use crate::settings::{Config, QueueAddress};
@@ -75,6 +75,40 @@ impl Submission {
     }
 }
 
+/// A put that has no outcome yet.
+pub(super) struct NewPut {
+    pub(super) device: DeviceName,
+    pub(super) numbering: Numbering,
+    pub(super) submission: Submission,
+}
+
+/// What distinguishes a put from its device's others.
+#[derive(Clone, Copy)]
+pub(super) enum Numbering {
+    /// Its sequence number in this incarnation.
+    Incarnation(Incarnation),
+    /// It is the will of this session.
+    Will(u64),
+}
+
+impl NewPut {
+    /// Returns the id for the exits. It includes the content, because a device that is enrolled again reuses its numbers.
+    fn stable_id(&self, fingerprint: u32) -> StableId {
+        let (incarnation, number) = match self.numbering {
+            Numbering::Incarnation(incarnation) => {
+                (&incarnation.0.to_be_bytes()[..], self.submission.put.sequence.0)
+            }
+            Numbering::Will(session) => (&[][..], session),
+        };
+        StableId::derive(&[
+            self.device.trimmed(),
+            incarnation,
+            &number.to_be_bytes(),
+            &fingerprint.to_be_bytes(),
+        ])
+    }
+}
+
 /// Submits puts in order: asks the core which are new, runs those through the exits, and sends them to the
 /// core.
 pub(super) async fn submit(
@@ -97,53 +131,106 @@ pub(super) async fn submit_and_compare(
         (*request, put.sequence, PutDigest::new(fingerprint_of(put)))
     };
     let arrived = puts.iter().map(identify).collect();
-    let checks = core
+    let (checks, incarnation) = core
         .call(Lane::Request, |responder| {
             Command::Device(DeviceCommand::PutsArrived { conn, puts: arrived, responder })
         })
         .await?;
     let new = puts.into_iter().zip(&checks).filter_map(|(put, (check, _))| match check {
-        PutCheck::New(device) => Some((*device, put)),
+        PutCheck::New(device) => {
+            Some(NewPut { device: *device, numbering: Numbering::Incarnation(incarnation), submission: put })
+        }
         PutCheck::Waits | PutCheck::Done => None,
     });
-    let new: Vec<(DeviceName, Submission)> = new.collect();
-    if !new.is_empty() {
-        let puts = prepare(core, server, new).await;
-        core.send(Lane::Request, Command::Device(DeviceCommand::Puts { conn, puts })).await?;
-    }
+    apply(core, server, new.collect(), |_, puts| [Command::Device(DeviceCommand::Puts { conn, puts })])
+        .await?;
     Ok(checks.into_iter().map(|(_, repeat)| repeat).collect())
 }
 
-/// Runs puts through the exits, and writes long payloads to files.
-pub(super) async fn prepare(
+/// Puts QoS 0 publications outside their connection's sequence.
+pub(super) async fn divert(
+    core: &CoreHandle,
+    conn: ConnId,
+    server: &DeviceServer,
+    device: DeviceName,
+    puts: Vec<Submission>,
+) -> Result<(), Stopped> {
+    let numbering = Numbering::Incarnation(core.query(move |core| core.put_incarnation(conn)).await?);
+    let new = puts.into_iter().map(|submission| NewPut { device, numbering, submission }).collect();
+    apply(core, server, new, |_, puts| [Command::Session(SessionCommand::Diverted { conn, puts })]).await
+}
+
+/// Runs puts through the exits, and sends them to the core. From one whose state was outdated on, it repeats that.
+/// `commands` gets the index of the first put.
+pub(super) async fn apply<C: IntoIterator<Item = Command>>(
     core: &CoreHandle,
     server: &DeviceServer,
-    submissions: Vec<(DeviceName, Submission)>,
+    new: Vec<NewPut>,
+    commands: impl Fn(usize, Vec<DevicePut>) -> C,
+) -> Result<(), Stopped> {
+    let mut attempt = ExitAttempt::default();
+    let mut first = 0;
+    while first < new.len() {
+        let puts = prepare(core, server, &new[first..], &mut attempt).await;
+        let uses =
+            (first..).zip(&puts).filter_map(|(index, put)| Some((index, put.options.exits.state.clone()?)));
+        let uses = Vec::from_iter(uses);
+        for command in commands(first, puts) {
+            core.send(Lane::Request, command).await?;
+        }
+        if !uses.is_empty() {
+            core.call(Lane::Request, |responder| Command::Session(SessionCommand::Barrier { responder }))
+                .await?;
+        }
+        let Some(outdated) = uses.iter().position(|(_, used)| used.is_outdated()) else { break };
+        first = uses[outdated].0;
+        attempt = ExitAttempt::after_conflict(uses[outdated..].iter().map(|(_, used)| used));
+    }
+    Ok(())
+}
+
+/// Runs puts through the exits, and writes long payloads to files.
+async fn prepare(
+    core: &CoreHandle,
+    server: &DeviceServer,
+    submissions: &[NewPut],
+    attempt: &mut ExitAttempt,
 ) -> Vec<DevicePut> {
     let (names, now_ms) = (server.names, clock::now().wall_ms);
     let (mut puts, mut messages) =
         (Vec::with_capacity(submissions.len()), Vec::with_capacity(submissions.len()));
-    for (device, Submission { request, put, options, refusal, remote_refusal, .. }) in &submissions {
+    for new in submissions {
+        let NewPut {
+            device,
+            submission: Submission { request, put, options, refusal, remote_refusal, .. },
+            ..
+        } = new;
+        let fingerprint = fingerprint_of(put);
         let body = match refusal.or(*remote_refusal) {
             Some(reason) => Err(reason),
             None => wrap_for_exits(device, put, names, now_ms).map(|(body, wrapped)| {
                 // A result is for the gateway itself, so the exits do not see it.
-                messages.extend((!is_result_queue(&put.queue)).then_some(wrapped));
+                messages.extend(
+                    (!is_result_queue(&put.queue))
+                        .then(|| wrapped.with_stable_id(new.stable_id(fingerprint))),
+                );
                 body
             }),
         };
-        let options = DevicePutOptions { fingerprint: fingerprint_of(put), ..options.clone() };
+        let options = DevicePutOptions { fingerprint, ..options.clone() };
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
-    let mut outcomes = server.chain.process(messages).await.into_iter();
+    let mut outcomes = attempt.process(core, &server.chain, messages).await;
     let mut is_behind_held = false;
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
-    for (put, (device, submission)) in puts.iter_mut().zip(&submissions) {
+    for (put, NewPut { device, submission, .. }) in puts.iter_mut().zip(submissions) {
         if let Ok(body) = &mut put.body
             && !is_result_queue(&body.queue)
         {
             let effects = &mut put.options.exits;
-            let mut outcome = apply_outcome(body, effects, outcomes.next(), device, &submission.put, names);
+            let (outcome, state) = outcomes.next().unzip();
+            effects.state = state.flatten();
+            let mut outcome = apply_outcome(body, effects, outcome, device, &submission.put, names);
             effects.is_behind_held = is_behind_held;
             is_behind_held |= outcome == Err(Reason::Q_MGR_QUIESCING);
             for body in (!effects.is_discarded).then_some(body).into_iter().chain(&mut effects.emitted) {
@@ -193,7 +280,8 @@ fn apply_outcome(
         Some(ChainOutcome::Passed { message, emitted }) => {
             effects.is_discarded = message.is_none();
             for message in emitted {
-                apply(effects.emitted.push_mut(body.clone()), message)?;
+                let emitted = DevicePutBody { may_emit: message.may_emit(), ..body.clone() };
+                apply(effects.emitted.push_mut(emitted), message)?;
             }
             message.map_or(Ok(()), |passed| apply(body, passed))
         }
@@ -299,7 +387,7 @@ pub(crate) fn wrap_message(
     message.descriptor.expiry = header.msg_desc.expiry;
     let wrapped = ExitMessage::wrap_shared(origin, &header, message.payload.clone())
         .with_separate_properties(message.flat_properties());
-    (DevicePutBody { queue: message.queue, q_mgr, token, message }, wrapped)
+    (DevicePutBody { queue: message.queue, q_mgr, token, may_emit: None, message }, wrapped)
 }
 
 /// Applies the exits' changes to a put. The header has no group or segment fields, so these are unchanged.

@@ -33,10 +33,88 @@ pub(crate) struct ExitReport {
     pub(crate) waiting_devices: u64,
     /// The exit's explanation for the device that has waited longest.
     pub(crate) device_wait_reason: Option<String>,
+    /// The problem that the exit has reported.
+    pub(crate) problem: Option<String>,
+    /// Keys in the exit's state.
+    pub(crate) state_keys: u64,
+    /// Size of the exit's state.
+    pub(crate) state_bytes: u64,
+    /// The limit for `state_bytes`.
+    pub(crate) state_bytes_max: u64,
     /// Call durations, in seconds.
     pub(crate) call_seconds: ExitHistogram,
     /// The exit's own metrics, by name.
     pub(crate) metrics: BTreeMap<String, ExitMetric>,
+}
+
+/// The size of an exit's state. Expired keys count for up to a minute.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ExitStateReport {
+    /// Exit name.
+    pub(crate) exit: String,
+    /// Number of keys.
+    pub(crate) keys: u64,
+    /// Size of the keys and values.
+    pub(crate) bytes: u64,
+    /// The limit for `bytes`, or null if the exit is no longer configured.
+    pub(crate) bytes_max: Option<u64>,
+}
+
+/// Selects keys of an exit: by default all. In a key, `\xNN` is a byte.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct StateSelection {
+    /// Exit name.
+    pub(crate) exit: String,
+    /// Only this key.
+    pub(crate) key: Option<String>,
+    /// Only the keys that begin with this.
+    pub(crate) prefix: Option<String>,
+}
+
+/// Requests a page of an exit's keys, in ascending order. In a key, `\xNN` is a byte.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct StateQuery {
+    /// Exit name.
+    pub(crate) exit: String,
+    /// Only this key.
+    pub(crate) key: Option<String>,
+    /// Only the keys that begin with this.
+    pub(crate) prefix: Option<String>,
+    /// The `next` of the previous page.
+    pub(crate) after: Option<String>,
+    /// The maximum number of keys. Default 100, maximum 1,000.
+    pub(crate) limit: Option<usize>,
+}
+
+/// A page of an exit's keys.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct StatePage {
+    /// The keys and their values.
+    pub(crate) entries: Vec<StateEntry>,
+    /// The `after` of the next page, if there is one.
+    pub(crate) next: Option<String>,
+}
+
+/// A key of an exit. A backslash, a control character and a byte that is not UTF-8 are written as `\xNN`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct StateEntry {
+    /// The key.
+    pub(crate) key: String,
+    /// The first 1,000 bytes of the value.
+    pub(crate) value: String,
+    /// The length of the whole value.
+    pub(crate) value_bytes: usize,
+    /// When the key expires, in milliseconds since 1970, or null for never.
+    pub(crate) expires_ms: Option<u64>,
+}
+
+/// The result of clearing an exit's keys.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ClearedState {
+    /// Number of keys removed.
+    pub(crate) removed: u64,
 }
 
 /// A counter or histogram that an exit has registered.

@@ -16,6 +16,9 @@ pub(crate) struct SendRequest {
     pub(crate) queue: String,
     /// Up to 16 MiB of data, in Base64. Valid UTF-8 is marked as text.
     pub(crate) data_base64: String,
+    /// The code page of the data, which is then marked as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ccsid: Option<u16>,
     /// String properties, each as `NAME=VALUE`.
     #[serde(default)]
     pub(crate) properties: Vec<String>,

@@ -10,6 +10,7 @@ mod deliveries;
 pub(super) mod dry_run;
 pub(super) mod events;
 pub(super) mod exit_calls;
+mod exit_state;
 mod exits;
 mod gather;
 mod groups;

@@ -2,19 +2,23 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{Invocation, Service, Sockets, close_store, offline, runtime, start_core, undelivered_rule};
 use crate::channels::exit_names;
-use crate::schema::ListenerReport;
+use crate::schema::{ListenerReport, Problem};
 use crate::settings::Config;
+
+/// Requests a reload, and receives the lines that describe it.
+pub(crate) type ReloadRequest = oneshot::Sender<Result<Vec<String>, Problem>>;
 
 /// Blocks until `stop` is cancelled or the service fails. Sends the listeners to `ready` once they are open.
 pub(crate) fn run(
     config: Config,
     invocation: Invocation,
     ready: oneshot::Sender<Vec<ListenerReport>>,
+    mut reloads: mpsc::Receiver<ReloadRequest>,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     runtime()?.block_on(async {
@@ -30,7 +34,13 @@ pub(crate) fn run(
             service.start(&config).await?;
             service.set_serving(true);
             let _ = ready.send(service.backend.open_listeners.report());
-            Err(service.tasks.failure().await.into())
+            loop {
+                tokio::select! {
+                    biased;
+                    failure = service.tasks.failure() => return Err(failure.into()),
+                    Some(responder) = reloads.recv() => drop(responder.send(service.backend.reloader.reload_all().await)),
+                }
+            }
         });
         let outcome = serve.await.unwrap_or(Ok(()));
         service.abort().await;

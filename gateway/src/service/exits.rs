@@ -21,6 +21,7 @@ pub(crate) async fn start_chain(
     let devices = Devices { classes: settings.rules.classes.clone(), core: core.connection() };
     let builder = Chain::builder(registry, Vec::new())
         .for_gateway(config.chain(), Arc::new(devices))
+        .with_state(Arc::clone(core.exit_state()) as _)
         .continuing(previous)
         .gateway_names(config.gateway_names().to_vec())
         .instances(NonZeroUsize::new(config.gateway.exit_instances as usize));

@@ -68,9 +68,14 @@ impl Reloader {
         self.apply(remove, scope).await.map_err(to_problem)
     }
 
+    /// Reloads the configuration, and restarts the exits even if they have not changed.
+    pub(super) async fn reload_all(&self) -> Result<Vec<String>, Problem> {
+        self.apply(None, ReloadScope::ChangesAndExits).await.map_err(to_problem)
+    }
+
     /// Handles SIGHUP by reloading the configuration and restarting the exits.
     pub(super) async fn on_sighup(&self) {
-        let outcome = self.apply(None, ReloadScope::ChangesAndExits).await.map_err(to_problem);
+        let outcome = self.reload_all().await;
         let entry = Entry::new(Actor::with_name("signal", "SIGHUP"), "reload", serde_json::Value::Null);
         self.core.audit().record_unsynced(entry.with_outcome_and_result(&outcome)).await;
         match outcome {

@@ -35,13 +35,16 @@ impl Config {
         let classes = Vec::from_iter(self.classes.iter().map(|class| class.name.clone()));
         let sources = [self.source_names(), vec![LOCAL_SOURCE.to_owned()]].concat();
         let mut add = |message| problems.push(Problem::without_location(message));
-        for (index, ExitSection { config, selector, .. }) in self.exits.iter().enumerate() {
+        for (index, ExitSection { config, selector, may_emit, .. }) in self.exits.iter().enumerate() {
             let name = config.display_name();
             if self.exits[..index].iter().any(|earlier| earlier.config.display_name() == name) {
                 add(format!("two exits are named {name:?}; rename one"));
             }
             if selector.direction == Some(Direction::FromDevice) && !selector.sources.is_empty() {
                 add(format!("[[exit]] {name}: a device's put has no source; select devices with `classes`"));
+            }
+            for error in may_emit.iter().filter_map(|pattern| pattern.parse::<super::Destinations>().err()) {
+                add(format!("[[exit]] {name}: may_emit: {error}"));
             }
             for (kind, selected, known) in
                 [("source", &selector.sources, &sources), ("class", &selector.classes, &classes)]

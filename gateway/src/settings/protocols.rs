@@ -52,6 +52,8 @@ section! {
         proxies: Vec<IpNet> = Vec::new();
         /// Origins of the web pages that may connect.
         origins: Vec<String> = Vec::new();
+        /// Whether the W3C trace headers of a put become message properties.
+        trace_context: bool = false;
     }
 }
 

@@ -14,6 +14,8 @@ const EXIT_KEYS: &[&str] = &[
     "message_bytes_max",
     "on_failure",
     "retries_max",
+    "state_bytes_max",
+    "may_emit",
     "direction",
     "sources",
     "queues",

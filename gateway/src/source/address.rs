@@ -7,7 +7,7 @@ use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::ExitMessage;
 
 use crate::clock;
-use crate::core::{DeadLetter, Delivery, dead_letter, split_xqh};
+use crate::core::{DeadLetter, Delivery, EmittedPut, dead_letter, split_xqh};
 
 /// The settings needed to resolve a message's destination.
 #[derive(Debug, Clone)]
@@ -56,6 +56,26 @@ pub(crate) fn resolve_delivery(
             let detail = format!("{} is not a valid device name: {error}", xqh.remote_q_mgr_name);
             undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, &detail)
         }
+    }
+}
+
+/// Redirects an emitted message whose "device" is one of these queue managers. An application's own message cannot take
+/// this way, because it would be put with the gateway's rights.
+pub(crate) fn resolve_emitted(
+    delivery: Delivery,
+    emitted: &ExitMessage,
+    queue_managers: &[QMgrName],
+) -> Delivery {
+    match delivery {
+        Delivery::Device { device, message } if queue_managers.contains(&device.queue_manager()) => {
+            let message = message.with_via(QName::BLANK, QMgrName::BLANK);
+            Delivery::Emitted(Box::new(EmittedPut {
+                q_mgr: device.queue_manager(),
+                message,
+                may_emit: emitted.may_emit(),
+            }))
+        }
+        delivery => delivery,
     }
 }
 

@@ -10,8 +10,8 @@ use mqe_exits::{Chain, ChainOutcome, ExitMessage};
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
 use crate::core::{
-    Command, Core, CoreHandle, Delivery, Lane, MessageKey, OutboxCommand, Transfer, has_same_tail,
-    needed_capacity, write_body_file,
+    Command, Core, CoreHandle, Delivery, ExitAttempt, Lane, MessageKey, OutboxCommand, Transfer,
+    has_same_tail, needed_capacity, write_body_file,
 };
 use crate::settings::{Config, Segments};
 
@@ -63,8 +63,10 @@ impl Exits {
         core: &CoreHandle,
         q_mgr: QMgrName,
         mut fetched: Vec<SourceMessage>,
+        attempt: &mut ExitAttempt,
     ) -> ResolvedChunk {
         let addressing = self.addressing(q_mgr);
+        let mut queue_managers = Vec::new();
         let mut resolved = ResolvedChunk::default();
         for fetched in fetched.iter_mut().filter(|_| self.redrives) {
             let (_, to) = address::original_destination(&fetched.message);
@@ -83,15 +85,24 @@ impl Exits {
             }
         }
         let inbound = fetched.iter().filter(|fetched| fetched.routed.is_none());
-        let mut outcomes =
-            self.chain.process(inbound.map(|fetched| fetched.message.clone()).collect()).await.into_iter();
+        let inbound = inbound.map(|fetched| fetched.message.clone()).collect();
+        let mut outcomes = attempt.process(core, &self.chain, inbound).await;
         let mut limits = None;
         for mut fetched in fetched {
             let transfers = &mut resolved.deliveries;
             let first = transfers.len();
             let mut outcome = match fetched.routed.take() {
                 Some(delivery) => to_transfer(core, &fetched, delivery).await.map(|it| transfers.push(it)),
-                None => self.add_transfers(core, &fetched, outcomes.next(), &addressing, transfers).await,
+                None => {
+                    let (outcome, state) = outcomes.next().unzip();
+                    let added = self
+                        .add_transfers(core, &fetched, outcome, (&addressing, &mut queue_managers), transfers)
+                        .await;
+                    if let Some(original) = transfers.get_mut(first) {
+                        original.state = state.flatten();
+                    }
+                    added
+                }
             };
             if outcome.is_ok() && transfers.len() > first + 1 {
                 outcome = refuse_if_never_fits(core, &mut limits, transfers, first).await;
@@ -107,12 +118,13 @@ impl Exits {
     }
 
     /// Adds the transfers for a message that has run through the exits, and for those that they emitted.
+    /// `queue_managers` keeps the names of those that an emitted message can go to, for the next message.
     async fn add_transfers(
         &self,
         core: &CoreHandle,
         fetched: &SourceMessage,
         outcome: Option<ChainOutcome>,
-        addressing: &AddressSettings,
+        (addressing, queue_managers): (&AddressSettings, &mut Vec<QMgrName>),
         transfers: &mut Vec<Transfer>,
     ) -> Result<(), Interruption> {
         let resolve =
@@ -127,8 +139,13 @@ impl Exits {
                 transfer.before_exits =
                     is_changed.then(|| Box::new(address::to_parkable(&fetched.message, addressing.q_mgr)));
                 transfers.push(transfer);
+                if !emitted.is_empty() && queue_managers.is_empty() {
+                    *queue_managers = core.query(Core::queue_manager_names).await?;
+                }
                 for (part, mut original) in (1..).zip(emitted) {
-                    let mut transfer = to_transfer(core, fetched, resolve(original.clone())).await?;
+                    let delivery =
+                        address::resolve_emitted(resolve(original.clone()), &original, queue_managers);
+                    let mut transfer = to_transfer(core, fetched, delivery).await?;
                     // Its dead letter has its own address and content, so that a re-drive does not repeat the others.
                     if let Delivery::Device { device, message } = &transfer.delivery
                         && let Some(address) = self.address_at_gateway(message.queue, device)
@@ -215,9 +232,14 @@ async fn to_transfer(
     mut delivery: Delivery,
 ) -> Result<Transfer, Interruption> {
     let SourceMessage { key, message: original, file, shared_body, .. } = fetched.clone();
-    if let Delivery::Device { message, .. } | Delivery::Queue { message } | Delivery::Outbox { message, .. } =
-        &mut delivery
-    {
+    let message = match &mut delivery {
+        Delivery::Device { message, .. } | Delivery::Queue { message } | Delivery::Outbox { message, .. } => {
+            Some(&mut **message)
+        }
+        Delivery::Emitted(put) => Some(&mut put.message),
+        _ => None,
+    };
+    if let Some(message) = message {
         let retry = |error| Interruption::Retry {
             detail: format!("large message: {error}"),
             after: super::RETRY_AFTER,
@@ -241,5 +263,6 @@ async fn to_transfer(
         reporter,
         explanation: None,
         before_exits: None,
+        state: None,
     })
 }

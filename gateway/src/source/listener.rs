@@ -30,8 +30,8 @@ use super::undelivered::UndeliveredHandler;
 use super::waiting::{BrowseStep, Waiting};
 use crate::clock;
 use crate::core::{
-    BatchLimits, CoreHandle, Delivery, MessageKey, RefusalSource, RefusedMessage, Stopped, Transfer,
-    TransferResult, needed_capacity,
+    BatchLimits, CoreHandle, Delivery, ExitAttempt, MessageKey, RefusalSource, RefusedMessage, Stopped,
+    Transfer, TransferResult, needed_capacity,
 };
 
 impl BatchLimits {
@@ -277,6 +277,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
         // A lower limit for the next batch, so that it ends before a message that must be retried later.
         // After an exit has asked for a retry, only its message is tried.
         let mut next_max = self.undelivered.waits_for_exit.then_some(1);
+        let mut next_attempt = None;
+        // The limit after a conflict, which wastes the exits' work on the rest of a batch. It doubles with each success.
+        let mut contended_max = usize::MAX;
         loop {
             pending_counts.count_durable(core, &self.control);
             if *desired.borrow() != DesiredState::Run {
@@ -300,7 +303,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 self.set_running();
             }
             let mut limits = self.limits;
-            limits.messages_max = next_max.take().unwrap_or(limits.messages_max);
+            limits.messages_max = next_max.take().unwrap_or(limits.messages_max).min(contended_max);
             if self.control.blocking.has_request() {
                 limits.messages_max = 1;
             }
@@ -313,20 +316,31 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 Ok(false) => {}
                 Err(interruption) => return interruption,
             }
+            let mut attempt = next_attempt.take().unwrap_or_default();
             let ResolvedChunk { deliveries: batch, interruption, held } =
-                match self.fetch_and_resolve(core, first, limits).await {
+                match self.fetch_and_resolve(core, first, limits, &mut attempt).await {
                     Ok(resolved) => resolved,
                     Err(interruption) => return interruption,
                 };
             if interruption.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
                 // Commit the messages ahead of the failed one as a smaller batch.
                 self.queue.release().await;
-                next_max = Some(batch.iter().filter(|transfer| transfer.key.part == 0).count());
+                next_max = Some(count_originals(&batch));
                 continue;
             }
             if !batch.is_empty() {
+                let count = count_originals(&batch);
                 match self.move_batch(batch.into(), pending_counts).await {
-                    Ok(BatchOutcome::Complete) => {}
+                    Ok(BatchOutcome::Complete) => contended_max = contended_max.saturating_mul(2),
+                    Ok(BatchOutcome::Outdated { remaining, key }) => {
+                        drop(attempt);
+                        self.queue.release().await;
+                        let ahead = count - count_originals(remaining.iter().skip_while(|it| it.key != key));
+                        contended_max = ahead.max(1);
+                        next_attempt =
+                            Some(ExitAttempt::after_conflict(remaining.iter().flat_map(|it| &it.state)));
+                        continue;
+                    }
                     Ok(BatchOutcome::Blocked { movable_count, cause, refused, reason, parts }) => {
                         if movable_count > 0 {
                             self.queue.release().await;
@@ -407,6 +421,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         core: &CoreHandle,
         first: Vec<SourceMessage>,
         limits: BatchLimits,
+        attempt: &mut ExitAttempt,
     ) -> Result<ResolvedChunk, Interruption> {
         let (mut chunk, mut remaining, mut batch) = (first, limits, Vec::new());
         remaining.subtract(&chunk);
@@ -415,7 +430,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             let (queue, exits) = (&mut self.queue, &self.exits);
             let exits_done = AtomicBool::new(false);
             let run_exits = async {
-                let resolved = exits.run(core, q_mgr, chunk).await;
+                let resolved = exits.run(core, q_mgr, chunk, attempt).await;
                 exits_done.store(true, Ordering::Relaxed);
                 resolved
             };
@@ -451,8 +466,11 @@ impl<Q: TransmissionQueue> Listener<Q> {
     ) -> Result<BatchOutcome, Interruption> {
         self.undelivered.begin_batch();
         loop {
-            let TransferResult { refused, remaining, .. } =
+            let TransferResult { refused, remaining, outdated, .. } =
                 pending_counts.add(self.queue.transfer(batch).await?);
+            if let Some(key) = outdated {
+                return Ok(BatchOutcome::Outdated { remaining, key });
+            }
             if refused.is_empty() && remaining.is_empty() {
                 self.undelivered.reset();
                 return Ok(BatchOutcome::Complete);
@@ -468,7 +486,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     Err(cause) => {
                         let reason = self.undelivered.original_reason(transfer, refused);
                         let ahead = batch.iter().take_while(|transfer| transfer.key.id != refused.key.id);
-                        let movable_count = ahead.filter(|transfer| transfer.key.part == 0).count();
+                        let movable_count = count_originals(ahead);
                         let parts =
                             batch.into_iter().filter(|transfer| transfer.key.id == refused.key.id).collect();
                         return Ok(BatchOutcome::Blocked {
@@ -485,9 +503,19 @@ impl<Q: TransmissionQueue> Listener<Q> {
     }
 }
 
+/// Counts the messages of the transmission queue, without those that exits emitted.
+fn count_originals<'a>(transfers: impl IntoIterator<Item = &'a Transfer>) -> usize {
+    transfers.into_iter().filter(|transfer| transfer.key.part == 0).count()
+}
+
 /// The outcome of transferring a batch.
 pub(super) enum BatchOutcome {
     Complete,
+    /// The exits of the message with this key must run again. `remaining` has all messages that were not transferred.
+    Outdated {
+        remaining: VecDeque<Transfer>,
+        key: MessageKey,
+    },
     /// A message is blocked. The `movable_count` messages ahead of it can be moved as a smaller batch.
     Blocked {
         movable_count: usize,

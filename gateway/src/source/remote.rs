@@ -325,7 +325,7 @@ impl TransmissionQueue for RemoteQueue {
                 Command::Source(SourceCommand::RemotePrepare { batch, responder })
             })
             .await?;
-        if !prepared.result.refused.is_empty() {
+        if !prepared.result.remaining.is_empty() {
             return Ok(prepared.result);
         }
         // Write the batch and replace the sync message concurrently. MQCMIT waits for both.

@@ -68,6 +68,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             reporter: None,
             explanation,
             before_exits: None,
+            state: None,
         };
         if let BatchOutcome::Blocked { cause, refused, .. } =
             self.move_batch([transfer].into(), pending_counts).await?

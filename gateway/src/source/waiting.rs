@@ -14,7 +14,7 @@ use mqe_exits::ExitMessage;
 use super::address::{original_destination, resolve_delivery};
 use super::listener::{Interruption, Listener, PendingCounts, TransmissionQueue};
 use crate::clock;
-use crate::core::{CoreHandle, Delivery, is_cancel_queue};
+use crate::core::{CoreHandle, Delivery, ExitAttempt, is_cancel_queue};
 
 /// The number of messages that one step browses.
 pub(super) const STEP_MESSAGES_MAX: usize = 200;
@@ -106,7 +106,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
     }
 
-    /// Fetches a cancellation, runs the exits and applies it. Returns `false` if it stays on the queue.
+    /// Fetches a cancellation, runs the exits and applies it. Returns `false` if it must wait for its turn.
     async fn cancel(
         &mut self,
         core: &CoreHandle,
@@ -114,12 +114,15 @@ impl<Q: TransmissionQueue> Listener<Q> {
         pending_counts: &mut PendingCounts,
     ) -> Result<bool, Interruption> {
         let Some(fetched) = self.queue.fetch_browsed(bookmark).await? else { return Ok(true) };
-        let transfers = self.exits.run(core, self.queue.q_mgr(), vec![fetched]).await.deliveries;
+        let mut attempt = ExitAttempt::default();
+        let transfers =
+            self.exits.run(core, self.queue.q_mgr(), vec![fetched], &mut attempt).await.deliveries;
         let is_cancellation = |delivery: &Delivery| matches!(delivery, Delivery::Queue { message } if is_cancel_queue(&message.queue));
         if !transfers.first().is_some_and(|first| is_cancellation(&first.delivery)) {
             return Ok(false);
         }
         let result = pending_counts.add(self.queue.transfer(transfers.into()).await?);
-        Ok(result.remaining.is_empty())
+        // An outdated one is tried again in the next search.
+        Ok(result.remaining.is_empty() || result.outdated.is_some())
     }
 }

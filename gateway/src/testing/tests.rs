@@ -49,3 +49,26 @@ async fn reports_refusals_and_timeouts() {
     assert!(matches!(gateway.get("DEV.QUEUE.1").await, Err(TestError::Timeout)));
     assert!(matches!(gateway.device_receive("DEV1").await, Err(TestError::Timeout)));
 }
+
+#[tokio::test]
+async fn state_and_messages_survive_a_reload_and_a_restart() {
+    const CONFIG: &str = "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:order'\n";
+    let order = |text: &'static str| Message::new(text).with_property("order", text);
+    let mut gateway = start(CONFIG).await.unwrap();
+    for text in ["1", "2"] {
+        gateway.put("ORDERS%DEV1", "GATE1", order(text)).await.unwrap();
+    }
+    assert_eq!(gateway.device_receive("DEV1").await.unwrap().data, "1");
+    gateway.reload(&format!("{CONFIG}[[exit]]\nkind = 'size-limit'\ndata = 'max=200'")).await.unwrap();
+    assert!(matches!(gateway.reload("[unknown]").await, Err(TestError::Config(_))));
+    assert!(matches!(gateway.reload("[[exit]]\nkind = 'missing'").await, Err(TestError::Gateway(_))));
+    for text in ["1", "3"] {
+        let refused = gateway.device_put("DEV1", "DEV.QUEUE.1", Message::new(vec![0; 201])).await;
+        assert!(matches!(refused, Err(TestError::Refused(_))), "{refused:?}");
+        gateway.restart().await.unwrap();
+        gateway.put("ORDERS%DEV1", "GATE1", order(text)).await.unwrap();
+    }
+    for expected in ["2", "3"] {
+        assert_eq!(gateway.device_receive("DEV1").await.unwrap().data, expected);
+    }
+}

@@ -2,9 +2,11 @@
 
 mod cookbook;
 mod dry_runs;
+mod emitting;
 mod restrictions;
 mod retries;
 pub(crate) mod set_aside;
+mod state;
 
 use std::fs;
 use std::time::Duration;

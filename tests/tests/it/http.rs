@@ -29,7 +29,7 @@ pub(crate) struct Response {
 
 impl Response {
     #[track_caller]
-    fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         let value = self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
         value.unwrap_or_else(|| panic!("no {name} in {self:?}"))
     }
@@ -37,7 +37,7 @@ impl Response {
 
 /// Sends a request such as `GET messages/next` without reading the response. A path without a leading slash
 /// is relative to device DEV-1.
-fn begin_request(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpStream {
+pub(crate) fn begin_request(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpStream {
     let (method, path) = request.split_once(' ').unwrap();
     let base = if path.starts_with('/') { "" } else { "/v1/devices/DEV-1/" };
     let mut lines: Vec<String> = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -53,7 +53,7 @@ fn begin_request(service: &Service, request: &str, headers: &[&str], body: &str)
     stream
 }
 
-fn read_response(mut stream: TcpStream) -> Response {
+pub(crate) fn read_response(mut stream: TcpStream) -> Response {
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();

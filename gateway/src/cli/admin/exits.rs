@@ -28,6 +28,9 @@ enum ExitsCommand {
     /// Stream a sample of live messages, before and after each exit; needs the admin role and is audited
     #[command(after_help = "Example:\n  mqe-gateway exits tap --device 'SHOP*' --count 5")]
     Tap(TapArgs),
+    /// Inspect or clear the keys that exits have stored
+    #[command(subcommand, after_help = "Example:\n  mqe-gateway exits state list")]
+    State(super::exit_state::StateCommand),
 }
 
 #[derive(Debug, Args)]
@@ -64,6 +67,7 @@ pub(in crate::cli) fn run(args: &ExitsArgs) -> anyhow::Result<()> {
             output.operate(&Operation::ReloadExits {})
         }
         ExitsCommand::Tap(args) => tap(args),
+        ExitsCommand::State(command) => super::exit_state::run(command),
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
+use mq_wire::{Ccsid, Converter, EbcdicNewline, Encoding};
 
 use super::devices::parse_seconds;
 use crate::cli::response::ResultArgs;
@@ -34,6 +35,9 @@ pub(in crate::cli) struct SendArgs {
     /// Send a message without data
     #[arg(long, conflicts_with = "file")]
     empty: bool,
+    /// Code page of the message, such as 500 or 819; TEXT is converted to it, and a file must already be in it
+    #[arg(long, value_name = "CCSID", value_parser = clap::value_parser!(u16).range(1..))]
+    ccsid: Option<u16>,
     /// Set a string message property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
@@ -78,11 +82,12 @@ pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
                 !text.is_empty(),
                 "the text is empty, so nothing was sent; use --empty for a message without data"
             );
-            BASE64_STANDARD.encode(text)
+            BASE64_STANDARD.encode(encode_text(text, args.ccsid)?)
         } else {
             BASE64_STANDARD.encode(read_data(args.file.as_deref())?)
         },
         properties: args.properties.iter().cloned().chain(not_before).collect(),
+        ccsid: args.ccsid,
         priority: args.priority,
         expiry_s: args.expiry,
         from: args.from.clone(),
@@ -98,6 +103,21 @@ pub(in crate::cli) fn run(args: &SendArgs) -> anyhow::Result<()> {
         writeln!(out, "message {} is stored for queue {queue} at {to}", report.message_id)?;
     }
     Ok(())
+}
+
+fn encode_text(text: &str, ccsid: Option<u16>) -> anyhow::Result<Vec<u8>> {
+    let Some(ccsid) = ccsid else { return Ok(text.into()) };
+    let to = (Ccsid(ccsid.into()), Encoding::NATIVE);
+    let converter =
+        Converter::new((Ccsid::UTF_8, Encoding::NATIVE), to, EbcdicNewline::NlToLf).map_err(|_| {
+            anyhow::anyhow!("cannot convert text to CCSID {ccsid}; give the converted data with --file")
+        })?;
+    let mut data = Vec::new();
+    anyhow::ensure!(
+        converter.convert(text.as_bytes(), &mut data) == Ok(0),
+        "CCSID {ccsid} lacks a character of the text, so nothing was sent"
+    );
+    Ok(data)
 }
 
 fn read_data(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {

@@ -33,7 +33,29 @@ struct Offer<'a> {
 }
 
 impl Core {
+    /// Takes a message to its destination. The state that its exits wrote joins the unit, unless it is undelivered.
     pub(in crate::core) fn deliver(
+        &mut self,
+        transfer: &Transfer,
+        intake: Intake,
+        unit: UnitId,
+        puts: Puts<'_>,
+        turn: &mut Turn,
+    ) -> Result<Disposition, Refusal> {
+        let disposition = self.deliver_message(transfer, intake, unit, puts, turn)?;
+        let is_undelivered = match &transfer.delivery {
+            Delivery::DeadLetter(_) | Delivery::Discard(_) => true,
+            // Unlike one that is parked for its device, such a message runs through the exits again.
+            Delivery::Park { device, .. } => self.is_gateway_name(device),
+            _ => false,
+        };
+        if !is_undelivered {
+            self.exit_state.stage(transfer.state.as_deref(), unit, turn.now.wall_ms);
+        }
+        Ok(disposition)
+    }
+
+    fn deliver_message(
         &mut self,
         transfer: &Transfer,
         intake: Intake,
@@ -82,6 +104,7 @@ impl Core {
                 Reason::UNKNOWN_REMOTE_Q_MGR,
                 "a remote source cannot forward to an outbox",
             )),
+            (Delivery::Emitted(put), puts) => self.put_emitted(put, unit, puts, turn),
             (Delivery::Undeliverable { reason, detail }, _) => Err(Refusal::undeliverable(*reason, detail)),
             (Delivery::DeadLetter(reason) | Delivery::Discard(reason), puts) => {
                 self.dispose_of(transfer, *reason, puts, turn)

@@ -86,6 +86,10 @@ impl OutboxTargets {
     pub(in crate::core) fn source_for(&self, q_mgr: &QMgrName) -> Option<&str> {
         self.0.iter().find(|(_, other)| *other == q_mgr).map(|(source, _)| source.as_str())
     }
+
+    pub(super) fn queue_managers(&self) -> impl Iterator<Item = QMgrName> {
+        self.0.values().copied()
+    }
 }
 
 /// The reason why a source must stop: another queue manager has the same name as its own.
@@ -276,7 +280,7 @@ impl Core {
         turn: &mut Turn,
     ) {
         if self.outbox.complete_batch(source, number, ids, commit) {
-            self.area.on_outbox_entries_completed(ids, None, commit, &turn.batch, &mut turn.area_effects);
+            self.complete_puts(ids, None, commit, turn);
         }
     }
 

@@ -22,6 +22,7 @@ use super::admit::Puts;
 use super::transfer::Disposition;
 use crate::core::command::{Delivery, MessageKey, Transfer, TransferResult};
 use crate::core::event_loop::{Core, Turn};
+use crate::core::exit_state::Holder;
 
 const PREFIX: &[u8] = b"gS";
 const VERSION: u8 = 1;
@@ -77,6 +78,10 @@ pub(crate) struct PreparedOutcome {
 pub(crate) struct RemoteStates(BTreeMap<String, RemoteState>);
 
 impl RemoteStates {
+    pub(in crate::core) fn is_prepared(&self, unit: UnitId) -> bool {
+        self.0.values().any(|state| state.prepared.as_ref().is_some_and(|batch| batch.unit == unit))
+    }
+
     /// Rebuilds the state from the store, and passes the prepared batches' expired messages to the device
     /// store.
     pub(in crate::core) fn recover(recovered: &Recovered, area: &mut Area) -> anyhow::Result<Self> {
@@ -186,6 +191,12 @@ impl Core {
         let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
         for transfer in &deliveries {
+            if self.has_outdated_state(transfer, Some(unit), turn) {
+                // The messages ahead of it come again as a smaller batch, and are refused then.
+                result.refused.clear();
+                result.outdated = Some(transfer.key);
+                break;
+            }
             self.area.defer_refusals();
             let disposition = self.deliver(transfer, Intake::Deliver, unit, Puts::Remote(&mut reports), turn);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
@@ -199,11 +210,16 @@ impl Core {
             }
         }
         self.remotes.0.entry(source.clone()).or_default().refusals = refusals;
-        if !result.refused.is_empty() {
+        if !result.refused.is_empty() || result.outdated.is_some() {
             self.back_out_unit(unit, turn);
-            let TransferResult { refused, after_durable, .. } = result;
-            let result =
-                TransferResult { refused, remaining: deliveries, after_durable, ..TransferResult::default() };
+            let TransferResult { refused, outdated, after_durable, .. } = result;
+            let result = TransferResult {
+                refused,
+                outdated,
+                remaining: deliveries,
+                after_durable,
+                ..TransferResult::default()
+            };
             return PreparedOutcome { number, result, reports: Vec::new() };
         }
         for transfer in
@@ -213,6 +229,9 @@ impl Core {
         }
         let note = encode_prepare_metadata(&source, number, &self.area.unit_expired(unit), &msg_ids);
         self.area.prepare_unit(unit, &mut turn.batch);
+        if let Some(change) = self.exit_state.hold(unit, Holder::Unit(unit)) {
+            turn.batch.keyed(Some(unit), change);
+        }
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
         state.highest_used = number;

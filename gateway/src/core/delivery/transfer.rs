@@ -127,7 +127,12 @@ impl Core {
             let id = Id::from_u64(transfer.key.id);
             // Skip a message that has lost its lock: an application may have retrieved it, so it would be
             // duplicated.
-            if self.queue_manager.is_locked(lock_owner, id) {
+            let is_locked = self.queue_manager.is_locked(lock_owner, id);
+            if is_locked && self.has_outdated_state(transfer, Some(unit), turn) {
+                result.outdated = Some(transfer.key);
+                break;
+            }
+            if is_locked {
                 match self.deliver(transfer, Intake::Deliver, unit, Puts::Local(&mut commit), turn) {
                     Ok(disposition) => {
                         result.count(disposition);
@@ -158,6 +163,9 @@ impl Core {
         let id = Id::from_u64(first);
         let count = deliveries.iter().take_while(|it| it.key.id == first).count();
         if self.queue_manager.is_locked(lock_owner, id) {
+            if self.has_outdated_state(&deliveries[0], None, turn) {
+                return TransferResult { outdated: Some(deliveries[0].key), remaining: deliveries, ..result };
+            }
             let unit = turn.batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             let mut dispositions = Vec::new();
@@ -180,6 +188,16 @@ impl Core {
         }
         deliveries.drain(..count);
         TransferResult { remaining: deliveries, ..result }
+    }
+
+    /// Returns whether the exits must run again before a message can be the next in `unit`.
+    pub(in crate::core) fn has_outdated_state(
+        &self,
+        transfer: &Transfer,
+        unit: Option<UnitId>,
+        turn: &Turn,
+    ) -> bool {
+        !self.exit_state.is_current(transfer.state.as_deref(), unit, turn.now.wall_ms)
     }
 
     /// Records a dead-lettered or discarded message in the message history.
@@ -209,12 +227,18 @@ impl Core {
     /// Commits a unit, and notifies the queue manager, the device store and the outbox.
     pub(in crate::core) fn commit_unit(&mut self, mut commit: Commit, turn: &mut Turn) {
         let Some(unit) = commit.unit else { return };
-        self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
+        self.seal_unit(unit, &mut commit, turn);
         if commit.kills.is_empty() && commit.changes.is_empty() {
             // The unit has no message records either, because each message adds a deletion or a change.
             return;
         }
         self.commit_sealed_unit(unit, commit, turn);
+    }
+
+    /// Adds the changes that a unit has collected to its commit, which must follow at once.
+    pub(in crate::core) fn seal_unit(&mut self, unit: UnitId, commit: &mut Commit, turn: &Turn) {
+        self.area.seal_unit(turn.mqe_now(), unit, commit);
+        self.exit_state.commit_unit(unit, commit, turn.now.wall_ms);
     }
 
     /// Like [`Self::commit_unit`], for a unit that is sealed and known not to be empty.

@@ -95,12 +95,15 @@ impl Core {
                 reply(responder, self.area.pending_wills(&device));
             }
             SessionCommand::Will { will, put, can_wait } => {
-                if self.area.has_will(will) {
+                if self.area.has_will(will) && !self.is_put_outdated(&put, turn) {
                     self.put_unacknowledged(*put, Some(will), can_wait, turn);
                 }
             }
             SessionCommand::Diverted { conn, puts } => {
                 for put in puts {
+                    if self.is_put_outdated(&put, turn) {
+                        break;
+                    }
                     match self.area.withdraw_put(conn, put.sequence) {
                         Some(true) => self.put_unacknowledged(put, None, false, turn),
                         // The put is already in an outbox.

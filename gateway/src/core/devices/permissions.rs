@@ -135,6 +135,13 @@ impl ClassRights {
         self.allows(&self.may_put, "may_put", &queue.to_string(), location)
     }
 
+    /// Returns whether the `may_emit` of an exit's section covers this queue.
+    pub(crate) fn may_emit(&self, patterns: &[String], queue: &QName, location: QueueLocation) -> bool {
+        // The configuration's check has refused invalid patterns.
+        let patterns = Vec::from_iter(patterns.iter().filter_map(|pattern| pattern.parse().ok()));
+        self.allows(&patterns, "may_emit", &queue.to_string(), location).is_ok()
+    }
+
     /// Checks that a device may use this reply-to queue. Its own queues are always allowed.
     pub(crate) fn may_reply_to(
         &self,

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mq_wire::{QMgrName, Reason, UserId};
+use mq_wire::{QMgrName, Reason};
 use mqe::area::{
     Access, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode, TokenDigest,
 };
 use mqe::frame::Hello;
 use mqe::{ConnId, DeviceId, DeviceName};
+use qmgr::Rights;
 use serde_json::{Value, json};
 
 use super::permissions::{ClassRights, ForbiddenDestination, QueueLocation, TopicRules};
@@ -162,17 +163,41 @@ impl Core {
         Ok(address.into_iter().chain(warning).collect())
     }
 
-    /// Checks that a device may make this put, and returns the user to put as. Called after the exits, so
+    /// Checks that a device may make this put, and returns the rights to put with. Called after the exits, so
     /// that it checks the final destination.
     pub(in crate::core) fn authorise_put(
         &self,
         device: DeviceName,
         body: &DevicePutBody,
-    ) -> Result<UserId, Reason> {
+    ) -> Result<Rights, Reason> {
         match self.forbidden_action(device, body) {
             Some(action) => Err(self.not_authorized(device, action)),
-            None => Ok(self.rules(&device).user),
+            None if self.is_authorised_by_section(body.may_emit.as_deref(), &body.queue, body.q_mgr) => {
+                Ok(Rights::Device)
+            }
+            None => Ok(Rights::DeviceAs(self.rules(&device).user)),
         }
+    }
+
+    /// Returns whether the section of the exit that emitted a message authorises its destination.
+    pub(crate) fn is_authorised_by_section(
+        &self,
+        may_emit: Option<&[String]>,
+        queue: &mq_wire::QName,
+        q_mgr: QMgrName,
+    ) -> bool {
+        may_emit.is_some_and(|patterns| {
+            self.context.device_rights.for_class(None).may_emit(
+                patterns,
+                queue,
+                self.classify_queue_manager(q_mgr),
+            )
+        })
+    }
+
+    /// Returns the incarnation under which a connection's puts are numbered.
+    pub(crate) fn put_incarnation(&self, conn: ConnId) -> mqe::Incarnation {
+        self.area.put_incarnation(conn).unwrap_or(mqe::Incarnation(0))
     }
 
     /// Describes what a put would do that its device may not, as in "put to QUEUE: the rule that forbids it".
@@ -183,7 +208,9 @@ impl Core {
     ) -> Option<String> {
         let rules = self.rules(&device);
         let md = &body.message.descriptor;
-        if let Err(forbidden) = rules.may_put(&body.queue, self.classify_queue_manager(body.q_mgr)) {
+        if let Err(forbidden) = rules.may_put(&body.queue, self.classify_queue_manager(body.q_mgr))
+            && !self.is_authorised_by_section(body.may_emit.as_deref(), &body.queue, body.q_mgr)
+        {
             return Some(format!("put to {forbidden}"));
         }
         if body.token.is_some_and(|(token, _)| token == md.reply_to_q) {

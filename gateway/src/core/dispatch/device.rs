@@ -2,7 +2,7 @@
 
 use mqe::area::{DisconnectReason, PutCheck, PutDigest, Repeat};
 use mqe::frame::Frame;
-use mqe::{RequestId, Sequence};
+use mqe::{Incarnation, RequestId, Sequence};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::command::{DeviceLogin, DeviceOutput, DevicePut, RejectedMessage};
@@ -24,7 +24,7 @@ pub(crate) enum DeviceCommand {
     PutsArrived {
         conn: mqe::ConnId,
         puts: Vec<(RequestId, Sequence, PutDigest)>,
-        responder: oneshot::Sender<Vec<(PutCheck, Option<Repeat>)>>,
+        responder: oneshot::Sender<(Vec<(PutCheck, Option<Repeat>)>, Incarnation)>,
     },
     /// New puts from a device that have run through the exits.
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
@@ -58,7 +58,8 @@ impl Core {
                     }
                     (check, repeat)
                 };
-                reply(responder, puts.into_iter().map(check).collect());
+                let checks = puts.into_iter().map(check).collect();
+                reply(responder, (checks, self.put_incarnation(conn)));
             }
             DeviceCommand::Closed { conn, reason } => {
                 self.devices.remove(&conn);

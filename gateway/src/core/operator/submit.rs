@@ -12,7 +12,7 @@ use crate::core::delivery::admit::Puts;
 use crate::core::delivery::dead_letter::keep_shared;
 use crate::core::delivery::transfer::{Refusal, gateway_put_identity};
 use crate::core::event_loop::{Core, Turn};
-use crate::core::{Delivery, LockedBody, RefusalSource, Transfer};
+use crate::core::{Delivery, ExitAttempt, LockedBody, RefusalSource, Transfer};
 use crate::schema::Problem;
 use crate::settings::group_or_class_address;
 
@@ -53,6 +53,9 @@ pub(crate) enum SubmitError {
     /// The submission is returned, to be tried again.
     #[error("the device's messages cannot be loaded: see `status`")]
     Loading(Box<Submission>),
+    /// The exits must run again, in this attempt.
+    #[error("the state of an exit has changed")]
+    Outdated(Box<ExitAttempt>),
 }
 
 impl From<Refusal> for SubmitError {
@@ -161,6 +164,9 @@ impl Core {
             self.predict_submission(&submission, turn)?;
             return Ok(outcome);
         }
+        if let Some(first) = transfers.first().filter(|first| self.has_outdated_state(first, None, turn)) {
+            return Err(SubmitError::Outdated(Box::new(ExitAttempt::after_conflict(&first.state))));
+        }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         if let Err(refusal) = self.write_submission(submission, intake, unit, &mut commit, turn) {
@@ -170,7 +176,7 @@ impl Core {
         if let Some(QueueEntry { queue, position, .. }) = replaced {
             self.queue_manager.take_at(turn.qmgr_now(), queue, position, &mut commit);
         }
-        self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
+        self.seal_unit(unit, &mut commit, turn);
         self.commit_sealed_unit(unit, commit, turn);
         Ok(outcome)
     }
@@ -195,6 +201,7 @@ impl Core {
                     .device(device)
                     .and_then(|view| view.moving)
                     .is_some_and(|moving| moving.role == Role::Away),
+                Delivery::Emitted(put) => self.source_for(&put.q_mgr).is_some(),
                 delivery => matches!(delivery, Delivery::Outbox { .. }),
             }),
             Submission::Put(put, _) => {

@@ -392,7 +392,7 @@ impl Core {
     /// Sends a device's put. Returns the entry's id if the response must wait for the hub.
     pub(in crate::core) fn send_put(
         &mut self,
-        device: DeviceName,
+        (device, rights): (DeviceName, qmgr::Rights),
         body: &DevicePutBody,
         unit: UnitId,
         turn: &mut Turn,
@@ -401,9 +401,11 @@ impl Core {
         body.message.check_properties_for_mq()?;
         qmgr::check_message(&body.message.descriptor, &body.message.payload)?;
         let entry = OutboxEntry { q_mgr: body.q_mgr, ..to_entry(Some(device), &body.message) };
-        let note = body
-            .token
-            .map_or(Upstream::Put, |(_, queue)| Upstream::Request { reply_queue: queue.to_string() });
+        let note = match body.token.map(|(_, queue)| queue.to_string()) {
+            reply_queue if matches!(rights, qmgr::Rights::Device) => Upstream::Authorised { reply_queue },
+            Some(reply_queue) => Upstream::Request { reply_queue },
+            None => Upstream::Put,
+        };
         let lane = (device_lane(&device), Capacity::Whole);
         match self.outbox.add(HUB_QUEUE, lane, (&entry, &note.to_bytes()), unit, &mut turn.batch) {
             Ok(id) => {

@@ -69,6 +69,8 @@ pub(crate) enum Upstream {
     Put,
     /// A put whose reply-to queue is a token for this queue of the device.
     Request { reply_queue: String },
+    /// A message that an exit emitted for a put, to a destination that its section authorises.
+    Authorised { reply_queue: Option<String> },
     /// A presence event.
     Event,
     /// A message whose report with this feedback is due.

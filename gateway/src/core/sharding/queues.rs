@@ -234,13 +234,7 @@ impl Core {
             let id = Id::from_u64(*id);
             if self.outbox.remove(queue, id, &mut commit) && self.area.is_awaited(id) {
                 let refusal = refusal.map(Reason);
-                self.area.on_outbox_entries_completed(
-                    &[id],
-                    refusal,
-                    &mut commit,
-                    &turn.batch,
-                    &mut turn.area_effects,
-                );
+                self.complete_puts(&[id], refusal, &mut commit, turn);
             }
         }
         turn.batch.commit(commit);

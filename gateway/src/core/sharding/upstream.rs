@@ -6,7 +6,7 @@ use mq_wire::{Feedback, QMgrName, QName, Reason, ReportOptions};
 use mqe::outbox::{OutboxEntry, device_lane};
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
-use qmgr::{ReportKind, RouteOutcome, report_message};
+use qmgr::{ReportKind, Rights, RouteOutcome, report_message};
 use store::{Commit, DiskSpace, UnitId};
 
 use super::merge::Answer;
@@ -41,7 +41,7 @@ pub(crate) struct UpstreamOutcome {
 
 impl UpstreamEntry {
     pub(crate) fn is_put(&self) -> bool {
-        matches!(self.note, Upstream::Put | Upstream::Request { .. })
+        matches!(self.note, Upstream::Put | Upstream::Request { .. } | Upstream::Authorised { .. })
     }
 
     /// Returns the queue and queue manager that the entry is for.
@@ -215,18 +215,28 @@ impl Core {
         }
         let origin = message.origin_qmgr;
         match &upstream.note {
-            Upstream::Put | Upstream::Request { .. } => {
+            Upstream::Put | Upstream::Request { .. } | Upstream::Authorised { .. } => {
                 let device = device.ok_or(Reason::UNEXPECTED_ERROR)?;
                 let is_to_device = upstream.is_to_device.ok_or(Reason::Q_MGR_QUIESCING)?;
-                if let Upstream::Request { reply_queue } = &upstream.note {
+                if let Upstream::Request { reply_queue }
+                | Upstream::Authorised { reply_queue: Some(reply_queue) } = &upstream.note
+                {
                     let queue = QName::new(reply_queue).map_err(|_| Reason::MISSING_REPLY_TO_Q)?;
                     self.tokens.add(crate::core::reply_token(&device, &queue), device, queue, commit)?;
                 }
-                let body =
-                    DevicePutBody { queue: message.queue, q_mgr, token: None, message: message.clone() };
-                let user = self.rules(&device).user;
+                let body = DevicePutBody {
+                    queue: message.queue,
+                    q_mgr,
+                    token: None,
+                    may_emit: None,
+                    message: message.clone(),
+                };
+                let rights = match upstream.note {
+                    Upstream::Authorised { .. } => Rights::Device,
+                    _ => Rights::DeviceAs(self.rules(&device).user),
+                };
                 self.forward_device_message(
-                    (device, user),
+                    (device, rights),
                     (&body, is_to_device),
                     &mut Default::default(),
                     (unit, commit),

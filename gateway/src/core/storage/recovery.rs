@@ -26,13 +26,13 @@ use super::history::HistoryRecorder;
 use super::offload::{OffloadStats, take_summaries};
 use super::uptime::Uptime;
 use crate::clock::{self, ClockReading};
-use crate::core::Identity;
 use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::delivery::outbox::OutboxTargets;
 use crate::core::delivery::remote::RemoteStates;
 use crate::core::delivery::tokens::ReplyTokens;
 use crate::core::devices::blocked::BlockedPuts;
 use crate::core::event_loop::Core;
+use crate::core::exit_state::ExitState;
 use crate::core::handle::Generation;
 use crate::core::operator::incidents::Incidents;
 use crate::core::operator::kept::KeptChanges;
@@ -40,6 +40,7 @@ use crate::core::presence::Presence;
 use crate::core::sharding::Sharding;
 use crate::core::watch;
 use crate::core::wiring::CoreContext;
+use crate::core::{Identity, SharedState};
 use crate::system;
 
 /// The minimum interval between recoveries, so that a disk that fails again immediately cannot cause a busy
@@ -88,6 +89,7 @@ pub(in crate::core) struct RecoveredState {
     pub(in crate::core) uptime: Uptime,
     pub(in crate::core) dropped_reports: DroppedReports,
     pub(in crate::core) blocked_puts: BlockedPuts,
+    pub(in crate::core) exit_state: ExitState,
     pub(in crate::core) kept: KeptChanges,
     first_position: Position,
 }
@@ -123,6 +125,7 @@ impl RecoveredState {
         mut store: Box<dyn Store>,
         mut recovered: Recovered,
         state_factory: &dyn StateFactory,
+        exit_state: Arc<SharedState>,
     ) -> anyhow::Result<Self> {
         let summaries = take_summaries(&mut *store, &mut recovered)?;
         let last_write = LastWrite::recover(&recovered, &summaries, clock::now().wall_ms);
@@ -135,6 +138,7 @@ impl RecoveredState {
         let targets = OutboxTargets::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
         let blocked_puts = BlockedPuts::recover(&recovered);
+        let exit_state = ExitState::recover(&recovered, exit_state)?;
         let kept = KeptChanges::recover(&recovered, &mut batch);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let presence = Presence::recover(&recovered);
@@ -158,6 +162,7 @@ impl RecoveredState {
             uptime,
             dropped_reports,
             blocked_puts,
+            exit_state,
             kept,
             first_position,
         })
@@ -228,7 +233,8 @@ impl Core {
         durable: DurabilityWatcher,
         wiring: CoreContext,
     ) -> anyhow::Result<(Self, Identity)> {
-        let state = RecoveredState::build(store, recovered, &*wiring.state_factory)?;
+        let state =
+            RecoveredState::build(store, recovered, &*wiring.state_factory, Arc::clone(&wiring.exit_state))?;
         state.wait_until_durable(&wiring, &durable).await?;
         let identity = state.state_machines.identity.clone();
         Ok((Self::new(state, durable, wiring), identity))
@@ -262,12 +268,13 @@ impl Core {
         wait_for_descriptors(store.stat().segments).await;
         let durable = context.notifier.next_run();
         let state_factory = Arc::clone(&context.state_factory);
+        let exit_state = Arc::clone(&context.exit_state);
         let recover = move || {
             // Drop the old state first, to free memory for the new state.
             drop((queue_manager, area));
             let mut store = store;
             let recovered = store.recover()?;
-            RecoveredState::build(store, recovered, &*state_factory)
+            RecoveredState::build(store, recovered, &*state_factory, exit_state)
         };
         let failure_context = || format!("cannot write the journal ({error}), and store recovery failed");
         let state =

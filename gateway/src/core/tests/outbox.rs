@@ -175,13 +175,13 @@ async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
     let puts = vec![(request, sequence, mqe::area::PutDigest::new(sequence.0 as u32))];
     let arrived = |responder| Command::Device(DeviceCommand::PutsArrived { conn, puts, responder });
-    let Some((mqe::area::PutCheck::New(device), _)) = link.core.call(Lane::Request, arrived).await?.pop()
+    let Some((mqe::area::PutCheck::New(device), _)) = link.core.call(Lane::Request, arrived).await?.0.pop()
     else {
         return Ok(());
     };
     let queue = QName::new("ORDERS").unwrap();
     let message = DeviceMessage::new(queue, Bytes::from(sequence.0.to_string()));
-    let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, message });
+    let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, may_emit: None, message });
     let puts = vec![DevicePut { request, sequence, device, body, options: Default::default() }];
     Ok(link.core.send(Lane::Request, Command::Device(DeviceCommand::Puts { conn, puts })).await?)
 }
@@ -259,8 +259,10 @@ fn put_with_missing_entry_counts_as_accepted() {
     store.submit(batch);
     assert_eq!(area.puts_waiting(), 1);
     let (store, recovered) = store.restart();
-    let area =
-        RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap().state_machines.area;
+    let area = RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY, Default::default())
+        .unwrap()
+        .state_machines
+        .area;
     assert_eq!(area.puts_waiting(), 0);
     assert_eq!(area.device(&device).unwrap().counters.get(Counter::PutTaken), 1);
 }

@@ -1,4 +1,4 @@
-//! Parses the standard headers `Content-Type`, `Content-Encoding` and `If-Match` (RFC 9110).
+//! Parses the standard headers `Content-Type`, `Content-Encoding` and `If-Match` (RFC 9110), and those of W3C Trace Context.
 
 use axum::http::{HeaderMap, HeaderName, header};
 
@@ -6,6 +6,18 @@ use axum::http::{HeaderMap, HeaderName, header};
 const TAGS_MAX: usize = 16;
 /// The prefixes of the names of common character sets that extend ASCII.
 const ASCII_SUPERSETS: [&str; 5] = ["us-ascii", "ascii", "iso-8859-", "latin", "windows-125"];
+
+/// The headers of W3C Trace Context, which are also the names of their message properties.
+pub(super) const TRACE_CONTEXT: [&str; 2] = ["traceparent", "tracestate"];
+
+/// Returns a request's trace context as properties. It has none without a `traceparent`.
+pub(super) fn trace_context(headers: &HeaderMap) -> Vec<(String, String)> {
+    let property = |name: &str| {
+        let lines = Vec::from_iter(headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok()));
+        Some((name.to_owned(), lines.join(","))).filter(|(_, value)| !value.is_empty())
+    };
+    TRACE_CONTEXT.into_iter().map_while(property).collect()
+}
 
 /// The parts of a content type, in lower case.
 pub(super) struct MediaType {

@@ -24,7 +24,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
-use super::headers::{MediaType, content_encoding, if_match};
+use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, trace_context};
 use super::session::{Call, Reply, Sessions, unavailable};
 use super::{Connection, origin};
 use crate::clock;
@@ -289,8 +289,11 @@ fn message_response(
         ("mq-properties", properties.filter(|text| !text.is_empty())),
     ];
     let standard_headers = standard_headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let trace_headers = TRACE_CONTEXT.into_iter().filter_map(|header| {
+        metadata.properties.iter().find(|(name, _)| name == header).map(|(_, value)| (header, value.clone()))
+    });
     // Skip values that are invalid in a header, because an application can write anything into a descriptor.
-    let headers = standard_headers.chain(metadata.fields).filter_map(|(name, value)| {
+    let headers = standard_headers.chain(metadata.fields).chain(trace_headers).filter_map(|(name, value)| {
         Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
     });
     (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(PayloadWithPermits(payload, permits))))
@@ -451,6 +454,13 @@ async fn read_put(
     }
     if incarnation.is_some() != sequence.is_some() {
         return Err(Problem::malformed("Mq-Incarnation and Mq-Sequence need each other"));
+    }
+
+    // A context in Mq-Properties is the application's own, whereas a proxy may have added the headers.
+    if device.sessions.server.keeps_trace_context
+        && metadata.properties.iter().all(|(name, _)| !TRACE_CONTEXT.contains(&&**name))
+    {
+        metadata.properties.extend(trace_context(headers));
     }
 
     let (payload, charge) = read_body(&device.sessions.server, body).await?;

@@ -27,7 +27,7 @@ use super::takeover::{TakeoverTicket, TakeoverWaiter};
 use super::topics::TopicMapper;
 use super::wire::{PacketStream, ack, release_ack};
 use crate::clock;
-use crate::core::{Command, DeviceOutput, Lane, RefusedAction, SessionCommand, Stopped, SubscriptionUpdate};
+use crate::core::{DeviceOutput, RefusedAction, SessionCommand, Stopped, SubscriptionUpdate};
 use crate::device::core_connection::{
     COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, wait_for_puts,
 };
@@ -320,11 +320,7 @@ impl<'a> Session<'a> {
             self.put_task = (!puts.is_empty()).then(|| Box::pin(puts::submit(core, conn, server, puts)) as _);
             return;
         }
-        let diverted = diverted.into_iter().map(|put| (self.topics.id.name(), put)).collect();
-        self.put_task = Some(Box::pin(async move {
-            let puts = puts::prepare(core, server, diverted).await;
-            core.send(Lane::Request, Command::Session(SessionCommand::Diverted { conn, puts })).await
-        }));
+        self.put_task = Some(Box::pin(puts::divert(core, conn, server, self.topics.id.name(), diverted)));
     }
 
     /// Returns the keep-alive deadline and the acknowledgement deadline.

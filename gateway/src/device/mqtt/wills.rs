@@ -17,7 +17,7 @@ use super::topics::TopicMapper;
 use super::{publish, wire};
 use crate::clock;
 use crate::core::{Command, CoreHandle, Lane, SessionCommand, Stopped};
-use crate::device::puts::Submission;
+use crate::device::puts::{NewPut, Numbering, Submission};
 use crate::device::{DeviceServer, puts};
 
 /// The interval between checks for due wills. Will delays are whole seconds.
@@ -111,16 +111,16 @@ async fn put(
         submission.options.dead_letter_on_refusal = true;
         submission
     };
-    let (wills, puts): (Vec<_>, Vec<_>) =
-        wills.into_iter().map(|(will, device, put)| (will, (device, submit(put)))).unzip();
-    for (will, put) in wills.into_iter().zip(puts::prepare(core, server, puts).await) {
-        core.send(
-            Lane::Request,
-            Command::Session(SessionCommand::Will { will, put: Box::new(put), can_wait }),
-        )
-        .await?;
-    }
-    Ok(())
+    let new = |(will, device, put): (WillId, _, _)| {
+        (will, NewPut { device, numbering: Numbering::Will(will.session()), submission: submit(put) })
+    };
+    let (wills, puts): (Vec<_>, Vec<_>) = wills.into_iter().map(new).unzip();
+    let command =
+        |(&will, put)| Command::Session(SessionCommand::Will { will, put: Box::new(put), can_wait });
+    puts::apply(core, server, puts, |first, puts| {
+        Vec::from_iter(wills[first..].iter().zip(puts).map(command))
+    })
+    .await
 }
 
 fn start_expiry(put: Put, now_ms: u64) -> Put {

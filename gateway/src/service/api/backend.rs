@@ -99,7 +99,7 @@ impl AdminService for Backend {
             device_connections: self.device_connections.current(),
             device_connections_total: self.device_connections.total(),
             sources: self.source_reports().await?,
-            exits: super::exits::reports(&self.chain),
+            exits: super::exits::reports(self),
             ..self.with_identity(core)
         };
         report.config_file =
@@ -112,7 +112,7 @@ impl AdminService for Backend {
             .extend(self.reloader.problem().into_iter().chain(self.open_listeners.problem.get().cloned()));
         report.problems.extend(self.reloader.path_problems());
         report.problems.extend(account_problems(&self.directory));
-        let failing_exits = Vec::from_iter(report.exits.iter().filter_map(super::exits::problem));
+        let failing_exits = Vec::from_iter(report.exits.iter().flat_map(super::exits::problems));
         report.add_problems(ProblemKind::Exit, failing_exits);
         let blocked_sources = Vec::from_iter(report.sources.iter().filter_map(|source| {
             let reason = source.reason.as_ref().filter(|reason| !report.problems.contains(reason))?;

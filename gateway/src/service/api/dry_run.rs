@@ -12,7 +12,7 @@ use qmgr::RouteOutcome;
 
 use super::exit_calls::{Detail, EMITTED_SHOWN_MAX, describe_call};
 use crate::clock;
-use crate::core::{CoreHandle, Delivery, copy_for_exits};
+use crate::core::{Core, CoreHandle, Delivery, copy_for_exits};
 use crate::device::{AddressingRules, wrap_message};
 use crate::schema::{MessageDirection, Problem, RouteReport, RouteRequest};
 use crate::settings::{Config, LOCAL_SOURCE};
@@ -189,9 +189,9 @@ impl DryRun<'_> {
             Direction::FromDevice => ("the put is refused", "the message stays on the device"),
         };
         let messages = match self.run_exits(original.clone()).await {
-            Some(ChainOutcome::Passed { message, emitted }) => {
-                Vec::from_iter(message.into_iter().chain(emitted))
-            }
+            Some(ChainOutcome::Passed { message, emitted }) => Vec::from_iter(
+                message.map(|it| (it, false)).into_iter().chain(emitted.into_iter().map(|it| (it, true))),
+            ),
             Some(ChainOutcome::Refused { reason, why }) => {
                 self.steps.push(format!("The exits refuse the message: {why} ({reason})."));
                 return Ok(refused.to_owned());
@@ -206,12 +206,12 @@ impl DryRun<'_> {
             _ => return Err(Problem::unavailable("the exits returned no outcome")),
         };
         let (mut ends, count) = (Vec::new(), messages.len());
-        for message in messages.into_iter().take(EMITTED_SHOWN_MAX) {
+        for (message, is_emitted) in messages.into_iter().take(EMITTED_SHOWN_MAX) {
             if let (1, Ok((queue, q_mgr))) = (count, message.destination()) {
                 self.steps.push(format!("After the exits, the message is for {queue} at {q_mgr}."));
             }
             ends.push(match original.origin().direction() {
-                Direction::FromMq => self.destination(message, original).await?,
+                Direction::FromMq => self.destination(message, is_emitted, original).await?,
                 Direction::FromDevice => self.put_destination(&message).await?,
             });
         }
@@ -246,10 +246,18 @@ impl DryRun<'_> {
         outcome
     }
 
-    async fn destination(&mut self, passed: ExitMessage, original: &ExitMessage) -> Result<String, Problem> {
+    async fn destination(
+        &mut self,
+        passed: ExitMessage,
+        is_emitted: bool,
+        original: &ExitMessage,
+    ) -> Result<String, Problem> {
         let RouteContext { core, q_mgr, names, .. } = self.context;
         let addressing = AddressSettings { q_mgr: *q_mgr, names: Arc::clone(names), refuses_segments: false };
-        Ok(match resolve_delivery(passed, &addressing, original, 0) {
+        let queue_managers =
+            if is_emitted { core.query(Core::queue_manager_names).await? } else { Vec::new() };
+        let delivery = resolve_delivery(passed.clone(), &addressing, original, 0);
+        Ok(match crate::source::resolve_emitted(delivery, &passed, &queue_managers) {
             Delivery::Device { device, message } if device.is_class() => {
                 let (route, is_delivered) =
                     super::groups::describe_route((core, self.context.hub.as_ref()), device).await?;
@@ -279,6 +287,7 @@ impl DryRun<'_> {
                 core.query(move |core| core.describe_gateway_queue_route(&queue)).await?
             }
             Delivery::Undeliverable { reason, detail } => format!("undelivered: {detail} ({reason})"),
+            Delivery::Emitted(put) => format!("a put to {} at {}", put.message.queue, put.q_mgr),
             other => format!("{other:?}"),
         })
     }
@@ -286,7 +295,13 @@ impl DryRun<'_> {
     async fn put_destination(&self, passed: &ExitMessage) -> Result<String, Problem> {
         let (queue, q_mgr) = passed.destination().map_err(Problem::refused)?;
         let device = super::messages::device_name(passed.origin().source())?;
-        Ok(match self.context.core.query(move |core| core.may_put(&device, &queue, q_mgr)).await? {
+        let may_emit = passed.may_emit();
+        let check = move |core: &Core| match core.is_authorised_by_section(may_emit.as_deref(), &queue, q_mgr)
+        {
+            true => Ok(()),
+            false => core.may_put(&device, &queue, q_mgr),
+        };
+        Ok(match self.context.core.query(check).await? {
             Ok(()) => format!("a put to {queue} at {q_mgr}"),
             Err(forbidden) => format!("the put is refused: {forbidden}"),
         })

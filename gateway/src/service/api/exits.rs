@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqe::area::matches;
-use mqe_exits::{Chain, Direction, ExitActivity, ExitMessage, Histogram, Metric};
+use mqe_exits::{Direction, ExitActivity, ExitMessage, Histogram, Metric};
 use serde_json::json;
 
 use super::backend::Backend;
@@ -25,7 +25,8 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
     api.post("/exits/tap", "tap-exits", "Sample live messages before and after each exit", 4_096, tap);
 }
 
-pub(super) fn reports(chain: &Chain) -> Vec<ExitReport> {
+pub(super) fn reports(backend: &Backend) -> Vec<ExitReport> {
+    let usage = backend.core.exit_state().usage();
     let histogram = |histogram: &Histogram| ExitHistogram {
         bounds: histogram.buckets().filter_map(|(bound, _)| bound).collect(),
         counts: histogram.buckets().map(|(_, count)| count).collect(),
@@ -38,6 +39,7 @@ pub(super) fn reports(chain: &Chain) -> Vec<ExitReport> {
     };
     let report = |activity: ExitActivity| {
         let ExitActivity { status, retries, discarded, emitted, device_wait_reason, .. } = activity;
+        let state = usage.get(&status.name).copied().unwrap_or_default();
         ExitReport {
             name: status.name,
             calls: status.calls,
@@ -51,21 +53,33 @@ pub(super) fn reports(chain: &Chain) -> Vec<ExitReport> {
             emitted,
             waiting_devices: activity.waiting_devices as u64,
             device_wait_reason,
+            problem: activity.problem,
+            state_keys: state.keys,
+            state_bytes: state.bytes,
+            state_bytes_max: activity.state_bytes_max,
             call_seconds: histogram(&activity.call_seconds),
             metrics: activity.metrics.into_iter().map(|(name, it)| (name, metric(it))).collect(),
         }
     };
-    chain.activity().into_iter().map(report).collect()
+    backend.chain.activity().into_iter().map(report).collect()
 }
 
-/// Returns the problem for `status` if devices wait for an exit. A source reports its own wait.
-pub(super) fn problem(exit: &ExitReport) -> Option<String> {
-    let (count, why) = (exit.waiting_devices, exit.device_wait_reason.as_ref()?);
-    Some(format!("the puts of {count} {} are waiting: {why}", if count == 1 { "device" } else { "devices" }))
+/// Returns an exit's problems for `status`. A source that waits for it reports that itself.
+pub(super) fn problems(exit: &ExitReport) -> impl Iterator<Item = String> {
+    let ExitReport { name, waiting_devices: count, state_bytes, state_bytes_max, .. } = exit;
+    let waiting = exit.device_wait_reason.as_ref().map(|why| {
+        format!("the puts of {count} {} are waiting: {why}", if *count == 1 { "device" } else { "devices" })
+    });
+    let reported = exit.problem.as_ref().map(|why| format!("exit {name}: {why}"));
+    let is_nearly_full = *state_bytes > state_bytes_max / 10 * 9;
+    let nearly_full = is_nearly_full.then(|| {
+        format!("exit {name}: its state has {state_bytes} bytes, and messages wait when it reaches state_bytes_max ({state_bytes_max})")
+    });
+    [waiting, reported, nearly_full].into_iter().flatten()
 }
 
 async fn list(context: Context, _: NoParams, _: NoParams) -> Result<Vec<ExitReport>, Problem> {
-    Ok(reports(&context.backend.chain))
+    Ok(reports(&context.backend))
 }
 
 async fn tap(context: Context, request: TapRequest) -> Result<Vec<ExitCall>, Problem> {

@@ -42,6 +42,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/policy", "policy", "Get the rules that commands follow for this gateway", policy).filtered();
     api.get("/sources", "sources", "List sources and outboxes", sources);
     super::exits::routes(api);
+    super::exit_state::routes(api);
     super::connection::routes(api);
 
     api.get("/store", "store", "Get store statistics", store);

@@ -16,7 +16,7 @@ use super::submitter::{
     StoredData, Submitter, check_scope, is_in_scope, parse_queue, parse_recipient, store_submission,
 };
 use crate::admin::ApiBuilder;
-use crate::core::{Delivery, Submission, SubmitError, Transfer};
+use crate::core::{Delivery, ExitAttempt, Submission, SubmitError, Transfer};
 use crate::schema::{
     Problem, RouteRequest, SEND_DATA_MIB_MAX, Scope, SendReport, SendRequest, StoredAt, sender_id,
 };
@@ -74,7 +74,6 @@ pub(crate) async fn submit(
         q_mgr: config.queue_manager.name,
     };
     let expiry_ms = u64::try_from(put.md.expiry).map_or(0, |tenths| clock::now().wall_ms + tenths * 100);
-    let transfers = submitter.run_exits(&core, put, expiry_ms, StoredData::default()).await?;
     let destination = |transfer: &Transfer| match &transfer.delivery {
         Delivery::Device { device, message } => {
             Some(StoredAt { to: device.to_string(), queue: message.queue.to_string() })
@@ -82,23 +81,34 @@ pub(crate) async fn submit(
         Delivery::Queue { message } => {
             Some(StoredAt { to: backend.gateway.clone(), queue: message.queue.to_string() })
         }
+        Delivery::Emitted(put) => {
+            Some(StoredAt { to: put.q_mgr.to_string(), queue: put.message.queue.to_string() })
+        }
         _ => None,
     };
-    check_scope(backend, scope, &transfers).await?;
-    let shown = if scope.is_limited() { 1 } else { transfers.len() };
-    let stored = transfers.iter().take(shown).filter_map(destination).collect();
-    store_submission(&core, Submission::Transfers(transfers), None, false).await?.map_err(
-        |error| match error {
-            SubmitError::Refused { reason, detail } => Problem::refused(detail).with_reason(reason),
-            error => Problem::refused(error),
-        },
-    )?;
+    let mut attempt = ExitAttempt::default();
+    let stored = loop {
+        let transfers =
+            submitter.run_exits(&core, put.clone(), expiry_ms, StoredData::default(), &mut attempt).await?;
+        check_scope(backend, scope, &transfers).await?;
+        let shown = if scope.is_limited() { 1 } else { transfers.len() };
+        let stored = transfers.iter().take(shown).filter_map(destination).collect();
+        match store_submission(&core, Submission::Transfers(transfers), None, false).await? {
+            Ok(_) => break stored,
+            Err(SubmitError::Outdated(next)) => attempt = *next,
+            Err(SubmitError::Refused { reason, detail }) => {
+                return Err(Problem::refused(detail).with_reason(reason));
+            }
+            Err(error) => return Err(Problem::refused(error)),
+        }
+    };
+    drop(attempt);
     wait_until_durable(&core).await?;
     Ok(stored)
 }
 
 async fn to_put(backend: &Backend, request: SendRequest) -> Result<TransactionalPut, Problem> {
-    let SendRequest { to, queue, data_base64, properties, priority, expiry_s, .. } = request;
+    let SendRequest { to, queue, data_base64, properties, priority, expiry_s, ccsid, .. } = request;
     let recipient = match parse_recipient(backend, "to", &to).await {
         // An MQ address has the queue first.
         Err(problem) if problem.field.is_some() && parse_recipient(backend, "to", &queue).await.is_ok() => {
@@ -108,12 +118,16 @@ async fn to_put(backend: &Backend, request: SendRequest) -> Result<Transactional
         recipient => recipient?,
     };
     let queue = parse_queue("queue", &queue)?;
-    let message = test_message(&RouteRequest { data_base64, properties, ..RouteRequest::default() }, queue)?;
+    let message =
+        test_message(&RouteRequest { data_base64, properties, ccsid, ..RouteRequest::default() }, queue)?;
     if message.payload.len() > SEND_DATA_MIB_MAX << 20 {
         return Err(Problem::invalid(
             "data_base64",
             format!("the data is longer than {SEND_DATA_MIB_MAX} MiB"),
         ));
+    }
+    if ccsid == Some(0) {
+        return Err(Problem::invalid("ccsid", "the CCSID must be from 1 to 65535"));
     }
     if priority > Some(9) {
         return Err(Problem::invalid("priority", "the priority must be from 0 to 9"));

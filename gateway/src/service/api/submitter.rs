@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mq_wire::{Mqxqh, QMgrName, QName};
 use mqe::{DeviceId, DeviceName};
-use mqe_exits::{ExitMessage, ExitResponse, Origin, Tap};
+use mqe_exits::{ExitMessage, ExitResponse, Origin, StableId, Tap};
 use qmgr::TransactionalPut;
 use store::{BodyFile, SharedBody};
 
@@ -14,7 +14,8 @@ use super::gather;
 use crate::clock;
 use crate::core::sharding::ShardingError;
 use crate::core::{
-    CoreHandle, Delivery, MessageKey, QueueEntry, Stopped, Submission, SubmitError, Submitted, Transfer,
+    CoreHandle, Delivery, ExitAttempt, MessageKey, QueueEntry, Stopped, Submission, SubmitError, Submitted,
+    Transfer,
 };
 use crate::schema::{Problem, Scope};
 use crate::settings::group_or_class_address;
@@ -38,6 +39,8 @@ pub(super) struct Submitter {
 pub(super) struct StoredData {
     pub(super) file: Option<BodyFile>,
     pub(super) shared_body: Option<SharedBody>,
+    /// The id for the exits, if the message has already run through them under that of its MsgId.
+    pub(super) stable_id: Option<StableId>,
 }
 
 impl Submitter {
@@ -48,14 +51,15 @@ impl Submitter {
         core: &CoreHandle,
         put: TransactionalPut,
         expiry_ms: u64,
-        StoredData { file, shared_body }: StoredData,
+        StoredData { file, shared_body, stable_id }: StoredData,
+        attempt: &mut ExitAttempt,
     ) -> Result<Vec<Transfer>, Problem> {
         let msg_id = put.md.msg_id;
         let is_this_message =
             move |message: &ExitMessage| message.xqh().is_ok_and(|xqh| xqh.msg_desc.msg_id == msg_id);
         let message = SourceMessage {
             key: MessageKey::new(0),
-            message: self.wrap(put),
+            message: stable_id.into_iter().fold(self.wrap(put), ExitMessage::with_stable_id),
             file,
             shared_body,
             expiry_ms,
@@ -65,17 +69,20 @@ impl Submitter {
         loop {
             // The chain's outcome does not say which exit discarded a message.
             let mut tap = self.exits.chain.tap(None, 1, is_this_message);
-            let resolved = self.exits.run(core, self.q_mgr, vec![message.clone()]).await;
+            let resolved = self.exits.run(core, self.q_mgr, vec![message.clone()], attempt).await;
             match resolved.interruption {
                 None if resolved
                     .deliveries
                     .iter()
                     .all(|transfer| matches!(transfer.delivery, Delivery::DiscardedByExit)) =>
                 {
+                    // The exit may have based this on state that a crash could still undo.
+                    core.update_durably(|_, _| ()).await?;
                     return Err(Problem::refused(describe_discard(&mut tap)));
                 }
                 None => return Ok(resolved.deliveries),
                 Some(Interruption::Retry { after, .. }) if clock::instant() + after < deadline => {
+                    *attempt = ExitAttempt::default();
                     tokio::time::sleep(after).await;
                 }
                 Some(Interruption::Retry { detail, .. } | Interruption::Stop(detail)) => {

@@ -1,4 +1,5 @@
-//! An exit and an undelivered rule that perform the workload's scripted action for each message.
+//! An exit and an undelivered rule that perform the workload's scripted action for each message, and an
+//! exit that counts the messages in its state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,35 @@ pub(super) fn registry(run: &Arc<Run>) -> Registry {
     let rule = Arc::clone(&exit);
     registry.register("scripted", move |_| Ok(exit.clone()));
     registry.register_inline_rule("scripted", move |_| Ok(rule.clone()));
+    registry.register("tally", |_| Ok(Arc::new(TallyExit)));
     registry
+}
+
+/// The number of keys in which the exit `tally` sums up. Messages of all sources and devices compete for them.
+pub(super) const TALLY_SUMS: usize = 3;
+
+struct TallyExit;
+
+#[async_trait]
+impl ReceiveExit for TallyExit {
+    async fn receive(
+        &self,
+        cx: &mut ExitContext,
+        message: &mut ExitMessage,
+    ) -> Result<ExitResponse, ExitError> {
+        let Some((number, _)) = find_tag(message.bytes()) else { return Ok(ExitResponse::Ok) };
+        for key in [format!("sum {}", number % TALLY_SUMS), format!("message {number}")] {
+            let count = cx.state().get(&key)?.map_or(0, |value| tally_count(&value));
+            // Let other calls overlap between the read and the write.
+            tokio::time::sleep(Duration::from_millis(number as u64 % 4)).await;
+            cx.state().set(&key, (count + 1).to_be_bytes(), Duration::MAX)?;
+        }
+        Ok(ExitResponse::Ok)
+    }
+}
+
+pub(super) fn tally_count(value: &[u8]) -> u32 {
+    u32::from_be_bytes(value.try_into().unwrap())
 }
 
 /// Returns the scripted rule's final action for a message.

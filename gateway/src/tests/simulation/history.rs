@@ -67,6 +67,11 @@ pub(super) enum Event {
         device: Option<usize>,
         result: String,
     },
+    /// The message's count in the state of the exit `tally`, at the end of the run.
+    Tallied {
+        host: &'static str,
+        count: u32,
+    },
     /// A device began to report a result.
     ResultSent {
         device: usize,
@@ -128,6 +133,12 @@ pub(super) enum Event {
     MoveRequested,
     /// The hub assigned some slots to another member.
     SlotsMoved,
+    /// A sum in the state of the exit `tally`, at the end of the run.
+    TallySum {
+        host: &'static str,
+        index: usize,
+        count: u32,
+    },
     /// The totals of a service matched a recount of its disk.
     Recounted,
     /// The gateway acknowledged the addition of the members to the group.

@@ -10,6 +10,7 @@
 //! 7. A message is refused permanently, or set aside, only if it could never succeed or the operator chose to.
 //! 8. Nothing is delivered before its time or its wave, every member gets the last version, and the recorded results are
 //!    those that the devices reported.
+//! 9. An exit's state is committed once with each accepted message, never with a refused one, and loses no update.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
@@ -20,6 +21,7 @@ mod outcome;
 mod presence;
 mod records;
 mod releases;
+mod state;
 #[cfg(test)]
 mod tests;
 
@@ -95,6 +97,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
         model.check_records(counters);
         model.check_results();
         model.check_backlog(counters);
+        model.check_state();
     }
     [observed, model.violations].concat()
 }

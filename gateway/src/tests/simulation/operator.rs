@@ -328,7 +328,11 @@ impl Operator<'_> {
         let read_records =
             move |core: &Core| (0..count).map(|number| core.scan_copies(scan(number)).listed).collect();
         let records = self.admin.core.query(read_records).await.ok()?;
-        Some(Status { at, report, health, diagnoses, records, recount: self.recount().await })
+        let tallies = self.admin.core.exit_state().list("tally", &Default::default(), usize::MAX).into_iter();
+        let tallies = tallies
+            .map(|it| (String::from_utf8(it.key).unwrap(), super::exits::tally_count(&it.value)))
+            .collect();
+        Some(Status { at, report, health, diagnoses, records, tallies, recount: self.recount().await })
     }
 
     async fn redirect_misspelt(&self) -> bool {

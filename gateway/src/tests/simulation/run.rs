@@ -48,6 +48,8 @@ pub(super) struct Status {
     pub(super) diagnoses: Vec<String>,
     /// The copies in each message's delivery record.
     pub(super) records: Vec<Vec<CopyReport>>,
+    /// The keys and counts of the exit `tally`.
+    pub(super) tallies: Vec<(String, u32)>,
     /// The recount of the disk, unless the core was busy.
     pub(super) recount: Option<Recount>,
 }
@@ -136,7 +138,13 @@ impl Run {
     pub(super) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
         let mut counters = self.counters.lock().unwrap();
-        for Status { report, health, records, .. } in self.status.lock().unwrap().values() {
+        for (&host, Status { report, health, records, tallies, .. }) in self.status.lock().unwrap().iter() {
+            for (key, count) in tallies.iter().cloned() {
+                match key.split_once(' ').map(|(kind, number)| (kind, number.parse().unwrap())).unwrap() {
+                    ("sum", index) => self.record_global(Event::TallySum { host, index, count }),
+                    (_, number) => self.record(number, Event::Tallied { host, count }),
+                }
+            }
             let completions = |outcome: &str| report.area.ends.get(outcome).copied().unwrap_or_default();
             counters.reports_dropped += health.reports_dropped;
             counters.purged += completions("purged");

@@ -159,6 +159,13 @@ impl Scenario {
         }
         scenario.messages = workload::generate(&scenario);
         scenario.misspell_addresses();
+        if scenario.messages.len().is_multiple_of(2) {
+            scenario.features.insert(ExitState);
+            let concurrency = if scenario.messages.len().is_multiple_of(4) { 4 } else { 0 };
+            scenario
+                .exit_settings
+                .insert_str(0, &format!("[[exit]]\nkind = 'tally'\nconcurrency = {concurrency}\n"));
+        }
         scenario
     }
 

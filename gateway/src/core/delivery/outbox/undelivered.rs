@@ -98,13 +98,8 @@ impl Core {
         match self.dispose_locally(source, reason, entry, explanation, &mut commit, turn) {
             Ok(outcome) => {
                 self.outbox.remove(source, id, &mut commit);
-                self.area.on_outbox_entries_completed(
-                    &[id],
-                    None,
-                    &mut commit,
-                    &turn.batch,
-                    &mut turn.area_effects,
-                );
+                self.drop_held_state(id, &mut commit, turn.now.wall_ms);
+                self.complete_puts(&[id], None, &mut commit, turn);
                 self.commit_unit(commit, turn);
                 Ok(outcome)
             }
@@ -119,13 +114,7 @@ impl Core {
     pub(in crate::core) fn refuse_entry(&mut self, source: &str, id: Id, reason: Reason, turn: &mut Turn) {
         let mut commit = Commit::default();
         self.outbox.remove(source, id, &mut commit);
-        self.area.on_outbox_entries_completed(
-            &[id],
-            Some(reason),
-            &mut commit,
-            &turn.batch,
-            &mut turn.area_effects,
-        );
+        self.complete_puts(&[id], Some(reason), &mut commit, turn);
         turn.batch.commit(commit);
     }
 

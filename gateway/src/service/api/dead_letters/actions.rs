@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
-use mqe_exits::{Chain, Origin, Registry};
+use mqe_exits::{Chain, Origin, Registry, StableId};
 use qmgr::{QueuePosition, RouteOutcome, TransactionalPut};
 use store::{Id, Record};
 
 use super::selection::{Destination, Selection};
 use crate::clock;
-use crate::core::{RetryRoute, Submission, SubmitError, Submitted, application_data, write_body_file};
+use crate::core::{
+    ExitAttempt, RetryRoute, Submission, SubmitError, Submitted, application_data, write_body_file,
+};
 use crate::dead_letters::ParsedDeadLetter;
 use crate::schema::{
     DeadLetterAction, DeadLetterFailure, DeadLetterOutcome, DeadLetterQuery, DeadLetterRequest, Problem,
@@ -189,25 +191,27 @@ impl<'a> Batch<'a> {
 
     /// Returns `None` if another operator or application has removed the letter first.
     async fn handle(&mut self, message: &QueuedMessage) -> Result<Option<Submitted>, Problem> {
-        let submission = match self.request.action {
-            DeadLetterAction::Discard => Submission::Nothing,
-            _ => self.prepare(message).await?,
-        };
-        match store_submission(
-            &self.selection.cursor.core,
-            submission,
-            Some(message.entry),
-            self.request.dry_run,
-        )
-        .await?
-        {
-            Err(SubmitError::Gone) => Ok(None),
-            outcome => outcome.map(Some).map_err(Problem::refused),
+        let mut attempt = ExitAttempt::default();
+        loop {
+            let submission = match self.request.action {
+                DeadLetterAction::Discard => Submission::Nothing,
+                _ => self.prepare(message, &mut attempt).await?,
+            };
+            let core = &self.selection.cursor.core;
+            match store_submission(core, submission, Some(message.entry), self.request.dry_run).await? {
+                Err(SubmitError::Outdated(next)) => attempt = *next,
+                Err(SubmitError::Gone) => return Ok(None),
+                outcome => return outcome.map(Some).map_err(Problem::refused),
+            }
         }
     }
 
     /// Restores a letter's original message, and runs the exits if it is for the gateway.
-    async fn prepare(&mut self, message: &QueuedMessage) -> Result<Submission, Problem> {
+    async fn prepare(
+        &mut self,
+        message: &QueuedMessage,
+        attempt: &mut ExitAttempt,
+    ) -> Result<Submission, Problem> {
         let (md, read) = message.stored.read_shareable().await?;
         let (Record { body: bytes, file, .. }, shared_body) = read.into_parts();
         let data = application_data(&md, &bytes);
@@ -247,9 +251,13 @@ impl<'a> Batch<'a> {
             }
             RetryRoute::Gateway | RetryRoute::Outbox => {
                 self.submitter.exits.redrives = matches!(route, RetryRoute::Outbox);
-                let stored = StoredData { file, shared_body: Some(shared_body.recurring(data)) };
-                let transfers =
-                    self.submitter.run_exits(core, put, message.stored.locked.expiry_ms, stored).await?;
+                let stable_id =
+                    Some(StableId::derive(&[&put.md.msg_id.0, &message.entry.id.as_u64().to_be_bytes()]));
+                let stored = StoredData { file, shared_body: Some(shared_body.recurring(data)), stable_id };
+                let transfers = self
+                    .submitter
+                    .run_exits(core, put, message.stored.locked.expiry_ms, stored, attempt)
+                    .await?;
                 check_scope(self.backend, &self.selection.scope, &transfers).await?;
                 Ok(Submission::Transfers(transfers))
             }

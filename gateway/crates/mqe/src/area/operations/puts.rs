@@ -47,6 +47,12 @@ impl Area {
         self.exchange().put_arrived_with_digest((conn, request), sequence, digest, out)
     }
 
+    /// Returns the incarnation under which a connection's puts are numbered.
+    #[doc(hidden)]
+    pub fn put_incarnation(&self, conn: ConnId) -> Option<Incarnation> {
+        self.sessions.put_incarnation(conn)
+    }
+
     /// Checks the put again, and if it is still new, adds the updated put history to `commit`. Call it once,
     /// in the same turn, just before the commit is added to the batch.
     pub fn put_in_unit(

@@ -68,6 +68,10 @@ impl Sessions {
         &self.put_histories[number]
     }
 
+    pub(crate) fn put_incarnation(&self, conn: ConnId) -> Option<Incarnation> {
+        self.link_of(conn).map(|link| link.incarnation)
+    }
+
     pub(crate) fn deferred_puts(&self) -> &BTreeMap<Id, DeferredPut> {
         &self.deferred_puts
     }

@@ -28,6 +28,14 @@ const STEP_MAX: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WillId(pub(crate) DeviceNumber, pub(crate) u64);
 
+impl WillId {
+    /// Returns the number of the device's session that left the will.
+    #[doc(hidden)]
+    pub fn session(self) -> u64 {
+        self.1
+    }
+}
+
 #[derive(Debug)]
 struct Will {
     put: Put,

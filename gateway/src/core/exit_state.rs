@@ -1,0 +1,315 @@
+//! Commits the exits' state with their messages (exactly-once.md#state-of-exits).
+//!
+//! The writes of a unit are *staged* until it commits. Where a remote queue manager or the hub has the last word, they are
+//! *held* until it has decided, and their keys are locked meanwhile.
+//!
+//! | key | value |
+//! |---|---|
+//! | `gX` exit key | a page of the exit's entries, named by the first; the exit's name has its length in front |
+//! | `gY` kind id | held writes, each as the exit's name and an entry: for a prepared unit (`U`) or an outbox entry (`E`) |
+
+mod attempt;
+mod reservations;
+mod shared;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::Context;
+use bytes::{Buf, BufMut, Bytes};
+use mqe_exits::{StateKey, StateWrite};
+use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
+
+pub(crate) use attempt::{ExitAttempt, StateUse};
+use reservations::Reservation;
+pub(crate) use shared::SharedState;
+pub(crate) use table::KeyRange;
+use table::{Entry, Table};
+
+use super::event_loop::{Core, Turn};
+
+const PAGE_PREFIX: &[u8] = b"gX";
+const HELD_PREFIX: &[u8] = b"gY";
+/// The number of pages that one step of clearing visits, and that one step of the expiry sweep visits at least.
+const STEP_PAGES: usize = 1_000;
+/// The number of steps, of one a second, in which the sweep visits every page of a large table.
+const SWEEP_STEPS: usize = 60;
+/// How long a put that waits for its outbox may hold keys that others need. One full queue must not block every device.
+const ENTRY_HOLD_MAX_MS: u64 = 2_000;
+/// How long such keys are then not held for any put.
+const OVERDUE_MS: u64 = 60_000;
+
+/// A new value. A removal is a value that has expired.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Write {
+    value: Bytes,
+    expires_s: u32,
+}
+
+impl Write {
+    fn new(write: Option<&StateWrite>, now_ms: u64) -> Self {
+        let Some(write) = write else { return Self { value: Bytes::new(), expires_s: 0 } };
+        let expires_s = (u128::from(now_ms) + write.time_to_live.as_millis()).div_ceil(1_000);
+        Self { value: write.value.clone(), expires_s: expires_s.try_into().unwrap_or(u32::MAX) }
+    }
+
+    fn entry<'a>(&'a self, key: &'a StateKey) -> Entry<'a> {
+        Entry { key: &key.key, value: &self.value, expires_s: self.expires_s }
+    }
+}
+
+type Writes = BTreeMap<StateKey, Write>;
+
+/// The transaction whose outcome decides on held writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Holder {
+    /// A remote source's prepared batch.
+    Unit(UnitId),
+    /// The outbox entry that a device's put waits for.
+    Entry(Id),
+}
+
+impl Holder {
+    fn key(self) -> Vec<u8> {
+        match self {
+            Self::Unit(unit) => [HELD_PREFIX, b"U", &unit.0.as_u64().to_be_bytes()].concat(),
+            Self::Entry(id) => [HELD_PREFIX, b"E", &id.as_u64().to_be_bytes()].concat(),
+        }
+    }
+
+    fn from_key(key: &[u8]) -> Option<Self> {
+        let (kind, id) = key.strip_prefix(HELD_PREFIX)?.split_first()?;
+        let id = u64::from_be_bytes(id.try_into().ok()?);
+        Some(if *kind == b'U' { Self::Unit(UnitId(Id::from_u64(id))) } else { Self::Entry(Id::from_u64(id)) })
+    }
+}
+
+/// The part of the exits' state that only the core uses.
+#[derive(Debug)]
+pub(super) struct ExitState {
+    shared: Arc<SharedState>,
+    staged: BTreeMap<UnitId, Writes>,
+    held: BTreeMap<Holder, Held>,
+    /// The keys that a put has held for too long, with the time until which they are not held again.
+    overdue: BTreeMap<StateKey, u64>,
+}
+
+#[derive(Debug)]
+struct Held {
+    writes: Writes,
+    lock: Reservation,
+    /// When another message was first seen waiting for the keys.
+    awaited_since_ms: Option<u64>,
+}
+
+impl ExitState {
+    /// Replaces the shared state with the stored one.
+    pub(super) fn recover(recovered: &Recovered, shared: Arc<SharedState>) -> anyhow::Result<Self> {
+        const DAMAGED: &str = "cannot read the stored state of an exit";
+        let mut tables = BTreeMap::<Arc<str>, Table>::new();
+        for (key, page) in &recovered.keyed {
+            let Some(mut key) = key.strip_prefix(PAGE_PREFIX) else { continue };
+            let exit = read_name(&mut key).context(DAMAGED)?;
+            tables.entry(exit).or_default().add_stored_page(page).context(DAMAGED)?;
+        }
+        *shared.tables() = tables;
+        let mut state =
+            Self { shared, staged: BTreeMap::new(), held: BTreeMap::new(), overdue: BTreeMap::new() };
+        let prepared = recovered.prepared.iter().flat_map(|unit| &unit.changes);
+        let prepared = prepared.filter_map(|change| Some((&change.key, change.value.as_ref()?)));
+        for (key, value) in recovered.keyed.iter().map(|(key, value)| (key, value)).chain(prepared) {
+            if let Some(holder) = Holder::from_key(key) {
+                state.lock(holder, decode_writes(value).context(DAMAGED)?);
+            }
+        }
+        Ok(state)
+    }
+
+    /// Returns whether a message can be committed next in `unit`. If not, its exits must run again.
+    pub(super) fn is_current(&self, used: Option<&StateUse>, unit: Option<UnitId>, now_ms: u64) -> bool {
+        let Some(used) = used else { return true };
+        let staged = unit.and_then(|unit| self.staged.get(&unit));
+        let is_unchanged = |(key, read): (&StateKey, &Option<Bytes>)| match staged.and_then(|it| it.get(key))
+        {
+            Some(write) => Some(&write.value).filter(|_| write.entry(key).is_live(now_ms)) == read.as_ref(),
+            None => self.shared.get_at(key, now_ms) == *read,
+        };
+        let is_current = self.shared.reservations.admit(used) && used.access.reads.iter().all(is_unchanged);
+        if !is_current {
+            used.mark_outdated();
+        }
+        is_current
+    }
+
+    /// Adds the writes of an accepted message to its unit.
+    pub(super) fn stage(&mut self, used: Option<&StateUse>, unit: UnitId, now_ms: u64) {
+        for (key, write) in used.into_iter().flat_map(|used| &used.access.writes) {
+            self.staged.entry(unit).or_default().insert(key.clone(), Write::new(write.as_ref(), now_ms));
+        }
+    }
+
+    /// Holds the writes of a unit. Returns the change that stores them, unless there are none or they stay staged.
+    pub(super) fn hold(&mut self, unit: UnitId, holder: Holder) -> Option<KeyedChange> {
+        if matches!(holder, Holder::Entry(_))
+            && self.staged.get(&unit)?.keys().any(|key| self.overdue.contains_key(key))
+        {
+            return None;
+        }
+        let writes = self.staged.remove(&unit)?;
+        let value = Some(encode_writes(&writes).into());
+        self.lock(holder, writes);
+        Some(KeyedChange { key: holder.key(), value })
+    }
+
+    /// Applies the writes of a unit, and adds them to its commit.
+    pub(super) fn commit_unit(&mut self, unit: UnitId, commit: &mut Commit, now_ms: u64) {
+        if let Some(writes) = self.staged.remove(&unit) {
+            self.apply(&writes, commit, now_ms);
+        }
+        self.decide(Holder::Unit(unit), true, commit, now_ms);
+    }
+
+    pub(super) fn forget_unit(&mut self, unit: UnitId) {
+        self.staged.remove(&unit);
+        self.held.remove(&Holder::Unit(unit));
+    }
+
+    /// Applies or drops held writes.
+    fn decide(&mut self, holder: Holder, is_accepted: bool, commit: &mut Commit, now_ms: u64) {
+        let Some(held) = self.held.remove(&holder) else { return };
+        commit.remove(holder.key());
+        if is_accepted {
+            self.apply(&held.writes, commit, now_ms);
+        }
+    }
+
+    /// Commits the writes of the puts that have kept others waiting, as for puts that do not wait for their outbox.
+    fn release_overdue(&mut self, commit: &mut Commit, now_ms: u64) {
+        self.overdue.retain(|_, until_ms| now_ms < *until_ms);
+        let mut released = Vec::new();
+        for (holder, held) in self.held.iter_mut().filter(|(holder, _)| matches!(holder, Holder::Entry(_))) {
+            let awaited = held.lock.awaited_keys();
+            if !awaited.is_empty()
+                && *held.awaited_since_ms.get_or_insert(now_ms) + ENTRY_HOLD_MAX_MS <= now_ms
+            {
+                self.overdue.extend(awaited.into_iter().map(|key| (key, now_ms + OVERDUE_MS)));
+                released.push(*holder);
+            }
+        }
+        released.into_iter().for_each(|holder| self.decide(holder, true, commit, now_ms));
+    }
+
+    fn lock(&mut self, holder: Holder, writes: Writes) {
+        let lock = self.shared.reservations.lock(writes.keys().cloned().collect());
+        self.held.insert(holder, Held { writes, lock, awaited_since_ms: None });
+    }
+
+    fn apply(&self, writes: &Writes, commit: &mut Commit, now_ms: u64) {
+        let mut tables = self.shared.tables();
+        for (key, write) in writes {
+            tables.entry(Arc::clone(&key.exit)).or_default().write(write.entry(key), now_ms);
+        }
+        save(&mut tables, commit);
+    }
+}
+
+impl Core {
+    /// Completes the puts that have waited for these outbox entries, with the state that their exits wrote.
+    pub(super) fn complete_puts(
+        &mut self,
+        entries: &[Id],
+        refused: Option<mq_wire::Reason>,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) {
+        self.area.on_outbox_entries_completed(entries, refused, commit, &turn.batch, &mut turn.area_effects);
+        for entry in entries {
+            self.exit_state.decide(Holder::Entry(*entry), refused.is_none(), commit, turn.now.wall_ms);
+        }
+    }
+
+    /// Drops the writes of a put that has become a dead letter instead of reaching its queue manager.
+    pub(super) fn drop_held_state(&mut self, entry: Id, commit: &mut Commit, now_ms: u64) {
+        self.exit_state.decide(Holder::Entry(entry), false, commit, now_ms);
+    }
+
+    /// Removes some expired keys, and unlocks those whose outbox entry takes too long or has gone without an outcome.
+    pub(super) fn maintain_exit_state(&mut self, now_ms: u64, batch: &mut Batch) {
+        let mut commit = Commit::default();
+        let is_orphaned = |holder: &Holder| match *holder {
+            Holder::Entry(id) => !self.outbox.has(id),
+            Holder::Unit(unit) => !self.remotes.is_prepared(unit),
+        };
+        for holder in Vec::from_iter(self.exit_state.held.keys().copied().filter(is_orphaned)) {
+            // A salvage renumbers the entries, which are still put. An older version commits a unit without its writes.
+            self.exit_state.decide(holder, true, &mut commit, now_ms);
+        }
+        self.exit_state.release_overdue(&mut commit, now_ms);
+        let mut tables = self.exit_state.shared.tables();
+        for table in tables.values_mut() {
+            table.sweep(STEP_PAGES.max(table.page_count() / SWEEP_STEPS), now_ms);
+        }
+        save(&mut tables, &mut commit);
+        batch.commit(commit);
+    }
+
+    /// Removes some keys of an exit that are in `range`. Returns their number, and the start of the remaining range.
+    pub(crate) fn clear_exit_state(
+        &mut self,
+        exit: &str,
+        range: &KeyRange,
+        turn: &mut Turn,
+    ) -> (u64, Option<Vec<u8>>) {
+        let mut tables = self.exit_state.shared.tables();
+        let Some(table) = tables.get_mut(exit) else { return (0, None) };
+        let cleared = table.clear(range, STEP_PAGES, turn.now.wall_ms);
+        let mut commit = Commit::default();
+        save(&mut tables, &mut commit);
+        turn.batch.commit(commit);
+        cleared
+    }
+}
+
+/// Adds the changed pages to a commit.
+fn save(tables: &mut BTreeMap<Arc<str>, Table>, commit: &mut Commit) {
+    tables.retain(|exit, table| {
+        table.take_changes(|first_key, page| {
+            let mut key = PAGE_PREFIX.to_vec();
+            put_name(exit, &mut key);
+            key.put_slice(first_key);
+            commit.changes.push(KeyedChange { key, value: page.map(Bytes::copy_from_slice) });
+        });
+        table.page_count() > 0
+    });
+}
+
+fn put_name(exit: &str, out: &mut Vec<u8>) {
+    out.put_u32(exit.len() as u32);
+    out.put_slice(exit.as_bytes());
+}
+
+fn read_name(bytes: &mut &[u8]) -> Option<Arc<str>> {
+    let length = bytes.try_get_u32().ok()? as usize;
+    Some(str::from_utf8(bytes.split_off(..length)?).ok()?.into())
+}
+
+fn encode_writes(writes: &Writes) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (key, write) in writes {
+        put_name(&key.exit, &mut out);
+        write.entry(key).encode(&mut out);
+    }
+    out
+}
+
+fn decode_writes(mut bytes: &[u8]) -> Option<Writes> {
+    let mut writes = Writes::new();
+    while !bytes.is_empty() {
+        let exit = read_name(&mut bytes)?;
+        let Entry { key, value, expires_s } = Entry::decode(&mut bytes)?;
+        let write = Write { value: Bytes::copy_from_slice(value), expires_s };
+        writes.insert(StateKey::new(exit, Bytes::copy_from_slice(key)), write);
+    }
+    Some(writes)
+}

@@ -1,0 +1,85 @@
+//! Runs the exits for messages that the core will commit. Sources, devices and operators share this.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mqe_exits::{Chain, ChainOutcome, ExitMessage, PendingWrites, ProcessedBatch, StateAccess, StateKey};
+
+use super::reservations::{Reservation, Ticket};
+use crate::core::CoreHandle;
+
+/// How long messages wait for contended keys before they are held as for a retry.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// What the exits have read and written for one message.
+#[derive(Debug)]
+pub(crate) struct StateUse {
+    pub(super) access: StateAccess,
+    pub(super) ticket: Option<Arc<Ticket>>,
+    is_outdated: AtomicBool,
+}
+
+impl StateUse {
+    pub(super) fn mark_outdated(&self) {
+        self.is_outdated.store(true, Ordering::Release);
+    }
+
+    /// Returns whether the core has refused to commit the message until its exits have run again.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Acquire)
+    }
+}
+
+/// One attempt at consecutive messages. Keep it until the core has committed or refused them.
+#[derive(Debug, Default)]
+pub(crate) struct ExitAttempt {
+    pending: PendingWrites,
+    /// The keys that the messages used in the previous attempt, if that lost a conflict.
+    contended: BTreeSet<StateKey>,
+    reservation: Option<Reservation>,
+}
+
+impl ExitAttempt {
+    /// Returns the attempt that follows a conflict. It reserves the keys of these messages when it begins.
+    pub(crate) fn after_conflict<'a>(uses: impl IntoIterator<Item = &'a Arc<StateUse>>) -> Self {
+        let keys =
+            uses.into_iter().flat_map(|used| used.access.reads.keys().chain(used.access.writes.keys()));
+        Self { contended: keys.cloned().collect(), ..Self::default() }
+    }
+
+    /// Runs the exits on the next messages, which see the writes of the earlier ones.
+    pub(crate) async fn process(
+        &mut self,
+        core: &CoreHandle,
+        chain: &Chain,
+        messages: Vec<ExitMessage>,
+    ) -> impl Iterator<Item = (ChainOutcome, Option<Arc<StateUse>>)> + use<> {
+        let mut processed = ProcessedBatch::default();
+        if !self.contended.is_empty() {
+            let reservation = core.exit_state().reservations.reserve(std::mem::take(&mut self.contended));
+            _ = Box::pin(tokio::time::timeout(TURN_WAIT_MAX, reservation.wait_for_turn())).await;
+            if let Some(key) = reservation.waits_for() {
+                let why = format!(
+                    "exit {}: a key of its state is in use by a message that has no outcome yet",
+                    key.exit
+                );
+                let held = ChainOutcome::Held { retry_after: Some(RETRY_AFTER), is_closed: false, why };
+                processed.outcomes = vec![held; messages.len()];
+            }
+            self.reservation = Some(reservation);
+        }
+        if processed.outcomes.is_empty() {
+            processed = chain.process_with_state(messages, &self.pending).await;
+        }
+        let ProcessedBatch { outcomes, mut accesses, .. } = processed;
+        let ticket = self.reservation.as_ref().map(|reservation| Arc::clone(&reservation.ticket));
+        outcomes.into_iter().enumerate().map(move |(index, outcome)| {
+            let used =
+                |access| StateUse { access, ticket: ticket.clone(), is_outdated: AtomicBool::new(false) };
+            (outcome, accesses.remove(&index).map(|access| Arc::new(used(access))))
+        })
+    }
+}

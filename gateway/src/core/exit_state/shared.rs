@@ -1,0 +1,72 @@
+//! The committed state, which the core changes and which exits and operators read from their own threads.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use mqe_exits::{StateKey, StateReader};
+
+use super::reservations::Reservations;
+use super::table::{KeyRange, Table};
+use crate::clock;
+
+/// It outlasts a recovery of the store, because the exits do.
+#[derive(Debug, Default)]
+pub(crate) struct SharedState {
+    tables: Mutex<BTreeMap<Arc<str>, Table>>,
+    pub(super) reservations: Reservations,
+}
+
+/// The size of an exit's state, including expired keys that have not been removed yet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct StateUsage {
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+}
+
+/// A key and its value, for an operator.
+#[derive(Debug)]
+pub(crate) struct ListedKey {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+    pub(crate) expires_ms: Option<u64>,
+}
+
+impl SharedState {
+    /// Returns the sizes for all exits that have keys, including those that are no longer configured.
+    pub(crate) fn usage(&self) -> BTreeMap<String, StateUsage> {
+        let usage = |table: &Table| StateUsage { keys: table.keys(), bytes: table.bytes() };
+        self.tables().iter().map(|(exit, table)| (exit.to_string(), usage(table))).collect()
+    }
+
+    /// Returns the first keys of an exit in a range.
+    pub(crate) fn list(&self, exit: &str, range: &KeyRange, count: usize) -> Vec<ListedKey> {
+        let tables = self.tables();
+        let entries = tables.get(exit).into_iter().flat_map(|table| table.range(range, clock::now().wall_ms));
+        let listed = entries.take(count).map(|entry| ListedKey {
+            key: entry.key.to_vec(),
+            value: entry.value.to_vec(),
+            expires_ms: (entry.expires_s != u32::MAX).then(|| u64::from(entry.expires_s) * 1_000),
+        });
+        listed.collect()
+    }
+
+    pub(super) fn get_at(&self, key: &StateKey, now_ms: u64) -> Option<Bytes> {
+        self.tables().get(&key.exit)?.get(&key.key, now_ms).map(Bytes::copy_from_slice)
+    }
+
+    /// Locks the tables. No exit's code runs under this lock, and a panic in the core ends the process.
+    pub(super) fn tables(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Table>> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StateReader for SharedState {
+    fn get(&self, key: &StateKey) -> Option<Bytes> {
+        self.get_at(key, clock::now().wall_ms)
+    }
+
+    fn bytes(&self, exit: &str) -> u64 {
+        self.tables().get(exit).map_or(0, Table::bytes)
+    }
+}
