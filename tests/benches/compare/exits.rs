@@ -1,4 +1,4 @@
-//! Measures the cost of custom exits that do nothing, and the overlap of calls that wait.
+//! Measures the cost of custom exits that do nothing, the overlap of calls that wait, and the cost of state.
 
 use std::time::Instant;
 
@@ -6,7 +6,7 @@ use integration_tests::linked::app;
 use integration_tests::service::Service;
 use integration_tests::swarm::{self, MinimalDevice, Payload};
 
-use crate::table::{Measure, Side, Table};
+use crate::table::{Measure, RATE, Sample, Side, Table};
 use crate::{BYTES, CONCURRENCY, DEVICES, MESSAGES, gateways, program, register, scaled};
 
 fn start(program: &str, exits: &str) -> Service {
@@ -52,6 +52,49 @@ pub(crate) async fn run(table: &mut Table) {
     };
     let measure = Measure("1,000 calls of 100 ms, 100 at a time (ideally 1 s)", "s");
     table.rotate(&[measure], &mut [Side { name: "mqe-gateway", state: service }], round).await;
+}
+
+/// Measures `deduplicate` with random keys, which never share a page of its state, after a million of them.
+pub(crate) async fn deduplicate(table: &mut Table) {
+    const KEYS: usize = 1_000_000;
+    let numbers = Vec::from_iter(0..scaled(DEVICES));
+    let count = MESSAGES * numbers.len();
+    let pass = async |(devices, service): &mut (Vec<MinimalDevice>, Service), bytes| {
+        let id = service.process().id();
+        let sample = Sample::time(
+            &[&[id]],
+            count,
+            swarm::put_payloads(service, &numbers, MESSAGES, Payload::Keyed(bytes)),
+        )
+        .await;
+        *devices = swarm::drain(std::mem::take(devices), CONCURRENCY, MESSAGES).await;
+        sample
+    };
+    let mut sides = Vec::new();
+    for (name, exits) in
+        [("deduplicate", "[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:order'"), ("without it", "")]
+    {
+        let service = start(&program(), exits);
+        let mut state = (register(&service, &numbers).await, service);
+        for _ in 0..scaled(KEYS).div_ceil(count) {
+            pass(&mut state, 0).await;
+        }
+        sides.push(Side { name, state });
+    }
+    let round = async |state: &mut _| vec![pass(state, BYTES).await];
+    table.rotate(&[Measure("Ingest with a million remembered keys", RATE)], &mut sides, round).await;
+
+    let keys = sides[0].state.1.metric("mqe_exit_state_keys{exit=\"deduplicate\"}");
+    for when in ["after the load", "after a restart"] {
+        // The allocator returns free memory gradually.
+        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        let [with, without] = [0, 1].map(|side| sides[side].state.1.resident_kib() as f64 * 1024.0);
+        println!("Resident memory for each of {keys} keys, {when}: {:.1} bytes", (with - without) / keys);
+        for Side { state: (_, service), .. } in &mut sides {
+            service.stop();
+            service.restart();
+        }
+    }
 }
 
 /// Returns the seconds from the first of 1,000 puts until all have passed the exits, and checks their order.

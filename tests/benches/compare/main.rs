@@ -20,6 +20,7 @@
 //! | `presence` | The cost of presence events in a reconnect storm |
 //! | `history` | The cost of recording the connections of that storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
+//! | `state` | The ingest rate and memory of `deduplicate` with a million keys, against no such exit |
 //! | `operators` | With 100,000 devices: pausing against enrolling, and the cost of consoles and a follower |
 //!
 //! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
@@ -45,7 +46,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 16] = [
+const PARTS: [&str; 17] = [
     "mqtt",
     "templates",
     "native",
@@ -61,6 +62,7 @@ const PARTS: [&str; 16] = [
     "presence",
     "history",
     "exits",
+    "state",
     "operators",
 ];
 /// The number of offline devices, each of which gets `MESSAGES` messages of `BYTES` bytes in a round.
@@ -90,6 +92,7 @@ fn main() {
                 "rollouts" => rollouts::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
                 "history" => fleet::history(&mut table).await,
+                "state" => exits::deduplicate(&mut table).await,
                 "exits" => exits::run(&mut table).await,
                 "operators" => operators::run(&mut table).await,
                 _ => space::backlog(&mut table).await,
