@@ -92,6 +92,7 @@ mod slow_link;
 mod start_errors;
 mod successes;
 mod support;
+mod tills;
 mod tls;
 mod tools;
 mod trigger_monitor;
