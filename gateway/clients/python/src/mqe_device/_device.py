@@ -62,6 +62,8 @@ class Device:
         poll_seconds: int = 5,
         backoff_seconds_max: int = 60,
     ) -> None:
+        if not isinstance(db, sqlite3.Connection):
+            raise InvalidInputError("db must be a connection, as returned by sqlite3.connect")
         self._poll_seconds = check_number("poll_seconds", poll_seconds, 1, 30)
         check_number("backoff_seconds_max", backoff_seconds_max, 1, 86_400)
         self._link = Link(addresses, device_id, token, tls)

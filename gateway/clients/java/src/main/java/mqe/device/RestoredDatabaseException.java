@@ -10,6 +10,6 @@ public final class RestoredDatabaseException extends DeviceException {
     RestoredDatabaseException(String evidence) {
         super("the database was restored or copied, or another program uses this device id: " + evidence
                 + ". It may lack messages that were confirmed, and its outbox may hold puts that were sent."
-                + " Put the latest database back, or reconcile the data and call Device.acceptRestore", null);
+                + " Put the latest database back or reconcile the data. In both cases, then call Device.acceptRestore once", null);
     }
 }
