@@ -42,11 +42,12 @@ impl Deduplicate {
         let mut options = DataOptions::parse(data)?;
         let key = options.take("key").unwrap_or_default();
         let property = match key.strip_prefix("property:") {
-            Some("JMSCorrelationID") => "jms.Cid",
             Some(name) if !name.is_empty() && !name.contains([' ', '"', '\'', '*', '|']) => name,
             _ => return Err(ExitError::option("key", "is required, and must be property:NAME")),
         };
-        let retention_s = options.take_amount("retention", "seconds", 1, RETENTION_S_MAX)?;
+        let retention_s = options.take_amount("retention", "seconds", 1, RETENTION_S_MAX).map_err(|_| {
+            ExitError::option("retention", "must be a time from 1s to 3650d, such as 90m or 7d")
+        })?;
         let exit = Self {
             property: property.to_owned(),
             retention: Duration::from_secs(retention_s.unwrap_or(RETENTION_S_DEFAULT)),
@@ -57,13 +58,35 @@ impl Deduplicate {
         Ok(exit)
     }
 
+    /// Returns the value that identifies a message, unless it has none.
+    fn value(&self, message: &ExitMessage) -> ExitResult<Option<String>> {
+        let is_correlation_id = self.property == "JMSCorrelationID";
+        let value = match message.property(if is_correlation_id { "jms.Cid" } else { &self.property })? {
+            None if is_correlation_id => {
+                let id = message.xqh()?.msg_desc.correl_id.0;
+                let text = str::from_utf8(&id).unwrap_or_default().trim_end_matches('\0');
+                // A full field may be the truncated form of several ids.
+                if text.len() < id.len() { text.to_owned() } else { String::new() }
+            }
+            None | Some(PropertyValue::Null) => String::new(),
+            Some(value) => value.to_string(),
+        };
+        Ok(Some(value).filter(|value| !value.is_empty()))
+    }
+
     /// Returns the key in the state: `m:` from MQ or `d:` from a device, any device's name, and the property's value.
     fn state_key(&self, cx: &ExitContext, message: &ExitMessage, value: &str) -> ExitResult<String> {
         let is_from_mq = cx.direction() == Direction::FromMq;
         let direction = if is_from_mq { 'm' } else { 'd' };
         let key = match self.per_device {
             false => format!("{direction}:{value}"),
-            true if is_from_mq => format!("{direction}:{}:{value}", message.device()?),
+            true if is_from_mq => {
+                let header = message.xqh()?;
+                // Before `destination-rewrite`, the device is still a part of the queue name.
+                let is_rewritten = !cx.gateway_names().contains(&header.remote_q_mgr_name);
+                let device = if is_rewritten { message.device()? } else { message.queue()? };
+                format!("{direction}:{device}:{value}")
+            }
             true => format!("{direction}:{}:{value}", cx.source()),
         };
         Ok(match key.len() {
@@ -85,6 +108,13 @@ fn marks(cx: &ExitContext, message: &ExitMessage) -> ExitResult<Vec<u8>> {
     Ok([&put[..MARK_BYTES], &Blake2b256::digest(cx.stable_id())[..MARK_BYTES]].concat())
 }
 
+/// Returns whether a message from MQ is the retried dead letter of a device's put, whose key was checked then. It has the
+/// device as its user, but no put time.
+fn is_retried_put(cx: &ExitContext, message: &ExitMessage) -> ExitResult<bool> {
+    let md = message.xqh()?.msg_desc;
+    Ok(cx.direction() == Direction::FromMq && md.put_date.is_blank() && !md.user_identifier.is_blank())
+}
+
 fn is_retried_dead_letter(first: &[u8], current: &[u8]) -> bool {
     first != current && first.get(..MARK_BYTES) == current.get(..MARK_BYTES)
 }
@@ -93,8 +123,10 @@ fn is_retried_dead_letter(first: &[u8], current: &[u8]) -> bool {
 impl ReceiveExit for Deduplicate {
     async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
         let name = &self.property;
-        let value = message.property(name)?.filter(|value| *value != PropertyValue::Null);
-        let Some(value) = value.map(|value| value.to_string()).filter(|value| !value.is_empty()) else {
+        if is_retried_put(cx, message)? {
+            return Ok(ExitResponse::Ok);
+        }
+        let Some(value) = self.value(message)? else {
             return Ok(match self.requires_key {
                 true => ExitResponse::suppress(format!("the message has no property {name}")),
                 false => ExitResponse::Ok,
@@ -107,7 +139,11 @@ impl ReceiveExit for Deduplicate {
             // An earlier exit may have emitted clones of one message.
             Some(first) if cx.state().has_written(&key)? || is_retried_dead_letter(&first, &marks) => {}
             Some(_) => {
-                return Ok(ExitResponse::discard(format!("an earlier message has had the same {name}")));
+                // An operator cannot derive a digest, and needs it to remove the key.
+                let digest = if key[1..].starts_with('#') { format!(" (key {key})") } else { String::new() };
+                return Ok(ExitResponse::discard(format!(
+                    "an earlier message has had the same {name}{digest}"
+                )));
             }
         }
         Ok(ExitResponse::Ok)
@@ -136,6 +172,7 @@ mod tests {
     #[tokio::test]
     async fn second_message_is_discarded_if_its_key_is_equal() {
         let long = |last: char| format!("{}{last}", "x".repeat(300));
+        let unrewritten = |queue| TestMessage::to(queue, "GATE1").property("order", "7");
         for (options, first, second, expected) in [
             ("", order("DEV1", "7"), order("DEV2", "7"), false),
             ("", order("DEV1", "7"), order("DEV1", "8"), true),
@@ -146,6 +183,7 @@ mod tests {
             ("", order("DEV1", &long('a')), order("DEV1", &long('b')), true),
             ("on_missing=fail", order("DEV1", "7"), TestMessage::to("Q", "DEV1"), false),
             ("per=device", order("DEV1", "7"), order("DEV2", "7"), true),
+            ("per=device", unrewritten("Q%DEV1"), unrewritten("Q%DEV2"), true),
             (
                 "per=device",
                 order("QM1", "7").from_device("DEV1"),
@@ -163,6 +201,15 @@ mod tests {
             let case = format!("{options} {first:?} {second:?}");
             assert!(passes(&mut harness, first.build()).await, "{case}");
             assert_eq!(passes(&mut harness, second.build()).await, expected, "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn correlation_id_is_a_key_unless_it_may_be_truncated() {
+        let mut harness = Harness::new(Deduplicate::from_data("key=property:JMSCorrelationID").unwrap());
+        for (length, expected) in [(23, true), (23, false), (24, true), (24, true), (0, true), (0, true)] {
+            let message = TestMessage::to("Q", "DEV1").descriptor(|md| md.correl_id.0[..length].fill(b'a'));
+            assert_eq!(passes(&mut harness, message.build()).await, expected, "{length}");
         }
     }
 

@@ -31,13 +31,11 @@ impl StableId {
     /// Returns the id of a message that enters the chain.
     pub(crate) fn of(message: &ExitMessage) -> Self {
         let msg_id = message.descriptor().msg_id;
-        let destination = || message.destination().unwrap_or_default();
         match message.stable_id {
             Some(id) => id,
-            None if message.origin().is_copy => Self::derive(&[&msg_id.0, destination().1.trimmed()]),
             // No queue manager has seen such a message.
             None if msg_id.is_none() => {
-                let (queue, q_mgr) = destination();
+                let (queue, q_mgr) = message.destination().unwrap_or_default();
                 Self::derive(&[queue.trimmed(), q_mgr.trimmed(), message.payload().unwrap_or_default()])
             }
             None => Self(msg_id.0),

@@ -35,6 +35,7 @@ pub(super) struct Item {
 }
 
 /// The result of running a message through some exits.
+#[expect(clippy::large_enum_variant, reason = "nearly every step is `Done`")]
 pub(super) enum Step {
     /// The message has passed all exits that the caller can run.
     Done(Item),

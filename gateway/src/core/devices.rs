@@ -52,6 +52,15 @@ struct UncommittedPut {
     outcome: Result<Option<Id>, Reason>,
 }
 
+/// What has become of a device's message in its unit.
+#[derive(Clone, Copy)]
+pub(super) enum Forwarded {
+    /// It is on its way. The response must wait for this outbox entry, if any.
+    Accepted(Option<Id>),
+    /// The device that it is for has refused it.
+    DeadLetter,
+}
+
 impl Core {
     /// Handles any device request other than a put.
     pub(super) fn handle_device_request(
@@ -271,9 +280,16 @@ impl Core {
         (unit, commit): (UnitId, &mut Commit),
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
-        let entry = match exits.is_discarded {
-            true => None,
+        let forwarded = match exits.is_discarded {
+            true => Forwarded::Accepted(None),
             false => self.route_device_message(device, body, msg_id, unit, commit, turn)?,
+        };
+        let entry = match forwarded {
+            Forwarded::Accepted(entry) => entry,
+            Forwarded::DeadLetter => {
+                exits.state = None;
+                None
+            }
         };
         for emitted in &mut exits.emitted {
             self.add_sender_property(device, &mut emitted.message)?;
@@ -395,7 +411,7 @@ impl Core {
 
     /// Authorises a device's message, and forwards it or sends it to the hub.
     ///
-    /// Returns the outbox entry that the response must wait for, if any. Sets `msg_id` if the queue manager
+    /// Sets `msg_id` if the queue manager
     /// generates one.
     fn route_device_message(
         &mut self,
@@ -405,19 +421,19 @@ impl Core {
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<Option<Id>, Reason> {
+    ) -> Result<Forwarded, Reason> {
         if is_result_queue(&body.queue) {
             let result = DeviceResult::parse(&body.message.payload).map_err(|_| Reason::FORMAT_ERROR)?;
             let subject = MsgId(body.message.descriptor.correl_id.0);
             return self
                 .area
                 .accept_result(&device, (subject, result), unit)
-                .map(|()| None)
+                .map(|()| Forwarded::Accepted(None))
                 .map_err(|error| error.reason());
         }
         let rights = self.authorise_put(device, body)?;
         if self.sharding.is_some() {
-            return self.send_put((device, rights), body, unit, turn);
+            return self.send_put((device, rights), body, unit, turn).map(Forwarded::Accepted);
         }
         let is_to_device =
             DeviceName::try_from(body.q_mgr).is_ok_and(|target| self.area.device(&target).is_some());
@@ -433,7 +449,7 @@ impl Core {
         msg_id: &mut MsgId,
         (unit, commit): (UnitId, &mut Commit),
         turn: &mut Turn,
-    ) -> Result<Option<Id>, Reason> {
+    ) -> Result<Forwarded, Reason> {
         let DevicePutBody { queue, q_mgr, ref message, .. } = *body;
         // A device that has the name of this queue manager, a source's queue manager or the gateway must not
         // receive their messages.
@@ -441,11 +457,13 @@ impl Core {
         let is_local = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_local;
         if !is_gateway && let Some(source) = self.source_for(&q_mgr) {
-            return self.put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn);
+            return self
+                .put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn)
+                .map(Forwarded::Accepted);
         }
         let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
         if let Some(target) = target.filter(|_| is_to_device) {
-            return self.put_to_device((device, &target), message, unit, commit, turn).map(|()| None);
+            return self.put_to_device((device, &target), message, unit, commit, turn);
         }
         let default = if is_local { None } else { self.context.default_source.clone() };
         let is_device = target.is_some_and(|target| self.may_enrol_anywhere(&target));
@@ -456,15 +474,17 @@ impl Core {
         if let Some(source) = default {
             // An unknown name that may enrol is treated as a device. MQ resolves any other name.
             if is_device && let Some(target) = target {
-                return self.put_to_device((device, &target), message, unit, commit, turn).map(|()| None);
+                return self.put_to_device((device, &target), message, unit, commit, turn);
             }
-            return self.put_into_outbox(&source, &device, q_mgr, message.clone(), unit, turn);
+            return self
+                .put_into_outbox(&source, &device, q_mgr, message.clone(), unit, turn)
+                .map(Forwarded::Accepted);
         }
         let is_local = !is_named;
         message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(turn.now.wall_ms) else {
             // The message expired in transit, so accept it without a put.
-            return Ok(None);
+            return Ok(Forwarded::Accepted(None));
         };
         let putter = PutIdentity {
             // Use the authenticated name, never one that the device supplied.
@@ -481,12 +501,12 @@ impl Core {
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, batch) {
             Ok(put) => {
                 *msg_id = put.md.msg_id;
-                Ok(None)
+                Ok(Forwarded::Accepted(None))
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
             Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_local => match DeviceName::try_from(q_mgr) {
                 Ok(target) if is_device || self.sharding.is_none() => {
-                    self.put_to_device((device, &target), message, unit, commit, turn).map(|()| None)
+                    self.put_to_device((device, &target), message, unit, commit, turn)
                 }
                 _ => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
             },
@@ -505,11 +525,12 @@ impl Core {
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<(), Reason> {
+    ) -> Result<Forwarded, Reason> {
         match self.accept((*target, message), None, Sender::Device(sender), unit, turn) {
-            Ok(None) => Ok(()),
+            Ok(None) => Ok(Forwarded::Accepted(None)),
             Ok(Some((kind, md, data))) => {
-                self.put_report(Some(target), message.origin_qmgr, kind, (&md, &data), commit, turn).map(drop)
+                self.put_report(Some(target), message.origin_qmgr, kind, (&md, &data), commit, turn)?;
+                Ok(Forwarded::Accepted(None))
             }
             Err(error) if is_recipients_fault(&error) => {
                 let dead_letter = DeadLetter::of_message(
@@ -518,7 +539,8 @@ impl Core {
                     error.reason(),
                     turn.now.wall_ms,
                 );
-                self.put_dead_letter(dead_letter, super::reporter(target), commit, turn)
+                self.put_dead_letter(dead_letter, super::reporter(target), commit, turn)?;
+                Ok(Forwarded::DeadLetter)
             }
             // The device is unknown only until the enrolment rate limit admits it.
             Err(EnqueueError::UnknownDevice { .. }) if self.area.may_enrol(target) => {

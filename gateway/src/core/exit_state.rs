@@ -13,7 +13,7 @@ mod reservations;
 mod shared;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -149,17 +149,13 @@ impl ExitState {
         }
     }
 
-    /// Holds the writes of a unit. Returns the change that stores them, unless there are none or they stay staged.
+    /// Holds the writes of a unit. Returns the change that stores them, unless none is held.
     pub(super) fn hold(&mut self, unit: UnitId, holder: Holder) -> Option<KeyedChange> {
-        if matches!(holder, Holder::Entry(_))
-            && self.staged.get(&unit)?.keys().any(|key| self.overdue.contains_key(key))
-        {
-            return None;
+        let mut writes = self.staged.remove(&unit)?;
+        if matches!(holder, Holder::Entry(_)) {
+            self.staged.insert(unit, self.take_overdue(&mut writes));
         }
-        let writes = self.staged.remove(&unit)?;
-        let value = Some(encode_writes(&writes).into());
-        self.lock(holder, writes);
-        Some(KeyedChange { key: holder.key(), value })
+        self.lock_and_store(holder, writes)
     }
 
     /// Applies the writes of a unit, and adds them to its commit.
@@ -197,7 +193,28 @@ impl ExitState {
                 released.push(*holder);
             }
         }
-        released.into_iter().for_each(|holder| self.decide(holder, true, commit, now_ms));
+        for holder in released {
+            let Some(mut held) = self.held.remove(&holder) else { continue };
+            self.apply(&self.take_overdue(&mut held.writes), commit, now_ms);
+            commit.remove(holder.key());
+            commit.changes.extend(self.lock_and_store(holder, held.writes));
+        }
+    }
+
+    /// Removes and returns all writes of the exits that write an overdue key. Each exit's writes stay atomic.
+    fn take_overdue(&self, writes: &mut Writes) -> Writes {
+        let overdue = writes.keys().filter(|key| self.overdue.contains_key(key));
+        let exits = BTreeSet::from_iter(overdue.map(|key| Arc::clone(&key.exit)));
+        writes.extract_if(.., |key, _| exits.contains(&key.exit)).collect()
+    }
+
+    fn lock_and_store(&mut self, holder: Holder, writes: Writes) -> Option<KeyedChange> {
+        if writes.is_empty() {
+            return None;
+        }
+        let value = Some(encode_writes(&writes).into());
+        self.lock(holder, writes);
+        Some(KeyedChange { key: holder.key(), value })
     }
 
     fn lock(&mut self, holder: Holder, writes: Writes) {

@@ -142,8 +142,7 @@ pub(super) async fn submit_and_compare(
         }
         PutCheck::Waits | PutCheck::Done => None,
     });
-    apply(core, server, new.collect(), |_, puts| [Command::Device(DeviceCommand::Puts { conn, puts })])
-        .await?;
+    apply(core, server, new.collect(), |_, puts| Command::Device(DeviceCommand::Puts { conn, puts })).await?;
     Ok(checks.into_iter().map(|(_, repeat)| repeat).collect())
 }
 
@@ -157,16 +156,16 @@ pub(super) async fn divert(
 ) -> Result<(), Stopped> {
     let numbering = Numbering::Incarnation(core.query(move |core| core.put_incarnation(conn)).await?);
     let new = puts.into_iter().map(|submission| NewPut { device, numbering, submission }).collect();
-    apply(core, server, new, |_, puts| [Command::Session(SessionCommand::Diverted { conn, puts })]).await
+    apply(core, server, new, |_, puts| Command::Session(SessionCommand::Diverted { conn, puts })).await
 }
 
 /// Runs puts through the exits, and sends them to the core. From one whose state was outdated on, it repeats that.
-/// `commands` gets the index of the first put.
-pub(super) async fn apply<C: IntoIterator<Item = Command>>(
+/// `command` gets the index of the first put.
+pub(super) async fn apply(
     core: &CoreHandle,
     server: &DeviceServer,
     new: Vec<NewPut>,
-    commands: impl Fn(usize, Vec<DevicePut>) -> C,
+    command: impl Fn(usize, Vec<DevicePut>) -> Command,
 ) -> Result<(), Stopped> {
     let mut attempt = ExitAttempt::default();
     let mut first = 0;
@@ -175,9 +174,7 @@ pub(super) async fn apply<C: IntoIterator<Item = Command>>(
         let uses =
             (first..).zip(&puts).filter_map(|(index, put)| Some((index, put.options.exits.state.clone()?)));
         let uses = Vec::from_iter(uses);
-        for command in commands(first, puts) {
-            core.send(Lane::Request, command).await?;
-        }
+        core.send(Lane::Request, command(first, puts)).await?;
         if !uses.is_empty() {
             core.call(Lane::Request, |responder| Command::Session(SessionCommand::Barrier { responder }))
                 .await?;

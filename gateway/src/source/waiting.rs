@@ -122,7 +122,10 @@ impl<Q: TransmissionQueue> Listener<Q> {
             return Ok(false);
         }
         let result = pending_counts.add(self.queue.transfer(transfers.into()).await?);
-        // An outdated one is tried again in the next search.
+        if result.outdated.is_some() {
+            // The next search tries it again. Its get must not be committed with another cancellation meanwhile.
+            self.queue.release().await;
+        }
         Ok(result.remaining.is_empty() || result.outdated.is_some())
     }
 }

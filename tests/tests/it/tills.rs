@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(3_600);
 #[test]
 fn python_till_is_exact() {
     let has_packaging =
-        Command::new("/usr/bin/python3").args(["-c", "import pip, setuptools, wheel"]).output();
+        Command::new("/usr/bin/python3").args(["-c", "import setuptools, wheel, pip"]).output();
     if !has_packaging.is_ok_and(|output| output.status.success()) {
         return tools::skip_or_fail("python3-pip, python3-setuptools or python3-wheel is not installed");
     }

@@ -29,7 +29,9 @@ impl ReceiveExit for StatefulExit {
             }
             "count" => {
                 let count = cx.state().get(words[0])?.map_or(0, |value| value[0]) + 1;
-                tokio::time::sleep(Duration::from_millis(text.len() as u64 * 7 % 5)).await;
+                // The time is paused, so this only reorders the calls.
+                let delay = Duration::from_millis(text.len() as u64 * 7 % 5);
+                _ = tokio::time::timeout(delay, std::future::pending::<()>()).await;
                 cx.state().set(words[0], [count], Duration::MAX)?;
                 match action {
                     "fail" => return Err(ExitError::failed("as told")),
@@ -88,7 +90,9 @@ fn expected(texts: &[String], counts: &mut BTreeMap<String, u8>) -> Vec<String> 
             let count = changed.get(key).unwrap_or(&0) + 1;
             match action {
                 "fail" => passed.push(part.to_owned()),
-                "odd" if count % 2 == 0 => return [outcomes, vec!["exit count: even".to_owned()]].concat(),
+                "odd" if count.is_multiple_of(2) => {
+                    return [outcomes, vec!["exit count: even".to_owned()]].concat();
+                }
                 _ => {
                     changed.insert(key.to_owned(), if action == "reset" { 0 } else { count });
                     passed.extend((action != "discard").then(|| format!("{part} {count}")));

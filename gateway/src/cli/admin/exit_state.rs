@@ -116,6 +116,9 @@ fn clear(
     }
     let selection = StateSelection { exit: exit.clone(), key: key.clone(), prefix: prefix.clone() };
     let cleared: ClearedState = output.service.post_change("/exits/state/clear", &selection)?;
+    if let Some(key) = key.as_ref().filter(|_| cleared.removed == 0) {
+        anyhow::bail!("exit {exit} has no key {key}; `exits state show {exit}` lists its keys");
+    }
     let line = match output.json {
         true => serde_json::to_string(&cleared)?,
         false => {

@@ -35,7 +35,7 @@ pub(in crate::cli) struct SendArgs {
     /// Send a message without data
     #[arg(long, conflicts_with = "file")]
     empty: bool,
-    /// Code page of the message, such as 500 or 819; TEXT is converted to it, and a file must already be in it
+    /// Code page of the message, such as 500 or 819; a file or standard input must already be in it, and only a TEXT argument is converted
     #[arg(long, value_name = "CCSID", value_parser = clap::value_parser!(u16).range(1..))]
     ccsid: Option<u16>,
     /// Set a string message property; can be repeated

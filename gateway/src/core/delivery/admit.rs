@@ -297,7 +297,7 @@ impl Core {
         Ok(Some(TransactionalPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body }))
     }
 
-    fn put_to_gateway_queue(
+    pub(super) fn put_to_gateway_queue(
         &mut self,
         message: &DeviceMessage,
         commit: &mut Commit,

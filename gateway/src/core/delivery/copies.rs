@@ -10,7 +10,7 @@ use std::time::Duration;
 use mq_wire::{Mqmd, Mqxqh, PropertyValue};
 use mqe::area::{CopyDecision, PendingReport};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin};
+use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId};
 use store::{Id, Record};
 
 use super::explanation::{EXPLANATION_PROPERTY, explanation_value};
@@ -192,7 +192,16 @@ impl Core {
         let sender = self.sender();
         let stopping = self.context.tasks.stopping.clone();
         self.context.tasks.spawn_job("exits for group copies", async move {
-            let copies = members.iter().map(|member| copy_for_exits(&origin, &message, member)).collect();
+            let copy = |member: &DeviceName| {
+                // Several messages can have one MsgId, but not one place in the store.
+                let stable_id = StableId::derive(&[
+                    &message.descriptor.msg_id.0,
+                    &id.as_u64().to_be_bytes(),
+                    member.trimmed(),
+                ]);
+                copy_for_exits(&origin, &message, member).with_stable_id(stable_id)
+            };
+            let copies = members.iter().map(copy).collect();
             let Some(outcomes) = stopping.run_until_cancelled(process_page(&chain, copies)).await else {
                 return;
             };

@@ -40,7 +40,14 @@ impl Core {
             return Err(refusal(Reason::NOT_AUTHORIZED));
         }
         message.check_properties_for_mq().map_err(refusal)?;
+        let is_authorised = self.is_authorised_by_section(may_emit.as_deref(), &queue, *q_mgr);
         if let Some(source) = self.source_for(q_mgr) {
+            // The queue manager checks only the gateway's rights, and a clone has the address that its sender chose.
+            if !is_authorised {
+                let detail =
+                    format!("{queue} at {q_mgr} is not in the may_emit of the exit that emitted the message");
+                return Err(Refusal::undeliverable(Reason::NOT_AUTHORIZED, &detail));
+            }
             let entry = OutboxEntry {
                 kind: EntryKind::Put,
                 device: None,
@@ -54,12 +61,12 @@ impl Core {
             let detail = "the embedded queue manager cannot share a transaction with a remote source";
             return Err(Refusal::undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, detail));
         };
+        if !is_authorised {
+            return self.put_to_gateway_queue(message, commit, turn);
+        }
         let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else {
             return Ok(Disposition::Discarded);
         };
-        if !self.is_authorised_by_section(may_emit.as_deref(), &queue, *q_mgr) {
-            self.queue_manager.may_put_for(md.user_identifier, queue, QMgrName::BLANK).map_err(refusal)?;
-        }
         let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
         let putter = gateway_put_identity(Rights::Device);
         let now = turn.qmgr_now();

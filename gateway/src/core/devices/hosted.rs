@@ -41,8 +41,8 @@ pub(crate) enum SessionCommand {
     DueWills { responder: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
     /// Requests the wills that must be processed before a device's new connection publishes.
     PendingWills { device: DeviceName, responder: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
-    /// A will that has run through the exits. Unless `can_wait` is set, a full queue makes it a dead letter.
-    Will { will: WillId, put: Box<DevicePut>, can_wait: bool },
+    /// Wills that have run through the exits. Unless `can_wait` is set, a full queue makes them dead letters.
+    Wills { wills: Vec<(WillId, DevicePut)>, can_wait: bool },
     /// QoS 0 publications that got BUSY, or would get it. They are put or dead-lettered now.
     Diverted { conn: ConnId, puts: Vec<DevicePut> },
     /// QoS 0 publications that were lost with their session.
@@ -94,9 +94,15 @@ impl Core {
             SessionCommand::PendingWills { device, responder } => {
                 reply(responder, self.area.pending_wills(&device));
             }
-            SessionCommand::Will { will, put, can_wait } => {
-                if self.area.has_will(will) && !self.is_put_outdated(&put, turn) {
-                    self.put_unacknowledged(*put, Some(will), can_wait, turn);
+            SessionCommand::Wills { wills, can_wait } => {
+                for (will, put) in wills {
+                    if !self.area.has_will(will) {
+                        continue;
+                    }
+                    if self.is_put_outdated(&put, turn) {
+                        break;
+                    }
+                    self.put_unacknowledged(put, Some(will), can_wait, turn);
                 }
             }
             SessionCommand::Diverted { conn, puts } => {

@@ -9,6 +9,9 @@ use crate::core::command::{DeviceLogin, DeviceOutput, DevicePut, RejectedMessage
 use crate::core::delivery::reports::PendingReportRecord;
 use crate::core::event_loop::{Core, Turn, reply};
 
+/// The result for each put, and the incarnation under which they are numbered.
+type CheckedPuts = (Vec<(PutCheck, Option<Repeat>)>, Incarnation);
+
 #[derive(Debug)]
 pub(crate) enum DeviceCommand {
     /// Registers a device connection, whose output is sent to `out`. The items are boxed because an mpsc
@@ -24,7 +27,7 @@ pub(crate) enum DeviceCommand {
     PutsArrived {
         conn: mqe::ConnId,
         puts: Vec<(RequestId, Sequence, PutDigest)>,
-        responder: oneshot::Sender<(Vec<(PutCheck, Option<Repeat>)>, Incarnation)>,
+        responder: oneshot::Sender<CheckedPuts>,
     },
     /// New puts from a device that have run through the exits.
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },

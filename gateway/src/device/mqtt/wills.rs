@@ -115,12 +115,11 @@ async fn put(
         (will, NewPut { device, numbering: Numbering::Will(will.session()), submission: submit(put) })
     };
     let (wills, puts): (Vec<_>, Vec<_>) = wills.into_iter().map(new).unzip();
-    let command =
-        |(&will, put)| Command::Session(SessionCommand::Will { will, put: Box::new(put), can_wait });
-    puts::apply(core, server, puts, |first, puts| {
-        Vec::from_iter(wills[first..].iter().zip(puts).map(command))
-    })
-    .await
+    let command = |first, puts| {
+        let wills = wills[first..].iter().copied().zip(puts).collect();
+        Command::Session(SessionCommand::Wills { wills, can_wait })
+    };
+    puts::apply(core, server, puts, command).await
 }
 
 fn start_expiry(put: Put, now_ms: u64) -> Put {

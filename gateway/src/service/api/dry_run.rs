@@ -196,7 +196,8 @@ impl DryRun<'_> {
                 self.steps.push(format!("The exits refuse the message: {why} ({reason})."));
                 return Ok(refused.to_owned());
             }
-            Some(ChainOutcome::Held { retry_after: Some(_), .. }) => {
+            Some(ChainOutcome::Held { retry_after: Some(_), why, .. }) => {
+                self.steps.push(format!("The message waits: {why}."));
                 return Ok(format!("{held}, and is tried again"));
             }
             Some(ChainOutcome::Held { why, .. }) => {

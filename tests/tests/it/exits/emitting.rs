@@ -67,6 +67,18 @@ fn copies_reach_a_remote_queue_manager_from_both_directions() {
 }
 
 #[test]
+fn clone_cannot_reach_a_remote_queue_that_the_section_does_not_name() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    hq.mqsc(AUDIT);
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &copying("HQ", ""));
+    gateway.restart();
+    put(&hq, "PRICES%DEV1", "list", "");
+    assert_eq!(dead_letters(&hq, 1), [(Reason::NOT_AUTHORIZED, "list".into())]);
+    assert_eq!(hq.depth("AUDIT"), 0);
+}
+
+#[test]
 fn hub_honours_the_section_of_a_members_exit() {
     let config = copying("QM1", "'AUDIT'");
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });

@@ -85,8 +85,18 @@ fn refusal_by_the_destination_records_no_key() {
 }
 
 #[test]
+fn put_that_another_device_refuses_records_no_key() {
+    let gateway = start(&["[devices]\nmay_put = ['*@*']\n", REWRITE, DEDUPLICATE]);
+    succeeds(&gateway, "devices add DEV2", "");
+    succeeds(&gateway, "devices disable DEV2 --intake refuse --yes", "");
+    assert_eq!(post_order(&gateway, "DEV1", "CHAT@DEV2", "1"), 201);
+    assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 1);
+    assert_eq!(keys(&gateway, "deduplicate"), [""; 0]);
+}
+
+#[test]
 fn rejected_message_is_no_duplicate_of_itself() {
-    let gateway = start(&[REWRITE, DEDUPLICATE]);
+    let gateway = start(&["[devices]\nmay_put = ['*@*']\n", REWRITE, DEDUPLICATE]);
     let reject = || {
         let next = http::call(&gateway, "GET /v1/devices/DEV1/messages/next?wait=30", &[], "");
         let request = format!("POST /v1/devices/DEV1/messages/{}/reject", next.header("mq-uid"));
@@ -103,6 +113,13 @@ fn rejected_message_is_no_duplicate_of_itself() {
     reject();
     succeeds(&gateway, "dead-letters retry --all", "");
     assert_eq!(http::receive(&gateway, "DEV1"), "2");
+    // A device's dead letter comes back from MQ, but does not compete for the applications' keys.
+    assert_eq!(post_order(&gateway, "DEV2", "ORDERS@DEV1", "1"), 201);
+    reject();
+    re_drive(&gateway);
+    reject();
+    succeeds(&gateway, "dead-letters retry --all", "");
+    assert_eq!(http::receive(&gateway, "DEV1"), "1");
 }
 
 #[test]
@@ -124,7 +141,8 @@ fn put_for_an_inhibited_queue_does_not_keep_a_shared_key() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     hq.mqsc("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
-    let mut gateway = remote::gateway(GATEWAY, &hq, "put_wait = true", NUMBER).with_protocols();
+    let mut gateway =
+        remote::gateway(GATEWAY, &hq, "put_wait = true", &[NUMBER, DEDUPLICATE].concat()).with_protocols();
     gateway.restart();
     gateway.wait_until_source("remote", "RUNNING");
     let _waiting = http::begin_request(&gateway, "POST /v1/devices/DEV1/queues/CLOSED@HQ", &[], "a");
@@ -136,6 +154,9 @@ fn put_for_an_inhibited_queue_does_not_keep_a_shared_key() {
         (post_order(&gateway, "DEV2", "DEV.QUEUE.1@HQ", "b") == 201).then_some(())
     });
     succeeds(&gateway, "exits state show number --csv", "last,2,");
+    // The other exit's keys still wait for the answer.
+    assert_eq!(post_order(&gateway, "DEV2", "MISSING@HQ", "c"), 422);
+    assert_eq!(keys(&gateway, "deduplicate"), ["d:b"]);
 }
 
 #[test]
@@ -205,7 +226,8 @@ fn operator_inspects_and_clears_a_full_state() {
     fails(&gateway, "exits state clear deduplicate", "--all");
     fails(&gateway, "exits state clear deduplicate --prefix ''", "the prefix is empty");
     fails(&gateway, "exits state clear dedup --all", "there is no exit");
-    succeeds(&gateway, "exits state clear deduplicate m:a", "removed 0 keys");
+    fails(&gateway, "exits state clear deduplicate m:a", "has no key m:a");
+    succeeds(&gateway, "route ORDERS%DEV1 GATE1 --property order=c1", "its state is full");
     succeeds(&gateway, "exits state clear deduplicate --prefix m:a", "removed 2 keys");
     assert_eq!(pull(&gateway, "DEV1", 4), ["a1", "a2", "b1", "b2"]);
     assert_shell(&gateway, "cat $MQE_DATA/audit*", true, "clear-exit-state");
