@@ -5,7 +5,7 @@
 
   <groupId>mqe</groupId>
   <artifactId>mqe-device</artifactId>
-  <version>0.1.12</version>
+  <version>0.1.13</version>
   <name>mqe-device</name>
   <description>Exactly-once messaging over HTTP for devices of mqe-gateway</description>
   <licenses>

@@ -30,7 +30,8 @@ class RestoredDatabaseError(DeviceError):
         return (
             f"the database was restored or copied, or another program uses this device id: {self.args[0]}. "
             "It may lack messages that were confirmed, and its outbox may hold puts that were sent. "
-            "Put the latest database back or reconcile the data. In both cases, then call Device.accept_restore once"
+            "Put the latest database back or reconcile the data. "
+            "In both cases, then call Device.accept_restore once"
         )
 
 
