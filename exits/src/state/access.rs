@@ -1,4 +1,4 @@
-//! What a message has read from the state and written to it, in the form that the gateway checks and commits.
+//! A message's reads and writes of the state, in the form that the gateway checks and commits.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -52,10 +52,10 @@ struct UncommittedPut {
     outcome: Result<Option<Id>, Reason>,
 }
 
-/// What has become of a device's message in its unit.
+/// The result of forwarding a device's message in its unit.
 #[derive(Clone, Copy)]
 pub(super) enum Forwarded {
-    /// It is on its way. The response must wait for this outbox entry, if any.
+    /// The destination has accepted it. The response must wait for this outbox entry, if any.
     Accepted(Option<Id>),
     /// The device that it is for has refused it.
     DeadLetter,

@@ -82,7 +82,7 @@ pub(super) struct NewPut {
     pub(super) submission: Submission,
 }
 
-/// What distinguishes a put from its device's others.
+/// Identifies a put among those of its device.
 #[derive(Clone, Copy)]
 pub(super) enum Numbering {
     /// Its sequence number in this incarnation.

@@ -14,7 +14,7 @@ use crate::core::CoreHandle;
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// What the exits have read and written for one message.
+/// The exits' reads and writes for one message.
 #[derive(Debug)]
 pub(crate) struct StateUse {
     pub(super) access: StateAccess,
