@@ -5,10 +5,13 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `gX` exit key | a page of the exit's entries, named by the first; the exit's name has its length in front |
+//! | `gX` exit number | a record of the exit's log: entries in the order of their writing; the exit's name has its length in front |
 //! | `gY` kind id | held writes, each as the exit's name and an entry: for a prepared unit (`U`) or an outbox entry (`E`) |
 
 mod attempt;
+mod entry;
+mod page;
+mod pages;
 mod reservations;
 mod shared;
 mod table;
@@ -19,22 +22,24 @@ use std::sync::Arc;
 use anyhow::Context;
 use bytes::{Buf, BufMut, Bytes};
 use mqe_exits::{StateKey, StateWrite};
-use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
+use store::{Batch, Commit, DiskSpace, Id, KeyedChange, Recovered, UnitId};
 
 pub(crate) use attempt::{ExitAttempt, StateUse};
+use entry::Entry;
+pub(crate) use pages::KeyRange;
 use reservations::Reservation;
 pub(crate) use shared::SharedState;
-pub(crate) use table::KeyRange;
-use table::{Entry, Table};
+use table::Table;
 
 use super::event_loop::{Core, Turn};
+use crate::clock;
 
-const PAGE_PREFIX: &[u8] = b"gX";
+const LOG_PREFIX: &[u8] = b"gX";
 const HELD_PREFIX: &[u8] = b"gY";
-/// The number of pages that one step of clearing visits, and that one step of the expiry sweep visits at least.
+/// The number of pages that one step of clearing visits, and that one step of the upkeep visits at least.
 const STEP_PAGES: usize = 1_000;
-/// The number of steps, of one a second, in which the sweep visits every page of a large table.
-const SWEEP_STEPS: usize = 60;
+/// The number of steps, of one a second, in which the upkeep visits every page of a large table.
+const UPKEEP_STEPS: usize = 60;
 /// How long a put that waits for its outbox may hold keys that others need. One full queue must not block every device.
 const ENTRY_HOLD_MAX_MS: u64 = 2_000;
 /// How long such keys are then not held for any put.
@@ -107,13 +112,16 @@ impl ExitState {
     /// Replaces the shared state with the stored one.
     pub(super) fn recover(recovered: &Recovered, shared: Arc<SharedState>) -> anyhow::Result<Self> {
         const DAMAGED: &str = "cannot read the stored state of an exit";
-        let mut tables = BTreeMap::<Arc<str>, Table>::new();
-        for (key, page) in &recovered.keyed {
-            let Some(mut key) = key.strip_prefix(PAGE_PREFIX) else { continue };
+        let mut logs = BTreeMap::<Arc<str>, Vec<(u64, &[u8])>>::new();
+        for (key, record) in &recovered.keyed {
+            let Some(mut key) = key.strip_prefix(LOG_PREFIX) else { continue };
             let exit = read_name(&mut key).context(DAMAGED)?;
-            tables.entry(exit).or_default().add_stored_page(page).context(DAMAGED)?;
+            let number = key.try_into().map(u64::from_be_bytes).context(DAMAGED)?;
+            logs.entry(exit).or_default().push((number, record));
         }
-        *shared.tables() = tables;
+        let now_ms = clock::now().wall_ms;
+        let tables = logs.into_iter().map(|(exit, log)| Some((exit, Table::recover(&log, now_ms)?)));
+        *shared.tables() = tables.collect::<Option<_>>().context(DAMAGED)?;
         let mut state =
             Self { shared, staged: BTreeMap::new(), held: BTreeMap::new(), overdue: BTreeMap::new() };
         let prepared = recovered.prepared.iter().flat_map(|unit| &unit.changes);
@@ -251,7 +259,7 @@ impl Core {
         self.exit_state.decide(Holder::Entry(entry), false, commit, now_ms);
     }
 
-    /// Removes some expired keys, and unlocks those whose outbox entry takes too long or has gone without an outcome.
+    /// Removes some expired keys, shortens the logs, and unlocks the keys whose outbox entry takes too long or has gone without an outcome.
     pub(super) fn maintain_exit_state(&mut self, now_ms: u64, batch: &mut Batch) {
         let mut commit = Commit::default();
         let is_orphaned = |holder: &Holder| match *holder {
@@ -265,7 +273,12 @@ impl Core {
         self.exit_state.release_overdue(&mut commit, now_ms);
         let mut tables = self.exit_state.shared.tables();
         for table in tables.values_mut() {
-            table.sweep(STEP_PAGES.max(table.page_count() / SWEEP_STEPS), now_ms);
+            let pages = STEP_PAGES.max(table.pages().count() / UPKEEP_STEPS);
+            table.sweep(pages, now_ms);
+            // A rewrite takes space before it frees any, and the reserve is for draining.
+            if self.space.disk_space() == DiskSpace::Enough {
+                table.shorten_log(pages);
+            }
         }
         save(&mut tables, &mut commit);
         batch.commit(commit);
@@ -288,16 +301,16 @@ impl Core {
     }
 }
 
-/// Adds the changed pages to a commit.
+/// Adds the changes of the logs to a commit.
 fn save(tables: &mut BTreeMap<Arc<str>, Table>, commit: &mut Commit) {
     tables.retain(|exit, table| {
-        table.take_changes(|first_key, page| {
-            let mut key = PAGE_PREFIX.to_vec();
+        table.take_changes(|number, value| {
+            let mut key = LOG_PREFIX.to_vec();
             put_name(exit, &mut key);
-            key.put_slice(first_key);
-            commit.changes.push(KeyedChange { key, value: page.map(Bytes::copy_from_slice) });
+            key.put_u64(number);
+            commit.changes.push(KeyedChange { key, value });
         });
-        table.page_count() > 0
+        !table.is_empty()
     });
 }
 

@@ -54,7 +54,7 @@ pub(crate) async fn run(table: &mut Table) {
     table.rotate(&[measure], &mut [Side { name: "mqe-gateway", state: service }], round).await;
 }
 
-/// Measures `deduplicate` with random keys, which never share a page of its state, after a million of them.
+/// Measures `deduplicate` with random keys, the worst case for its state, after a million of them.
 pub(crate) async fn deduplicate(table: &mut Table) {
     const KEYS: usize = 1_000_000;
     let numbers = Vec::from_iter(0..scaled(DEVICES));

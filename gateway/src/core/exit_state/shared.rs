@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use mqe_exits::{StateKey, StateReader};
 
+use super::pages::{KeyRange, Pages};
 use super::reservations::Reservations;
-use super::table::{KeyRange, Table};
+use super::table::Table;
 use crate::clock;
 
 /// It outlasts a recovery of the store, because the exits do.
@@ -35,24 +36,25 @@ pub(crate) struct ListedKey {
 impl SharedState {
     /// Returns the sizes for all exits that have keys, including those that are no longer configured.
     pub(crate) fn usage(&self) -> BTreeMap<String, StateUsage> {
-        let usage = |table: &Table| StateUsage { keys: table.keys(), bytes: table.bytes() };
-        self.tables().iter().map(|(exit, table)| (exit.to_string(), usage(table))).collect()
+        let usage = |pages: &Pages| StateUsage { keys: pages.keys(), bytes: pages.bytes() };
+        let tables = self.tables();
+        let all = tables.iter().map(|(exit, table)| (exit.to_string(), usage(table.pages())));
+        all.filter(|(_, usage)| usage.keys > 0).collect()
     }
 
     /// Returns the first keys of an exit in a range.
     pub(crate) fn list(&self, exit: &str, range: &KeyRange, count: usize) -> Vec<ListedKey> {
         let tables = self.tables();
-        let entries = tables.get(exit).into_iter().flat_map(|table| table.range(range, clock::now().wall_ms));
-        let listed = entries.take(count).map(|entry| ListedKey {
+        let Some(table) = tables.get(exit) else { return Vec::new() };
+        table.pages().list(range, count, clock::now().wall_ms, |entry| ListedKey {
             key: entry.key.to_vec(),
             value: entry.value.to_vec(),
             expires_ms: (entry.expires_s != u32::MAX).then(|| u64::from(entry.expires_s) * 1_000),
-        });
-        listed.collect()
+        })
     }
 
     pub(super) fn get_at(&self, key: &StateKey, now_ms: u64) -> Option<Bytes> {
-        self.tables().get(&key.exit)?.get(&key.key, now_ms).map(Bytes::copy_from_slice)
+        self.tables().get(&key.exit)?.pages().get(&key.key, now_ms).map(Bytes::copy_from_slice)
     }
 
     /// Locks the tables. No exit's code runs under this lock, and a panic in the core ends the process.
@@ -67,6 +69,6 @@ impl StateReader for SharedState {
     }
 
     fn bytes(&self, exit: &str) -> u64 {
-        self.tables().get(exit).map_or(0, Table::bytes)
+        self.tables().get(exit).map_or(0, |table| table.pages().bytes())
     }
 }
