@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use blake2::{Blake2b256, Digest};
+use mq_wire::Mqmd;
 
 use crate::DataOptions;
 use crate::prelude::*;
@@ -60,14 +61,7 @@ impl Deduplicate {
 
     /// Returns the value that identifies a message, unless it has none.
     fn value(&self, message: &ExitMessage) -> ExitResult<Option<String>> {
-        let is_correlation_id = self.property == "JMSCorrelationID";
-        let value = match message.property(if is_correlation_id { "jms.Cid" } else { &self.property })? {
-            None if is_correlation_id => {
-                let id = message.xqh()?.msg_desc.correl_id.0;
-                let text = str::from_utf8(&id).unwrap_or_default().trim_end_matches('\0');
-                // A full field may be the truncated form of several ids.
-                if text.len() < id.len() { text.to_owned() } else { String::new() }
-            }
+        let value = match message.jms_property(&self.property)? {
             None | Some(PropertyValue::Null) => String::new(),
             Some(value) => value.to_string(),
         };
@@ -99,20 +93,18 @@ impl Deduplicate {
 /// Returns what recognises a message from MQ if it later becomes a dead letter and is retried: a digest of its MsgId and
 /// put time, which a retry keeps, and one of its stable id, which a retry changes. A sender's repeat changes both, and a
 /// queue manager's changes neither.
-fn marks(cx: &ExitContext, message: &ExitMessage) -> ExitResult<Vec<u8>> {
-    let md = message.xqh()?.msg_desc;
+fn marks(cx: &ExitContext, md: &Mqmd) -> Vec<u8> {
     if cx.direction() == Direction::FromDevice || md.msg_id.is_none() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let put = Blake2b256::digest([&md.msg_id.0[..], md.put_date.trimmed(), md.put_time.trimmed()].concat());
-    Ok([&put[..MARK_BYTES], &Blake2b256::digest(cx.stable_id())[..MARK_BYTES]].concat())
+    [&put[..MARK_BYTES], &Blake2b256::digest(cx.stable_id())[..MARK_BYTES]].concat()
 }
 
 /// Returns whether a message from MQ is the retried dead letter of a device's put, whose key was checked then. It has the
 /// device as its user, but no put time.
-fn is_retried_put(cx: &ExitContext, message: &ExitMessage) -> ExitResult<bool> {
-    let md = message.xqh()?.msg_desc;
-    Ok(cx.direction() == Direction::FromMq && md.put_date.is_blank() && !md.user_identifier.is_blank())
+fn is_retried_put(cx: &ExitContext, md: &Mqmd) -> bool {
+    cx.direction() == Direction::FromMq && md.put_date.is_blank() && !md.user_identifier.is_blank()
 }
 
 fn is_retried_dead_letter(first: &[u8], current: &[u8]) -> bool {
@@ -123,7 +115,8 @@ fn is_retried_dead_letter(first: &[u8], current: &[u8]) -> bool {
 impl ReceiveExit for Deduplicate {
     async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
         let name = &self.property;
-        if is_retried_put(cx, message)? {
+        let md = message.xqh()?.msg_desc;
+        if is_retried_put(cx, &md) {
             return Ok(ExitResponse::Ok);
         }
         let Some(value) = self.value(message)? else {
@@ -133,7 +126,7 @@ impl ReceiveExit for Deduplicate {
             });
         };
         let key = self.state_key(cx, message, &value)?;
-        let marks = marks(cx, message)?;
+        let marks = marks(cx, &md);
         match cx.state().get(&key)? {
             None => cx.state().set(&key, marks, self.retention)?,
             // An earlier exit may have emitted clones of one message.
@@ -210,6 +203,19 @@ mod tests {
         for (length, expected) in [(23, true), (23, false), (24, true), (24, true), (0, true), (0, true)] {
             let message = TestMessage::to("Q", "DEV1").descriptor(|md| md.correl_id.0[..length].fill(b'a'));
             assert_eq!(passes(&mut harness, message.build()).await, expected, "{length}");
+        }
+    }
+
+    #[tokio::test]
+    async fn jms_names_are_keys() {
+        for (name, property) in
+            [("JMSType", "mcd.Type"), ("JMSXGroupID", "jms.Gid"), ("JMSCorrelationID", "jms.Cid")]
+        {
+            let mut harness = Harness::new(Deduplicate::from_data(&format!("key=property:{name}")).unwrap());
+            for expected in [true, false] {
+                let message = TestMessage::to("Q", "DEV1").property(property, "7");
+                assert_eq!(passes(&mut harness, message.build()).await, expected, "{name}");
+            }
         }
     }
 

@@ -4,10 +4,8 @@ use async_trait::async_trait;
 use mq_wire::{PropertyValue, QMgrName, Reason};
 
 use crate::message::decode;
+use crate::quick::INLINE_BYTES_MAX;
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
-
-/// The size of the largest message that is parsed in the caller's task. Parsing time grows with the message.
-const INLINE_BYTES_MAX: usize = 4 * 1024;
 
 /// `destination-from`: takes the device, and optionally the queue, from the message instead of the queue
 /// name.
@@ -37,7 +35,6 @@ pub struct DestinationFrom {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NameLocation {
     Property(String),
-    CorrelationId,
     Bytes { offset: usize, length: usize },
     Json(String),
 }
@@ -46,9 +43,6 @@ impl NameLocation {
     fn parse(option: &str, text: &str) -> Result<Self, ExitError> {
         let invalid = |why: &str| ExitError::option(option, why);
         match text.split_once(':') {
-            Some(("property", "JMSCorrelationID")) => Ok(Self::CorrelationId),
-            Some(("property", "JMSType")) => Ok(Self::Property("mcd.Type".to_owned())),
-            Some(("property", "JMSXGroupID")) => Ok(Self::Property("jms.Gid".to_owned())),
             Some(("property", name)) if !name.is_empty() && !name.contains([' ', '"', '\'', '*', '|']) => {
                 Ok(Self::Property(name.to_owned()))
             }
@@ -74,22 +68,11 @@ impl NameLocation {
     fn extract(&self, message: &ExitMessage) -> Option<String> {
         use PropertyValue::{Int8, Int16, Int32, Int64};
         let found = match self {
-            Self::Property(name) => match message.property(name).ok()?? {
+            Self::Property(name) => match message.jms_property(name).ok()?? {
                 value @ (PropertyValue::String(_) | Int8(_) | Int16(_) | Int32(_) | Int64(_)) => {
                     value.to_string()
                 }
                 _ => return None,
-            },
-            Self::CorrelationId => match message.property("jms.Cid").ok()? {
-                Some(id) => id.to_string(),
-                // Without an MQRFH2, JMS has only the descriptor for the text, which it pads with zeros.
-                None => {
-                    let id = message.xqh().ok()?.msg_desc.correl_id.0;
-                    let text = str::from_utf8(&id).ok()?.trim_end_matches('\0');
-                    // A full field may be a truncated name, which could be another device's.
-                    let is_text = text.len() < id.len() && !text.contains(char::is_control);
-                    is_text.then(|| text.to_owned())?
-                }
             },
             Self::Bytes { offset, length } => {
                 let bytes = message.data().ok()?.get(*offset..offset.checked_add(*length)?)?;

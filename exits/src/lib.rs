@@ -30,6 +30,7 @@ mod masking;
 mod message;
 mod monitor;
 mod options;
+mod quick;
 mod rate_limit;
 mod registry;
 mod released;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::chain::catch_panic;
 use crate::channel::{AllowPartners, ChannelExitConstructor, Deflate, ExitPoint};
+use crate::quick::Quick;
 use crate::undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredRule};
 use crate::{
     AccessList, Audit, DataOptions, Decompress, Deduplicate, DestinationFrom, DestinationRewrite, ExitConfig,
@@ -49,7 +50,8 @@ impl Registry {
         registry.register(AccessList::KIND, |config| Ok(Arc::new(AccessList::from_data(&config.data)?)));
         registry.register(SizeLimit::KIND, |config| Ok(Arc::new(SizeLimit::from_data(&config.data)?)));
         registry.register(Decompress::KIND, |config| Ok(Arc::new(Decompress::from_data(&config.data)?)));
-        registry.register(Deduplicate::KIND, |config| Ok(Arc::new(Deduplicate::from_data(&config.data)?)));
+        registry
+            .register(Deduplicate::KIND, |config| Ok(Arc::new(Quick(Deduplicate::from_data(&config.data)?))));
         // The `audit` and `rate-limit` exits each share one object across all instances.
         let shared = SharedExits::new();
         registry.register(RateLimit::KIND, move |config| {

@@ -179,7 +179,11 @@ impl Pool {
         progress.items.reserve(waiting.len());
         while let Some(item) = waiting.pop_front() {
             let input = item.input;
-            let step = run_exits(self, None, &mut exits, item).await;
+            // Messages of one input share their state, so none may overtake one that waits for a worker.
+            let mut siblings = progress.items.iter().rev().take_while(|earlier| earlier.input == input);
+            let exits =
+                if siblings.all(|earlier| self.has_passed(earlier)) { &mut exits[..] } else { &mut [] };
+            let step = run_exits(self, None, exits, item).await;
             // Only a worker can be abandoned, so there is always a result.
             step.into_iter().for_each(|step| progress.record(input, step, &mut waiting));
             // Let other tasks run during a long batch.

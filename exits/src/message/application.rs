@@ -86,6 +86,27 @@ impl ExitMessage {
         Ok(parse_properties(description, payload).get(name).cloned())
     }
 
+    /// Like [`Self::property`], but also takes the names `JMSCorrelationID`, `JMSType` and `JMSXGroupID`.
+    ///
+    /// Without an MQRFH2, `JMSCorrelationID` is the CorrelId, if that is text of up to 23 bytes.
+    pub fn jms_property(&self, name: &str) -> Result<Option<PropertyValue>, ExitError> {
+        match name {
+            "JMSType" => self.property("mcd.Type"),
+            "JMSXGroupID" => self.property("jms.Gid"),
+            "JMSCorrelationID" => match self.property("jms.Cid")? {
+                Some(id) => Ok(Some(id)),
+                None => {
+                    let id = self.xqh()?.msg_desc.correl_id.0;
+                    let text = str::from_utf8(&id).unwrap_or_default().trim_end_matches('\0');
+                    // A full field may be the truncated form of several ids.
+                    let is_text = (1..id.len()).contains(&text.len()) && !text.contains(char::is_control);
+                    Ok(is_text.then(|| text.into()))
+                }
+            },
+            _ => self.property(name),
+        }
+    }
+
     /// Adds or replaces a property. The name must be valid both in MQ and for a device.
     pub fn set_property(&mut self, name: &str, value: impl Into<PropertyValue>) -> Result<(), ExitError> {
         let invalid = |why: &dyn std::fmt::Display| {

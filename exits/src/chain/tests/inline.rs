@@ -108,6 +108,7 @@ async fn only_quick_exits_run_inline() {
         (shipped("header-stamp", ""), 100_000, 4),
         (shipped("size-limit", "max=1"), 100_000, 4),
         (shipped("rate-limit", "per_second=9 action=refuse"), 100_000, 4),
+        (shipped("deduplicate", "key=property:order"), 1_000, 4),
         (from.clone(), 1_000, 4),
         (from, 100_000, 3),
         (shipped("rate-limit", "per_second=9"), 1, 2),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
+use crate::quick::{INLINE_BYTES_MAX, Quick};
 use crate::state::MemoryState;
 use crate::testing::TestMessage;
 use crate::{ExitResult, StateKey};
@@ -52,7 +53,10 @@ impl ReceiveExit for StatefulExit {
 
 async fn start(sections: &[(&str, &str)], state: &Arc<MemoryState>) -> Chain {
     let mut registry = Registry::new();
-    registry.register("stateful", |_| Ok(Arc::new(StatefulExit)));
+    registry.register("stateful", |config| match config.data.as_str() {
+        "quick" => Ok(Arc::new(Quick(StatefulExit))),
+        _ => Ok(Arc::new(StatefulExit)),
+    });
     let section = |(name, keys): &(_, _)| {
         toml::from_str(&format!("kind = 'stateful'\nname = '{name}'\n{keys}")).unwrap()
     };
@@ -151,6 +155,16 @@ async fn full_state_holds_only_messages_that_enlarge_it() {
     assert_eq!(outcomes[..3], ["a 1", "b 1", "a 2"]);
     assert!(outcomes[3].starts_with("exit count: its state is full"), "{outcomes:?}");
     assert_eq!(commit(&chain, &state, &["b reset", "c"].map(String::from)).await, ["b reset 2", "c 1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn inline_call_does_not_overtake_a_large_message() {
+    let state = Arc::default();
+    // The first exit has a stage of its own.
+    let chain = start(&[("split", "concurrency = 2"), ("count", "data = 'quick'")], &state).await;
+    let large = format!("a {}", "x".repeat(INLINE_BYTES_MAX));
+    let outcomes = commit(&chain, &state, &[format!("{large}+a"), "a".to_owned()]).await;
+    assert_eq!(outcomes, [format!("{large} 1+a 2"), "a 3".to_owned()]);
 }
 
 #[tokio::test(start_paused = true)]
