@@ -27,14 +27,15 @@ pub(super) fn registry(run: &Arc<Run>) -> Registry {
     let rule = Arc::clone(&exit);
     registry.register("scripted", move |_| Ok(exit.clone()));
     registry.register_inline_rule("scripted", move |_| Ok(rule.clone()));
-    registry.register("tally", |_| Ok(Arc::new(TallyExit)));
+    let tally = Arc::new(TallyExit(Arc::clone(run)));
+    registry.register("tally", move |_| Ok(tally.clone()));
     registry
 }
 
 /// The number of keys in which the exit `tally` sums up. Messages of all sources and devices compete for them.
 pub(super) const TALLY_SUMS: usize = 3;
 
-struct TallyExit;
+struct TallyExit(Arc<Run>);
 
 #[async_trait]
 impl ReceiveExit for TallyExit {
@@ -44,6 +45,10 @@ impl ReceiveExit for TallyExit {
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
         let Some((number, _)) = find_tag(message.bytes()) else { return Ok(ExitResponse::Ok) };
+        let is_put = self.0.scenario.messages[number].sender().is_some();
+        if is_put && self.0.history().events_for_message(number).all(|event| *event != Event::TallyStarted) {
+            self.0.record(number, Event::TallyStarted);
+        }
         for key in [format!("sum {}", number % TALLY_SUMS), format!("message {number}")] {
             let count = cx.state().get(&key)?.map_or(0, |value| tally_count(&value));
             // Let other calls overlap between the read and the write.

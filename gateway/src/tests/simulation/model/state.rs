@@ -1,6 +1,7 @@
 //! Checks the state of the exit `tally`, which counts each message under its own key and in a sum that others share.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use mqe_exits::STOPPED_BY_MSG_EXIT;
 
@@ -9,6 +10,10 @@ use super::super::feature::Feature;
 use super::super::history::Event;
 use super::super::workload::{ExitAction, Route};
 use super::{Guarantee, Model, Violation};
+
+/// The times that the manual gives for a put that waits for its outbox.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+const OVERDUE: Duration = Duration::from_secs(60);
 
 impl Model<'_> {
     pub(super) fn check_state(&mut self) {
@@ -54,16 +59,32 @@ impl Model<'_> {
             let is_refused_by_exit = is_direct
                 && !matches!(message.exit, ExitAction::Split(_))
                 && has(|event| matches!(event, Event::DeadLetter { reason: STOPPED_BY_MSG_EXIT, .. }));
-            // A put that waits for a remote queue manager's answer does not keep others waiting for its keys.
-            let is_refused_remotely = self.scenario.has(Feature::PutWait)
-                && matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. });
-            let is_refused =
-                is_refused_by_exit || has(|event| *event == Event::Refused) && !is_refused_remotely;
+            let may_be_overdue = self.scenario.has(Feature::PutWait)
+                && matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. })
+                && self.follows_slow_put(message.number);
+            let is_refused = is_refused_by_exit || has(|event| *event == Event::Refused) && !may_be_overdue;
             self.require(
                 message,
                 !is_refused || tally == 0,
                 "it was refused, but its exit's state was committed",
             );
         }
+    }
+
+    /// Returns whether a device's put with the same sum may have kept its keys for too long, during this message's put or in the
+    /// minute before. Such keys are committed without waiting for the remote queue manager's answer.
+    fn follows_slow_put(&self, number: usize) -> bool {
+        let period = |number| {
+            let mut entries = self.history.iter().filter(|entry| entry.message == Some(number));
+            let start = entries.find(|entry| entry.event == Event::TallyStarted)?.at;
+            let end = entries.find(|entry| matches!(entry.event, Event::Accepted | Event::Refused));
+            Some(start..end.map_or(Duration::MAX, |entry| entry.at))
+        };
+        let Some(own) = period(number) else { return false };
+        let puts = self.scenario.messages.iter().filter(|other| other.sender().is_some());
+        let competing = puts.filter(|other| other.number % TALLY_SUMS == number % TALLY_SUMS);
+        competing.filter_map(|other| period(other.number)).any(|other| {
+            other.start + HOLD_MAX <= other.end.min(own.end) && own.start <= other.end.saturating_add(OVERDUE)
+        })
     }
 }
