@@ -251,13 +251,24 @@ struct NumberExit {
     /// Whether it asks for a retry instead.
     #[serde(default)]
     retries: bool,
+    /// Whether it also sets `stable_id` in the copies of a group message.
+    #[serde(default)]
+    copies: bool,
 }
 
 #[async_trait]
 impl ReceiveExit for NumberExit {
+    fn receives_copies(&self) -> bool {
+        self.copies
+    }
+
     async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
         if self.retries {
             return Ok(ExitResponse::retry(format!("stable id {}", cx.stable_id())));
+        }
+        message.set_property("stable_id", cx.stable_id().to_string())?;
+        if cx.is_copy() {
+            return Ok(ExitResponse::Ok);
         }
         let last = cx.state().get("last")?.and_then(|value| str::from_utf8(&value).ok()?.parse::<i64>().ok());
         let number = last.unwrap_or(0) + 1;
@@ -265,7 +276,6 @@ impl ReceiveExit for NumberExit {
         tokio::task::yield_now().await;
         cx.state().set("last", number.to_string(), Duration::MAX)?;
         message.set_property("number", number)?;
-        message.set_property("stable_id", cx.stable_id().to_string())?;
         Ok(ExitResponse::Ok)
     }
 }

@@ -101,7 +101,7 @@ pub(crate) enum ChunkKind {
 /// A transmission queue that the listener drains.
 pub(crate) trait TransmissionQueue: Send {
     /// Identifies a browsed message.
-    type Bookmark: Send;
+    type Bookmark: Clone + Send;
 
     /// Connects and resolves the last batch, unless the queue is already open. Called before any message is
     /// fetched, and again after each [`Interruption`].

@@ -113,19 +113,21 @@ impl<Q: TransmissionQueue> Listener<Q> {
         bookmark: Q::Bookmark,
         pending_counts: &mut PendingCounts,
     ) -> Result<bool, Interruption> {
-        let Some(fetched) = self.queue.fetch_browsed(bookmark).await? else { return Ok(true) };
         let mut attempt = ExitAttempt::default();
-        let transfers =
-            self.exits.run(core, self.queue.q_mgr(), vec![fetched], &mut attempt).await.deliveries;
-        let is_cancellation = |delivery: &Delivery| matches!(delivery, Delivery::Queue { message } if is_cancel_queue(&message.queue));
-        if !transfers.first().is_some_and(|first| is_cancellation(&first.delivery)) {
-            return Ok(false);
-        }
-        let result = pending_counts.add(self.queue.transfer(transfers.into()).await?);
-        if result.outdated.is_some() {
-            // The next search tries it again. Its get must not be committed with another cancellation meanwhile.
+        while let Some(fetched) = self.queue.fetch_browsed(bookmark.clone()).await? {
+            let transfers =
+                self.exits.run(core, self.queue.q_mgr(), vec![fetched], &mut attempt).await.deliveries;
+            let is_cancellation = |delivery: &Delivery| matches!(delivery, Delivery::Queue { message } if is_cancel_queue(&message.queue));
+            if !transfers.first().is_some_and(|first| is_cancellation(&first.delivery)) {
+                return Ok(false);
+            }
+            let result = pending_counts.add(self.queue.transfer(transfers.into()).await?);
+            if result.outdated.is_none() {
+                return Ok(result.remaining.is_empty());
+            }
+            attempt = ExitAttempt::after_conflict(result.remaining.iter().flat_map(|it| &it.state));
             self.queue.release().await;
         }
-        Ok(result.remaining.is_empty() || result.outdated.is_some())
+        Ok(true)
     }
 }

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use integration_tests::ha::Nodes;
 use integration_tests::mq::{self, Mq};
+use integration_tests::mqtt::{LastWill, Packet, connect};
 use integration_tests::postgres::Cluster;
-use integration_tests::tools;
-use mq_wire::{DataDescription, Properties, PropertyValue, parse_properties, prepend_properties};
+use integration_tests::{expect, tools};
+use mq_wire::{
+    DataDescription, Mqmd, MsgId, Properties, PropertyValue, parse_properties, prepend_properties,
+};
 use serde_json::Value;
 
 use super::*;
@@ -41,6 +44,18 @@ fn keys(gateway: &Service, exit: &str) -> Vec<String> {
     let entries: Vec<Value> =
         serde_json::from_str(&run_tool(gateway, &["exits", "state", "show", exit, "--json"])).unwrap();
     entries.iter().map(|entry| entry["key"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Checks that the exit `number` has counted the messages on `DEV.QUEUE.1` in their order, each with its own id.
+fn assert_numbered(app: &mut Mq, count: usize) {
+    let messages = app.drain("DEV.QUEUE.1");
+    let property = |name| {
+        Vec::from_iter(messages.iter().map(|got| {
+            parse_properties(DataDescription::from_md(&got.md), &got.data).get(name).unwrap().to_string()
+        }))
+    };
+    assert_eq!(property("number"), Vec::from_iter((1..=count).map(|number| number.to_string())));
+    assert_eq!(BTreeSet::from_iter(property("stable_id")).len(), count);
 }
 
 #[test]
@@ -176,14 +191,79 @@ fn devices_and_a_source_share_a_counter() {
         assert_eq!(posts.map(|post| http::read_response(post).status), [201; 3]);
     }
     gateway.wait_until_transferred();
-    let messages = app.drain("DEV.QUEUE.1");
-    let property = |name| {
-        Vec::from_iter(messages.iter().map(|got| {
-            parse_properties(DataDescription::from_md(&got.md), &got.data).get(name).unwrap().to_string()
-        }))
-    };
-    assert_eq!(property("number"), Vec::from_iter((1..=5 * EACH).map(|number| number.to_string())));
-    assert_eq!(BTreeSet::from_iter(property("stable_id")).len(), 5 * EACH);
+    assert_numbered(&mut app, 5 * EACH);
+}
+
+#[test]
+fn wills_and_qos_0_share_a_counter() {
+    const DEVICES: usize = 12;
+    let gateway = start(&[NUMBER, "concurrency = 8\n"]);
+    let clients = Vec::from_iter((0..DEVICES).map(|device| {
+        let name = format!("DEV{device}");
+        let topic = format!("devices/{name}/out/DEV.QUEUE.1");
+        let will = LastWill::new(&topic, "offline", QoS::AtLeastOnce, false, None);
+        let mut client = Client::open(&gateway);
+        client.send(Packet::Connect(connect(&name, true), Some(will), None));
+        expect!(client, Packet::ConnAck(_));
+        (client, topic)
+    }));
+    for (mut client, topic) in clients {
+        client.send(Packet::Publish(publish(&topic, QoS::AtMostOnce, 0, "last")));
+    }
+    wait::until("the wills", TIMEOUT, || (gateway.depth("DEV.QUEUE.1") == 2 * DEVICES as u64).then_some(()));
+    assert_numbered(&mut app(&gateway), 2 * DEVICES);
+}
+
+#[test]
+fn cancellation_behind_a_waiting_message_wins_a_contended_key() {
+    let limit = "[devices]\ntotal_messages_max = 2\nlisted = ['DEV1', 'DEV2']\n";
+    let slow = "[[exit]]\nkind = 'wait'\nqueues = ['SYSTEM.MQE.CANCEL']\noptions = { ms = 500 }\n";
+    let gateway = start(&[limit, REWRITE, NUMBER, slow]);
+    let mistake =
+        app(&gateway).put_md("OFFERS%/all", "GATE1", mq::persistent(), "mistake").unwrap().msg_id.to_string();
+    wait_for_copies(&gateway, 2);
+    put(&gateway, "ORDERS%DEV1", "next", "");
+    gateway.wait_until_problem("total_messages_max");
+    app(&gateway).put_one("SYSTEM.MQE.CANCEL", "GATE1", mistake.clone()).unwrap();
+    // The key changes during every call for the cancellation.
+    wait::until("the cancellation", TIMEOUT, || {
+        assert_eq!(post_order(&gateway, "DEV2", "DEV.QUEUE.1", "a"), 201);
+        gateway.get(&format!("/deliveries/{mistake}")).1.contains(r#""state":"finished""#).then_some(())
+    });
+    assert_eq!(pull(&gateway, "DEV1", 1), ["next"]);
+}
+
+#[test]
+fn copies_of_messages_with_one_msg_id_have_their_own_stable_ids() {
+    let gateway =
+        start(&["[devices]\nlisted = ['DEV1', 'DEV2']\n", REWRITE, NUMBER, "options = { copies = true }\n"]);
+    let md = Mqmd { msg_id: MsgId([7; 24]), ..mq::persistent() };
+    for _ in 0..2 {
+        app(&gateway).put_md("PRICES%/all", "GATE1", md.clone(), "list").unwrap();
+    }
+    let ids = ["DEV1", "DEV1", "DEV2", "DEV2"].map(|device| {
+        let next = http::call(&gateway, &format!("GET /v1/devices/{device}/messages/next?wait=30"), &[], "");
+        http::call(
+            &gateway,
+            &format!("DELETE /v1/devices/{device}/messages/{}", next.header("mq-uid")),
+            &[],
+            "",
+        );
+        next.header("mq-properties").split_once("stable_id=").unwrap().1[..48].to_owned()
+    });
+    assert_eq!(BTreeSet::from(ids).len(), 4);
+}
+
+#[test]
+fn stored_state_opens_whole() {
+    let mut gateway =
+        Service::prepare(GATEWAY).with_protocols().with_config(&[REWRITE, DEDUPLICATE, NUMBER].concat());
+    crate::upgrade::extract_fixture("exit-state-1", &gateway.data());
+    gateway.restart();
+    assert_eq!(keys(&gateway, "deduplicate"), ["m:1", "m:3"]);
+    put_orders(&gateway, "DEV2", &["1", "2", "3", "4"]);
+    assert_eq!(pull(&gateway, "DEV2", 2), ["2", "4"]);
+    succeeds(&gateway, "exits state show number --csv", "last,5,");
 }
 
 #[test]
