@@ -21,6 +21,7 @@ use super::{
     AdminCommand, Core, DeviceCommand, EmittedPut, MqCommand, ObjectCommand, OperationResult, SourceCommand,
     StateUse,
 };
+use crate::settings::QueueAddress;
 
 /// A command to the core.
 #[derive(Debug)]
@@ -186,6 +187,8 @@ pub(crate) struct ExitEffects {
     pub(crate) is_discarded: bool,
     /// The further messages, which are accepted or refused with the put.
     pub(crate) emitted: Vec<DevicePutBody>,
+    /// The destination of the emitted message for which the put was refused.
+    pub(crate) refused_emitted: Option<QueueAddress>,
     /// The delay after which the device should repeat the put.
     pub(crate) retry_after: Duration,
     /// The explanation of a refusal or retry, for a dead letter.

@@ -138,7 +138,19 @@ impl Core {
         if written.dead_letter_reason.is_none()
             && let Some(to) = to
         {
-            self.inspector.refusals.record_put(device, to, written.outcome.err());
+            let refusals = &mut self.inspector.refusals;
+            match written.outcome {
+                Err(reason) => {
+                    refusals.record_put(device, options.exits.refused_emitted.unwrap_or(to), Some(reason))
+                }
+                Ok(_) => {
+                    refusals.record_put(device, to, None);
+                    for &DevicePutBody { queue, q_mgr, .. } in &options.exits.emitted {
+                        refusals.record_put(device, QueueAddress { queue, q_mgr }, None);
+                    }
+                    self.blocked_puts.record_accepted(device, to);
+                }
+            }
         }
         let entry = match written.outcome {
             Ok(entry) => entry,
@@ -293,7 +305,16 @@ impl Core {
         };
         for emitted in &mut exits.emitted {
             self.add_sender_property(device, &mut emitted.message)?;
-            self.route_device_message(device, emitted, &mut MsgId::default(), unit, commit, turn)?;
+            let routed =
+                self.route_device_message(device, emitted, &mut MsgId::default(), unit, commit, turn);
+            if let Err(reason) = routed {
+                let to = QueueAddress { queue: emitted.queue, q_mgr: emitted.q_mgr };
+                exits.refused_emitted = Some(to);
+                exits
+                    .explanation
+                    .get_or_insert(format!("{reason} for the message that an exit emits to {to}"));
+                return Err(reason);
+            }
         }
         Ok(entry)
     }

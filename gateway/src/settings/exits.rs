@@ -46,6 +46,11 @@ impl Config {
             for error in may_emit.iter().filter_map(|pattern| pattern.parse::<super::Destinations>().err()) {
                 add(format!("[[exit]] {name}: may_emit: {error}"));
             }
+            for pattern in may_emit.iter().filter(|pattern| pattern.starts_with("SYSTEM.")) {
+                add(format!(
+                    "[[exit]] {name}: may_emit: {pattern} is a system queue, to which no exit may emit"
+                ));
+            }
             for (kind, selected, known) in
                 [("source", &selector.sources, &sources), ("class", &selector.classes, &classes)]
             {

@@ -64,6 +64,8 @@ impl fmt::Display for PutId {
 #[derive(Debug, Default)]
 pub(in crate::core) struct BlockedPuts {
     waiting: BTreeMap<PutId, BlockingMessage>,
+    /// The waiting puts that another one for the same queue has passed, and whether their device has repeated them since.
+    passed: BTreeMap<PutId, bool>,
     /// The puts that were set aside, with the explanations for their dead letters.
     set_aside: BTreeMap<PutId, String>,
     next_sweep_ms: u64,
@@ -78,9 +80,19 @@ impl BlockedPuts {
         Self { set_aside: set_aside.collect(), ..Self::default() }
     }
 
-    /// Returns the puts that their devices have recently tried.
+    /// Returns the puts that their devices have recently tried, and have not given up.
     pub(in crate::core) fn recent(&self, now_ms: u64) -> Vec<BlockingMessage> {
-        self.waiting.values().filter(|put| is_recent(put, now_ms)).cloned().collect()
+        let tried = self.waiting.iter().filter(|(id, _)| self.passed.get(id) != Some(&false));
+        tried.map(|(_, put)| put).filter(|put| is_recent(put, now_ms)).cloned().collect()
+    }
+
+    /// Records that a put was accepted. An HTTP device need not repeat its earlier ones first, and may have given them up.
+    pub(super) fn record_accepted(&mut self, device: DeviceName, to: QueueAddress) {
+        for (id, put) in self.waiting.range(PutId::all_of(device)) {
+            if put.destination == destination(to.queue, to.q_mgr) {
+                self.passed.entry(*id).or_insert(false);
+            }
+        }
     }
 
     /// Records that a put was refused temporarily, unless the cause concerns the whole gateway.
@@ -102,6 +114,7 @@ impl BlockedPuts {
         if self.waiting.len() >= TRACKED_MAX && now_ms >= self.next_sweep_ms {
             self.next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
             self.waiting.retain(|_, put| is_recent(put, now_ms));
+            self.passed.retain(|id, _| self.waiting.contains_key(id));
         }
         if self.waiting.len() >= TRACKED_MAX && !self.waiting.contains_key(&id) {
             return;
@@ -117,6 +130,7 @@ impl BlockedPuts {
             last_attempt_ms: now_ms,
         };
         self.waiting.insert(id, put);
+        self.passed.entry(id).and_modify(|is_repeated| *is_repeated = true);
     }
 
     /// Makes any refusal of a put a dead letter, if an operator has set the put aside.
@@ -138,6 +152,7 @@ impl BlockedPuts {
     /// Forgets a put that has its outcome.
     pub(super) fn finish(&mut self, id: PutId, batch: &mut Batch) {
         self.waiting.remove(&id);
+        self.passed.remove(&id);
         if self.set_aside.remove(&id).is_some() {
             let mut commit = Commit::default();
             commit.remove(id.key());
@@ -178,6 +193,7 @@ impl Core {
         commit.set(id.key(), explanation.clone());
         turn.batch.commit(commit);
         self.blocked_puts.waiting.remove(&id);
+        self.blocked_puts.passed.remove(&id);
         self.blocked_puts.set_aside.insert(id, explanation);
         let done = format!("message {id} becomes a dead letter when device {} sends it again", id.device);
         tracing::warn!(what = done, "operator action");

@@ -38,8 +38,29 @@ fn only_the_exit_can_write_the_audit_copy() {
     let gateway = start(&[&copying("QM1", "'OTHER'")]);
     gateway.mqsc(AUDIT);
     assert_eq!(post(&gateway, "DEV1", "DEV.QUEUE.1", "sale"), 403);
-    fs::write(gateway.config_file(), copying("QM1", "'A B'")).unwrap();
-    fails(&gateway, "exits reload", "may_emit: invalid destination");
+    for (may_emit, error) in [("'A B'", "may_emit: invalid destination"), ("'SYSTEM.X'", "is a system queue")]
+    {
+        fs::write(gateway.config_file(), copying("QM1", may_emit)).unwrap();
+        fails(&gateway, "exits reload", error);
+    }
+}
+
+#[test]
+fn status_names_the_full_queue_of_a_copy_until_a_put_passes() {
+    let gateway = start(&[&copying("QM1", "'AUDIT'")]);
+    gateway.mqsc("DEFINE QLOCAL(AUDIT) MAXDEPTH(0)");
+    assert_eq!(post(&gateway, "DEV1", "DEV.QUEUE.1", "abandoned"), 503);
+    gateway.wait_until_problem("could not send to AUDIT");
+    gateway.wait_until_problem("(MQRC_Q_FULL) for the message that an exit emits to AUDIT");
+    gateway.mqsc("ALTER QLOCAL(AUDIT) MAXDEPTH(1)");
+    assert_eq!(post(&gateway, "DEV1", "DEV.QUEUE.1", "next"), 201);
+    assert!(!gateway.problems().contains("DEV1"), "{}", gateway.problems());
+
+    // A put that is still being repeated stays a problem, although others pass it.
+    assert_eq!(post(&gateway, "DEV1", "DEV.QUEUE.1", "abandoned"), 503);
+    gateway.mqsc("ALTER QLOCAL(AUDIT) MAXDEPTH(2)");
+    assert_eq!(post(&gateway, "DEV1", "DEV.QUEUE.1", "third"), 201);
+    gateway.wait_until_problem("blocks the puts of device DEV1");
 }
 
 #[test]
