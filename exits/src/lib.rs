@@ -82,6 +82,6 @@ pub use {bytes, mq_wire};
 pub mod prelude {
     pub use crate::{
         ConfigPath, Counter, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ExitResult,
-        ExitSetup, Histogram, PropertyValue, ReceiveExit, Secret, async_trait,
+        ExitSetup, Histogram, ProblemReporter, PropertyValue, ReceiveExit, Secret, async_trait,
     };
 }
