@@ -141,7 +141,7 @@ impl Core {
             let refusals = &mut self.inspector.refusals;
             match written.outcome {
                 Err(reason) => {
-                    refusals.record_put(device, options.exits.refused_emitted.unwrap_or(to), Some(reason))
+                    refusals.record_put(device, options.exits.refused_emitted.unwrap_or(to), Some(reason));
                 }
                 Ok(_) => {
                     refusals.record_put(device, to, None);

@@ -1,3 +1,5 @@
+//! Tests that a table and its log equal a map, and that the log stays short.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
