@@ -249,3 +249,16 @@ impl History {
         events.into_iter().for_each(|(number, event)| self.add(Some(number), event));
     }
 }
+
+/// Returns whether a message's last record was deleted just after the operator had purged the parked messages.
+pub(super) fn is_deleted_by_park_purge(entries: &[Entry], message: usize) -> bool {
+    const PURGE_TIME_MAX: Duration = Duration::from_millis(250);
+    let is_change = |entry: &&Entry| {
+        entry.message == Some(message) && matches!(entry.event, Event::Written { .. } | Event::Deleted { .. })
+    };
+    let Some(Entry { at, event: Event::Deleted { .. }, .. }) = entries.iter().rfind(is_change) else {
+        return false;
+    };
+    let mut purges = entries.iter().filter(|entry| entry.event == Event::Purge { device: None });
+    purges.any(|purge| (purge.at..purge.at + PURGE_TIME_MAX).contains(at))
+}

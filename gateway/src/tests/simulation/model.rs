@@ -219,9 +219,12 @@ impl Model<'_> {
                 has_cause || refused + dead_letters == 0,
                 "the put was refused without a cause",
             );
-            // A put that is set aside is parked if the dead-letter queue refuses it.
+            // A put that is set aside, or refused after its acknowledgement, is parked if the dead-letter queue refuses it.
             let may_be_purged = self.may_be_set_aside(message)
-                && self.occurred(|event| *event == Event::Purge { device: None });
+                && self.occurred(|event| *event == Event::Purge { device: None })
+                || to_unknown_queue
+                    && self.scenario.has(Feature::BlockedDeadLetterQueue)
+                    && super::history::is_deleted_by_park_purge(self.history, message.number);
             let is_discarded = message.exit == ExitAction::Split(0) || may_be_purged;
             self.require(
                 message,

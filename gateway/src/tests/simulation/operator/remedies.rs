@@ -18,7 +18,7 @@ use crate::tests::simulation::application::id;
 use crate::tests::simulation::context::{chance, random_below};
 use crate::tests::simulation::device::destination_queue;
 use crate::tests::simulation::exits::REPAIRED_AT;
-use crate::tests::simulation::history::Event;
+use crate::tests::simulation::history::{Event, is_deleted_by_park_purge};
 use crate::tests::simulation::run::{Status, crowd_copies};
 use crate::tests::simulation::scenario::{
     MISSPELT_NAME, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name, shard_host,
@@ -187,6 +187,7 @@ impl Operator<'_> {
                 )
             }) || message.exit == ExitAction::Split(0) && has(|event| *event == Event::Accepted)
                 || was_park_purged && has(|event| *event == Event::SetAsideEarly)
+                || is_deleted_by_park_purge(&run.history().entries, message.number)
         };
         if !run.scenario.messages.iter().filter(is_other).all(has_finished) {
             return false;
