@@ -148,7 +148,7 @@ impl Core {
                     for &DevicePutBody { queue, q_mgr, .. } in &options.exits.emitted {
                         refusals.record_put(device, QueueAddress { queue, q_mgr }, None);
                     }
-                    self.blocked_puts.record_accepted(device, to);
+                    self.blocked_puts.record_accepted(device, to, turn.now.wall_ms);
                 }
             }
         }

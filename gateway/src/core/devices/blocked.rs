@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `gA` id | the explanation for the dead letter |
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -87,12 +88,25 @@ impl BlockedPuts {
     }
 
     /// Records that a put was accepted. An HTTP device need not repeat its earlier ones first, and may have given them up.
-    pub(super) fn record_accepted(&mut self, device: DeviceName, to: QueueAddress) {
-        for (id, put) in self.waiting.range(PutId::all_of(device)) {
-            if put.destination == destination(to.queue, to.q_mgr) {
+    pub(super) fn record_accepted(&mut self, device: DeviceName, to: QueueAddress, now_ms: u64) {
+        let destination = LazyCell::new(|| destination(to.queue, to.q_mgr));
+        let mut abandoned = Vec::new();
+        let passed =
+            self.waiting.range(PutId::all_of(device)).filter(|(_, put)| put.destination == *destination);
+        for (id, put) in passed {
+            if is_recent(put, now_ms) {
                 self.passed.entry(*id).or_insert(false);
+            } else {
+                abandoned.push(*id);
             }
         }
+        // Every later put of the device would otherwise visit them again.
+        abandoned.into_iter().for_each(|id| self.stop_tracking(id));
+    }
+
+    fn stop_tracking(&mut self, id: PutId) {
+        self.waiting.remove(&id);
+        self.passed.remove(&id);
     }
 
     /// Records that a put was refused temporarily, unless the cause concerns the whole gateway.
@@ -151,8 +165,7 @@ impl BlockedPuts {
 
     /// Forgets a put that has its outcome.
     pub(super) fn finish(&mut self, id: PutId, batch: &mut Batch) {
-        self.waiting.remove(&id);
-        self.passed.remove(&id);
+        self.stop_tracking(id);
         if self.set_aside.remove(&id).is_some() {
             let mut commit = Commit::default();
             commit.remove(id.key());
@@ -192,8 +205,7 @@ impl Core {
         let mut commit = Commit::default();
         commit.set(id.key(), explanation.clone());
         turn.batch.commit(commit);
-        self.blocked_puts.waiting.remove(&id);
-        self.blocked_puts.passed.remove(&id);
+        self.blocked_puts.stop_tracking(id);
         self.blocked_puts.set_aside.insert(id, explanation);
         let done = format!("message {id} becomes a dead letter when device {} sends it again", id.device);
         tracing::warn!(what = done, "operator action");
@@ -226,4 +238,26 @@ fn is_recent(put: &BlockingMessage, now_ms: u64) -> bool {
 /// Returns the reason for the dead letter of a put. Only its device is told that the exits are quiescing.
 fn letter_reason(reason: Reason) -> Reason {
     if reason == Reason::Q_MGR_QUIESCING { STOPPED_BY_MSG_EXIT } else { reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::QMgrName;
+
+    use super::*;
+
+    #[test]
+    fn passed_put_is_forgotten_once_it_is_no_longer_repeated() {
+        let device = DeviceName::new("DEV1").unwrap();
+        let address = |queue: &str| QueueAddress { queue: queue.parse().unwrap(), q_mgr: QMgrName::BLANK };
+        let mut puts = BlockedPuts::default();
+        for (fingerprint, queue) in [(1, "SALES"), (2, "STOCK")] {
+            puts.record(PutId { device, fingerprint }, address(queue), Reason::Q_FULL, None, 0);
+        }
+        puts.record_accepted(device, address("SALES"), 1);
+        assert_eq!((puts.recent(1).len(), puts.waiting.len()), (1, 2));
+        puts.record_accepted(device, address("SALES"), REPORTED_FOR_MS);
+        assert_eq!(Vec::from_iter(puts.waiting.keys().map(|id| id.fingerprint)), [2]);
+        assert!(puts.passed.is_empty());
+    }
 }
