@@ -633,7 +633,7 @@ impl Device {
         let request = RequestId(self.next_request);
         self.last_sent = now;
         self.output.push_back(match frame {
-            Frame::Hello(hello) => hello.to_bytes_with_id(self.id, request),
+            Frame::Hello(hello) => hello.to_bytes_with(self.id, None, request),
             _ => frame.to_bytes(request),
         });
         request

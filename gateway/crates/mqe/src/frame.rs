@@ -6,6 +6,8 @@
 //! `crate::area`.
 
 mod body;
+#[doc(hidden)]
+pub mod download;
 mod splitter;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -124,11 +126,18 @@ impl Hello {
         }
     }
 
-    /// Encodes the frame with the device id `id` instead of the device name.
-    pub(crate) fn to_bytes_with_id(&self, id: DeviceId, request: RequestId) -> Bytes {
+    /// Encodes the frame with the device id `id` instead of the device name. `download_bytes` is the length above which
+    /// the device downloads a message.
+    #[doc(hidden)]
+    pub fn to_bytes_with(&self, id: DeviceId, download_bytes: Option<u32>, request: RequestId) -> Bytes {
         let mut out = BytesMut::new();
-        encode_framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, out));
+        encode_framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, download_bytes, out));
         out.freeze()
+    }
+
+    /// Returns `download_bytes` from an encoded HELLO, given without its length field.
+    pub(crate) fn decode_download_bytes(frame: &[u8]) -> Option<u32> {
+        body::extra_field(frame, "download_bytes")
     }
 
     /// Returns the device id from an encoded HELLO, given without its length field. The decoded frame has
@@ -164,6 +173,22 @@ pub struct Welcome {
     pub part_bytes: u32,
     /// A partially received put: its sequence number, and the number of payload bytes that the gateway has.
     pub partial: Option<(Sequence, u32)>,
+}
+
+impl Welcome {
+    /// Encodes the frame, with the longest payload that the device may put.
+    #[doc(hidden)]
+    pub fn to_bytes_with(&self, put_bytes_max: Option<u32>, request: RequestId) -> Bytes {
+        let mut out = BytesMut::new();
+        encode_framed(WELCOME, request, &mut out, |out| body::encode_welcome(self, put_bytes_max, out));
+        out.freeze()
+    }
+
+    /// Returns `put_bytes_max` from an encoded WELCOME, given without its length field.
+    #[doc(hidden)]
+    pub fn decode_put_bytes_max(frame: &[u8]) -> Option<u32> {
+        body::extra_field(frame, "put_bytes_max")
+    }
 }
 
 /// The connection limits that the gateway announces in WELCOME.
@@ -387,6 +412,7 @@ pub enum Frame {
 }
 
 const HELLO: u8 = 0x01;
+const WELCOME: u8 = 0x81;
 
 fn encode_framed(code: u8, request: RequestId, out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
@@ -442,7 +468,7 @@ impl Frame {
             Self::PutPart(..) => 0x09,
             Self::Defer { .. } => 0x0A,
             Self::Peer { .. } => 0x20,
-            Self::Welcome(_) => 0x81,
+            Self::Welcome(_) => WELCOME,
             Self::Resumed { .. } => 0x82,
             Self::Message(..) => 0x83,
             Self::End { .. } => 0x84,

@@ -26,7 +26,7 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
         span.encode(out);
     }
     match frame {
-        Frame::Hello(hello) => encode_hello(hello, hello.device.into(), out),
+        Frame::Hello(hello) => encode_hello(hello, hello.device.into(), None, out),
         Frame::Resume { stored, refused } => {
             put_uids(stored, out);
             out.put_u32(refused.len() as u32);
@@ -69,15 +69,10 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
             out.put_slice(&put.payload);
         }
         Frame::Ping | Frame::Pong => {}
-        Frame::Welcome(welcome) => encode_welcome(welcome, out),
+        Frame::Welcome(welcome) => encode_welcome(welcome, None, out),
         Frame::Resumed { ended } | Frame::Confirmed { ended } => out.put_u32(*ended),
         Frame::Message(head, envelope, payload) | Frame::MessagePart(_, head, envelope, payload) => {
-            out.put_slice(&head.uid.to_bytes());
-            out.put_u8(head.deliveries);
-            out.put_u8(u8::from(head.resent));
-            out.put_u64(head.remaining_ms.unwrap_or(u64::MAX));
-            out.put_u32(envelope.len() as u32);
-            out.put_slice(envelope);
+            encode_head(head, envelope, out);
             out.put_slice(payload);
         }
         Frame::End { given, waiting, in_doubt } => {
@@ -163,13 +158,8 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
         0x82 => Frame::Resumed { ended: cursor.u32("RESUMED.ended")? },
         0x83 | 0x8B => {
             let span = (code == 0x8B).then(|| PartSpan::read(cursor)).transpose()?;
-            let uid = Uid::read(cursor)?;
-            let deliveries = cursor.u8("MESSAGE.deliveries")?;
-            let resent = cursor.u8("MESSAGE.flags")? & 1 != 0;
-            let remaining = cursor.u64("MESSAGE.remaining")?;
-            let remaining_ms = (remaining != u64::MAX).then_some(remaining);
-            let (envelope, payload) = read_envelope_and_payload(bytes, cursor, "MESSAGE.envelope")?;
-            let head = MessageHead { uid, deliveries, resent, remaining_ms };
+            let (head, envelope) = decode_head(bytes, cursor)?;
+            let payload = bytes.slice_ref(cursor.take("MESSAGE.payload", cursor.remaining())?);
             match span {
                 Some(span) => Frame::MessagePart(span, head, envelope, payload),
                 None => Frame::Message(head, envelope, payload),
@@ -223,8 +213,39 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
     Ok((request, Decoded::Frame(frame)))
 }
 
-pub(super) fn encode_hello(hello: &Hello, id: DeviceId, out: &mut BytesMut) {
+/// Encodes the part of a MESSAGE that precedes its payload.
+pub(super) fn encode_head(head: &MessageHead, envelope: &[u8], out: &mut BytesMut) {
+    out.put_slice(&head.uid.to_bytes());
+    out.put_u8(head.deliveries);
+    out.put_u8(u8::from(head.resent));
+    out.put_u64(head.remaining_ms.unwrap_or(u64::MAX));
+    out.put_u32(envelope.len() as u32);
+    out.put_slice(envelope);
+}
+
+pub(super) fn decode_head(
+    bytes: &Bytes,
+    cursor: &mut Cursor<'_>,
+) -> Result<(MessageHead, Bytes), DecodeError> {
+    let uid = Uid::read(cursor)?;
+    let deliveries = cursor.u8("MESSAGE.deliveries")?;
+    let resent = cursor.u8("MESSAGE.flags")? & 1 != 0;
+    let remaining = cursor.u64("MESSAGE.remaining")?;
+    let remaining_ms = (remaining != u64::MAX).then_some(remaining);
+    let envelope = bytes.slice_ref(cursor.length_prefixed("MESSAGE.envelope", ENVELOPE_BYTES_MAX)?);
+    Ok((MessageHead { uid, deliveries, resent, remaining_ms }, envelope))
+}
+
+/// Reads an optional number from an encoded HELLO or WELCOME, given without its length field.
+pub(super) fn extra_field(frame: &[u8], name: &'static str) -> Option<u32> {
+    optional_int(&Fields::from_bytes(frame.get(HEAD_BYTES..)?).ok()?, name, name).ok()?
+}
+
+pub(super) fn encode_hello(hello: &Hello, id: DeviceId, download_bytes: Option<u32>, out: &mut BytesMut) {
     let mut fields = Fields::new();
+    if let Some(bytes) = download_bytes {
+        fields.put("download_bytes", Value::Long(bytes.into()));
+    }
     fields.put("version", Value::Int(i32::from(hello.version)));
     fields.put("device", Value::Ascii(id.to_string()));
     fields.put("incarnation", Value::Long(i64::from(hello.incarnation.0)));
@@ -273,7 +294,7 @@ fn decode_hello(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
     }))
 }
 
-fn encode_welcome(welcome: &Welcome, out: &mut BytesMut) {
+pub(super) fn encode_welcome(welcome: &Welcome, put_bytes_max: Option<u32>, out: &mut BytesMut) {
     let Limits {
         heartbeat_ms,
         frame_bytes_max,
@@ -283,6 +304,9 @@ fn encode_welcome(welcome: &Welcome, out: &mut BytesMut) {
         put_credit,
     } = welcome.limits;
     let mut fields = Fields::new();
+    if let Some(bytes) = put_bytes_max {
+        fields.put("put_bytes_max", Value::Long(bytes.into()));
+    }
     fields.put("version", Value::Int(i32::from(welcome.version)));
     fields.put("gateway", Value::Ascii(welcome.gateway.to_string()));
     fields.put("session", Value::Long(welcome.session.0 as i64));
