@@ -13,6 +13,7 @@
 //! [`Device::release`], and may call `stored` only when both the message and its [`DeviceRecord::Noted`] are
 //! on disk.
 
+mod downloads;
 mod puts;
 mod record;
 mod settings;
@@ -33,6 +34,10 @@ use crate::{DeviceId, DeviceMessage, RequestId, Sequence, Uid};
 
 #[doc(hidden)]
 pub use crate::released::device_end::*;
+#[doc(hidden)]
+pub use downloads::DownloadEvent;
+#[doc(hidden)]
+pub use puts::LONG_PUT_BYTES;
 pub use record::{DeviceRecord, Records};
 pub use settings::DeviceSettings;
 pub use state::{DeviceState, OutboxPut};
@@ -160,6 +165,10 @@ pub struct Device {
     /// The highest sequence number sent in this session.
     highest_sent: Sequence,
     busy_until: Option<Instant>,
+    /// The longest payload that the gateway accepts, from WELCOME.
+    put_bytes_max: Option<u32>,
+    upload: Option<Box<puts::Upload>>,
+    downloads: downloads::Downloads,
 }
 
 impl Device {
@@ -200,6 +209,9 @@ impl Device {
             unpersisted_outcomes: BTreeSet::new(),
             highest_sent: Sequence(0),
             busy_until: None,
+            put_bytes_max: None,
+            upload: None,
+            downloads: downloads::Downloads::default(),
         }
     }
 
@@ -234,6 +246,8 @@ impl Device {
         self.pending_get = None;
         self.highest_sent = Sequence(0);
         self.busy_until = None;
+        self.upload = None;
+        self.downloads.clear();
     }
 
     /// Handles bytes received from the gateway.
@@ -249,9 +263,13 @@ impl Device {
                 Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
                 Ok(Some(bytes)) => match Frame::decode(&bytes) {
                     Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
-                    Ok((request, Decoded::Frame(frame))) => self.handle_frame(now, request, frame),
-                    // Ignore unknown frames, which a newer gateway may send.
-                    Ok((_, Decoded::Unknown(_))) => {}
+                    Ok((request, Decoded::Frame(frame))) => {
+                        if matches!(frame, Frame::Welcome(_)) {
+                            self.put_bytes_max = Welcome::decode_put_bytes_max(&bytes);
+                        }
+                        self.handle_frame(now, request, frame);
+                    }
+                    Ok((_, Decoded::Unknown(_))) => self.handle_download_frame(now, &bytes),
                 },
             }
         }
@@ -444,7 +462,7 @@ impl Device {
                 if self.pending_get == Some(request) {
                     self.pending_get = None;
                     // The gateway may stop early after many expired messages, so check `waiting` too.
-                    let empty = given == 0 && waiting == 0;
+                    let empty = given == 0 && waiting == 0 && !self.downloads.may_hide_messages;
                     self.should_get = self.settings.receive && (!empty || self.settings.wait_ms > 0);
                     if empty {
                         self.actions.push_back(Action::Empty);
@@ -516,7 +534,14 @@ impl Device {
     }
 
     fn handle_message(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
-        let uid = head.uid;
+        if self.admit(head.uid) {
+            self.undecided.insert(head.uid, false);
+            self.actions.push_back(Action::Deliver { head, envelope, payload });
+        }
+    }
+
+    /// Returns whether a message that has arrived is new, and handles it if it is a duplicate.
+    fn admit(&mut self, uid: Uid) -> bool {
         if self.state.noted.contains(&uid) {
             // This is a duplicate of a stored message. Confirm it again, unless a confirm is already in
             // flight.
@@ -524,15 +549,13 @@ impl Device {
             if !confirming {
                 self.pending_confirms.insert(uid);
             }
-            return;
+            return false;
         }
-        // Ignore a duplicate of a message that awaits the caller's decision, or whose refusal is not
-        // acknowledged yet.
-        if self.state.refusals.contains_key(&uid) || self.undecided.contains_key(&uid) {
-            return;
-        }
-        self.undecided.insert(uid, false);
-        self.actions.push_back(Action::Deliver { head, envelope, payload });
+        // Ignore a duplicate of a message that is being downloaded, that awaits the caller's decision, or whose
+        // refusal is not acknowledged yet.
+        !self.downloads.contains(uid)
+            && !self.undecided.contains_key(&uid)
+            && !self.state.refusals.contains_key(&uid)
     }
 
     fn refuse(&mut self, now: Instant, uid: Uid, refusal: Refusal) {
@@ -579,12 +602,16 @@ impl Device {
     }
 
     fn send_get(&mut self, now: Instant) {
-        if self.should_get && self.pending_get.is_none() && self.undecided.is_empty() {
+        if self.should_get
+            && self.pending_get.is_none()
+            && self.undecided.is_empty()
+            && let Some(wait_ms) = self.prepare_get()
+        {
             self.should_get = false;
             let frame = Frame::Get {
                 messages: self.settings.window_messages,
                 bytes: self.settings.window_bytes,
-                wait_ms: self.settings.wait_ms,
+                wait_ms,
             };
             self.pending_get = Some(self.send(now, &frame));
         }
@@ -616,6 +643,7 @@ impl Device {
             self.confirm_in_flight = Some((request, uids));
         }
         self.send_get(now);
+        self.send_fetches(now);
         self.send_puts(now);
     }
 
@@ -627,13 +655,17 @@ impl Device {
         token
     }
 
-    fn send(&mut self, now: Instant, frame: &Frame) -> RequestId {
+    fn new_request(&mut self) -> RequestId {
         // Request id 0 is reserved for unsolicited frames.
         self.next_request = self.next_request.checked_add(1).unwrap_or(1);
-        let request = RequestId(self.next_request);
+        RequestId(self.next_request)
+    }
+
+    fn send(&mut self, now: Instant, frame: &Frame) -> RequestId {
+        let request = self.new_request();
         self.last_sent = now;
         self.output.push_back(match frame {
-            Frame::Hello(hello) => hello.to_bytes_with(self.id, None, request),
+            Frame::Hello(hello) => hello.to_bytes_with(self.id, self.downloads.threshold, request),
             _ => frame.to_bytes(request),
         });
         request

@@ -98,20 +98,34 @@ impl<K: PartialEq> PartSplitter<K> {
         envelope: &Bytes,
         payload: &Bytes,
     ) -> Option<Vec<(PartSpan, Bytes, Bytes)>> {
-        let (step, total) = (self.part_bytes.max(PART_BYTES_MIN), payload.len() as u32);
-        if self.part_bytes == 0 || total <= step {
+        let first = self.first_span(key, payload)?;
+        let offsets = (first.offset..first.total).step_by(self.step() as usize);
+        Some(offsets.map(|offset| self.part(PartSpan { offset, ..first }, envelope, payload)).collect())
+    }
+
+    /// Returns the span of the first part that the peer lacks, or `None` if the payload is sent whole.
+    pub(crate) fn first_span(&mut self, key: &K, payload: &Bytes) -> Option<PartSpan> {
+        let total = payload.len() as u32;
+        if self.part_bytes == 0 || total <= self.step() {
             return None;
         }
         // Clear `partial` even if it does not match, because the peer keeps only one partial payload and this
         // one replaces it.
         let partial = self.partial.take().filter(|(saved, bytes)| saved == key && *bytes < total);
-        let checksum = crc32fast::hash(payload);
-        let part = |offset: u32| {
-            let end = (offset + step).min(total);
-            let envelope = if end == total { envelope.clone() } else { Bytes::new() };
-            (PartSpan { offset, total, checksum }, envelope, payload.slice(offset as usize..end as usize))
-        };
-        Some((partial.map_or(0, |(_, bytes)| bytes)..total).step_by(step as usize).map(part).collect())
+        let offset = partial.map_or(0, |(_, bytes)| bytes);
+        Some(PartSpan { offset, total, checksum: crc32fast::hash(payload) })
+    }
+
+    /// Returns the span, envelope and data of the part at `span`.
+    pub(crate) fn part(&self, span: PartSpan, envelope: &Bytes, payload: &Bytes) -> (PartSpan, Bytes, Bytes) {
+        let end = (span.offset + self.step()).min(span.total);
+        let envelope = if end == span.total { envelope.clone() } else { Bytes::new() };
+        (span, envelope, payload.slice(span.offset as usize..end as usize))
+    }
+
+    /// Returns the length of every part but the last.
+    pub(crate) fn step(&self) -> u32 {
+        self.part_bytes.max(PART_BYTES_MIN)
     }
 }
 

@@ -7,7 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{QMgrName, QName};
 
 use super::state::OutboxPut;
-use crate::frame::{FRAME_BYTES_MAX, Refusal};
+use crate::frame::Refusal;
+use crate::frame::download::PAYLOAD_BYTES_MAX;
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::wire::{Cursor, DecodeErrorKind};
 use crate::{DecodeError, Incarnation, Sequence, SessionId, StoreIdentity, Uid};
@@ -211,7 +212,7 @@ impl Iterator for Records<'_> {
         let length = cursor.u32("record").ok()? as usize;
         let checksum = cursor.u32("record").ok()?;
         // No record is ever this long, so the data is corrupt.
-        if length > FRAME_BYTES_MAX + 1024 {
+        if length > PAYLOAD_BYTES_MAX as usize + ENVELOPE_BYTES_MAX + 1024 {
             return None;
         }
         let body = cursor.take("record", length).ok()?;
