@@ -1,5 +1,6 @@
 """A small model of the gateway's HTTP listener, whose responses a test can replace or lose."""
 
+import hashlib
 import json
 import sqlite3
 import threading
@@ -19,6 +20,10 @@ class Cut(bytes):
     """An override after which the connection closes."""
 
 
+class Stall(bytes):
+    """An override after which the connection is silent until the device closes it."""
+
+
 def response(status, headers=(), body=b"", **fields):
     body = json.dumps(fields).encode() if fields else body
     lines = [f"HTTP/1.1 {status} -", *(f"{name}: {value}" for name, value in dict(headers).items())]
@@ -31,6 +36,13 @@ class FakeGateway(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.counter = 1
         self.messages = []
+        # The bodies of downloads by uid, and the uids that get 410.
+        self.downloads = {}
+        self.cancelled = set()
+        # For the next downloads, the number of bytes after which the connection closes, or None.
+        self.cuts = []
+        self.served = 0
+        self.put_bytes_max = 2**30
         self.puts = {}
         self.requests = []
         # For a part of the request line, the overrides of the next requests. None leaves one unchanged.
@@ -39,6 +51,27 @@ class FakeGateway(ThreadingHTTPServer):
     def add(self, uid, headers=()):
         standard = {"Mq-Uid": uid, "Mq-Queue": "ORDERS", "Mq-Reply-To": "BACK@QM1", "ETag": '"7"'}
         self.messages.append({**standard, **dict(headers)})
+
+    def add_download(self, uid, body, headers=()):
+        self.add(uid, {"Mq-Sha256": hashlib.sha256(body).hexdigest(), **dict(headers)})
+        self.downloads[uid] = body
+
+    def deliver(self, message, headers):
+        body = self.downloads.get(message["Mq-Uid"])
+        if body is None:
+            return response(200, message, b"order")
+        status = 200
+        if headers["If-Range"] == f'"{message["Mq-Sha256"]}"':
+            start = int(headers["Range"].removeprefix("bytes=").removesuffix("-"))
+            if start >= len(body):
+                return response(416)
+            status = 206
+            message = {**message, "Content-Range": f"bytes {start}-{len(body) - 1}/{len(body)}"}
+            body = body[start:]
+        whole = response(status, message, body)
+        cut = self.cuts.pop(0) if self.cuts else None
+        self.served += len(body[:cut])
+        return whole if cut is None else Cut(whole[: len(whole) - len(body) + cut])
 
     def bodies(self):
         return list(self.puts.values())
@@ -52,8 +85,17 @@ class FakeGateway(ThreadingHTTPServer):
         if "/incarnations" in line:
             self.counter += 1
             return response(201, incarnation=self.counter)
+        by_uid = {message["Mq-Uid"]: message for message in self.messages}
         if "/messages/next" in line:
-            return response(200, self.messages[0], b"order") if self.messages else response(204)
+            overtaken = by_uid.get(line.partition("overtake=")[2])
+            lowest = -1 if overtaken is None else overtaken.get("Mq-Priority", 0)
+            eligible = [message for message in self.messages if message.get("Mq-Priority", 0) > lowest]
+            return self.deliver(eligible[0], headers) if eligible else response(204)
+        if line.endswith("/body"):
+            uid = line.split("/")[-2]
+            if uid in self.cancelled:
+                return response(410, error="gone", cause="cancelled")
+            return self.deliver(by_uid[uid], headers) if uid in by_uid else response(404, error="unknown")
         if "/queues/" in line:
             numbers = (headers["Mq-Incarnation"], headers["Mq-Sequence"])
             is_repeat = numbers in self.puts
@@ -66,9 +108,15 @@ class FakeGateway(ThreadingHTTPServer):
 
 class Handler(BaseHTTPRequestHandler):
     def respond(self):
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         line = f"{self.command} {self.path}"
         self.server.requests.append((line, self.headers))
+        length = int(self.headers.get("Content-Length", 0))
+        if length > self.server.put_bytes_max:
+            self.wfile.write(response(413, error="too long"))
+            return
+        if "Expect" in self.headers:
+            self.wfile.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        body = self.rfile.read(length)
         waiting = [rest for part, rest in self.server.overrides.items() if part in line and rest]
         override = waiting[0].pop(0) if waiting else None
         if override in (None, LOSE_RESPONSE):
@@ -76,7 +124,9 @@ class Handler(BaseHTTPRequestHandler):
         if override in (LOSE_REQUEST, LOSE_RESPONSE):
             return
         self.wfile.write(override or data)
-        self.close_connection = isinstance(override, Cut)
+        self.close_connection = isinstance(override or data, Cut)
+        if isinstance(override, Stall):
+            self.rfile.read()
 
     do_HEAD = do_GET = do_POST = do_DELETE = respond
 
@@ -88,6 +138,7 @@ class DeviceTest(unittest.TestCase):
         for patch in (
             mock.patch("mqe_device._device.BACKOFF_FIRST_SECONDS", 0.001),
             mock.patch("mqe_device._device._log"),
+            mock.patch("mqe_device._inbox._log"),
         ):
             patch.start()
             self.addCleanup(patch.stop)
@@ -111,9 +162,9 @@ class DeviceTest(unittest.TestCase):
         self.addCleanup(db.close)
         return db
 
-    def open(self, addresses=None):
+    def open(self, addresses=None, **options):
         """Replace the device, as a restart does."""
-        self.device = Device(addresses or self.gateway.url, "TILL:1", self.db, token="secret")
+        self.device = Device(addresses or self.gateway.url, "TILL:1", self.db, token="secret", **options)
         self.addCleanup(self.device.close)
 
     def record(self, message):

@@ -40,6 +40,16 @@ class OutboxTest(DeviceTest):
             self.device.remove_refused(put)
             self.assertEqual(self.device.refused(), [])
 
+    def test_long_put_is_sent_or_refused_before_its_body(self):
+        body = bytes(range(256)) * 4_096
+        self.gateway.put_bytes_max = len(body)
+        self.send(body * 16, body, "short")
+        self.assertTrue(self.device.flush(TIMEOUT))
+        self.assertEqual([put.refusal for put in self.device.refused()], ["HTTP 413: too long"])
+        self.assertTrue(self.gateway.bodies() == [body, b"short"])
+        expectations = [headers["Expect"] for line, headers in self.gateway.requests if "/queues/" in line]
+        self.assertEqual(expectations, ["100-continue", "100-continue", None])
+
     def test_refused_device_keeps_its_puts(self):
         for status in (401, 403):
             self.reset()

@@ -9,6 +9,7 @@ from ._errors import (
     Reject,
     Release,
     RestoredDatabaseError,
+    StorageError,
     TransactionError,
 )
 from ._messages import Message, Put
@@ -24,5 +25,6 @@ __all__ = [
     "Reject",
     "Release",
     "RestoredDatabaseError",
+    "StorageError",
     "TransactionError",
 ]

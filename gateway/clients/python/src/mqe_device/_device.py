@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 import sqlite3
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NoReturn
+from pathlib import Path
 from urllib.parse import quote
 
+from ._directory import Directory
 from ._errors import (
     DeviceError,
     InvalidInputError,
@@ -20,13 +22,17 @@ from ._errors import (
     RestoredDatabaseError,
     check_number,
 )
-from ._link import Backoff, Link, Unavailable
-from ._messages import BINARY, TEXT, Message, Put, check_address, encode, parse_message, put_headers
+from ._exchange import Unavailable
+from ._inbox import Delivery, Inbox
+from ._link import Backoff, Link
+from ._messages import BINARY, TEXT, Message, Put, check_address, encode, put_headers
 from ._store import Store
 
 BACKOFF_FIRST_SECONDS = 0.1
 # The number of puts between two polls, so that a long outbox does not hold up receiving.
 PUTS_PER_TURN = 64
+# The longest sleep, after which the device checks for `stop` and for puts from other connections.
+PAUSE_SECONDS_MAX = 1.0
 
 _log = logging.getLogger("mqe_device")
 
@@ -47,6 +53,9 @@ class Device:
     default context for https. `poll_seconds` is the length of a long poll, and so the longest delay for a put
     from another connection. After a failure, the delay doubles up to `backoff_seconds_max`.
 
+    Long messages are downloaded into `download_directory`, by default beside the database. With `body_files`,
+    every message has a `path`. With `overtaking`, messages of a higher priority are handled during downloads.
+
     Only one object per database may call `run`, `receive` and `flush`. Other threads and processes can send
     through a `Device` with their own connection.
     """
@@ -61,6 +70,9 @@ class Device:
         tls: ssl.SSLContext | None = None,
         poll_seconds: int = 5,
         backoff_seconds_max: int = 60,
+        download_directory: str | os.PathLike[str] | None = None,
+        body_files: bool = False,
+        overtaking: bool = False,
     ) -> None:
         if not isinstance(db, sqlite3.Connection):
             raise InvalidInputError("db must be a connection, as returned by sqlite3.connect")
@@ -70,7 +82,14 @@ class Device:
         self._store = Store(db, device_id)
         self._sending = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
         self._receiving = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
+        if download_directory is None and (file := self._store.file()):
+            download_directory = f"{file}-downloads"
+        directory = Directory(None if download_directory is None else Path(download_directory).absolute())
+        self._inbox = Inbox(self._link, directory, self._is_new, body_files=body_files, overtaking=overtaking)
         self._settlement: _Settlement | None = None
+        # Only the last uid can be unconfirmed. Urgent messages could displace it before it is repeated.
+        if overtaking and (uid := self._store.last_handled()):
+            self._settlement = _Settlement("DELETE", _message_path(uid))
         # Whether a checkpoint covers the last handled message, and the last put that one covers.
         self._is_checked = False
         self._checked_put = 0
@@ -132,9 +151,9 @@ class Device:
         """Like `report_applied`, for a failure. The gateway keeps 200 bytes of the text."""
         self._report(message, f"failed: {text[:200]}")
 
-    def run(self, handler: Callable[[Message], object]) -> NoReturn:
-        """Receive and send until the handler raises an exception, or a `DeviceError` occurs."""
-        while True:
+    def run(self, handler: Callable[[Message], object]) -> None:
+        """Receive and send until `stop` is called, the handler raises, or a `DeviceError` occurs."""
+        while not self._inbox.is_stopped:
             self.receive(handler)
 
     def receive(self, handler: Callable[[Message], object], timeout: float | None = None) -> bool:
@@ -144,13 +163,16 @@ class Device:
         `Reject` or `Release`, propagates and leaves the message unconfirmed.
 
         Returns False if no message arrived within `timeout` seconds. A request in progress can take longer.
+        An unfinished download continues in the next call.
         """
         self._check_usable()
         deadline = _deadline(timeout)
-        while True:
+        # A confirmation from an earlier call would otherwise use up a short timeout.
+        self._settle()
+        while not self._inbox.is_stopped:
             self._send_some()
             delivery = self._poll(deadline)
-            is_new = delivery is not None and self._handle(handler, *delivery)
+            is_new = delivery is not None and self._handle(handler, delivery)
             self._settle()
             if is_new:
                 self._send_some()
@@ -159,6 +181,7 @@ class Device:
             if delivery is None and time.monotonic() >= deadline:
                 return False
             self._pause(min(self._receiving.remaining(), self._until_next_put()), deadline)
+        return False
 
     def flush(self, timeout: float | None = None) -> bool:
         """Send the outbox without receiving. Returns False if puts still wait after `timeout` seconds."""
@@ -167,7 +190,7 @@ class Device:
         while True:
             self._settle()
             self._send_some()
-            if self._store.next_put() is None:
+            if not self._store.next_put_id():
                 return True
             if time.monotonic() >= deadline:
                 return False
@@ -195,8 +218,14 @@ class Device:
             self._store.accept_restore(resend=resend)
             self._is_checked = False
 
+    def stop(self) -> None:
+        """Make `run` and `receive` return, now and in future. Safe in any thread and in a signal handler."""
+        self._inbox.stop()
+        self._link.interrupt()
+
     def close(self) -> None:
-        """Close the connection to the gateway. The database stays open, and the next call reconnects."""
+        """Close the connections to the gateway. The database stays open, and the next call reconnects."""
+        self._inbox.close()
         self._link.close()
 
     def __enter__(self) -> Device:
@@ -242,52 +271,57 @@ class Device:
         if counter is not None and number <= counter:
             _log.warning("the gateway has lost part of this device's history; it may repeat messages")
         if self._attempted_put is None:
-            first = self._store.next_put()
-            self._attempted_put = 0 if first is None else first.id
+            self._attempted_put = self._store.next_put_id()
         self._is_checked = True
         self._checked_put = last_put
 
-    def _poll(self, deadline: float) -> tuple[Message, str] | None:
-        """Return the next message and its ETag."""
-        if self._settlement is not None or self._receiving.remaining() > 0:
+    def _poll(self, deadline: float) -> Delivery | None:
+        if self._settlement is not None or self._receiving.remaining() > 0 or self._inbox.is_stopped:
             return None
         try:
             if not self._is_checked:
                 self._checkpoint()
             wait = min(self._poll_seconds, self._until_next_put(), max(0.0, deadline - time.monotonic()))
-            response = self._link.request("GET", f"/messages/next?wait={math.ceil(wait)}")
-            if response.status == 204:
-                self._receiving.reset()
-                return None
-            if response.status != 200 or "mq-uid" not in response.headers:
-                raise response.unavailable()
+            delivery = self._inbox.next(math.ceil(wait))
         except Unavailable as error:
-            _postpone(self._receiving, "receive", error)
+            if not self._inbox.is_stopped:
+                _postpone(self._receiving, "receive", error)
             return None
-        return parse_message(response.headers, response.body), response.headers.get("etag", "*")
+        self._receiving.reset()
+        return delivery
 
-    def _handle(self, handler: Callable[[Message], object], message: Message, etag: str) -> bool:
+    def _is_new(self, message: Message) -> bool:
+        return message.expiry != 0 and not self._store.is_handled(message.uid)
+
+    def _handle(self, handler: Callable[[Message], object], delivery: Delivery) -> bool:
         """Decide how to settle a message, and return whether the handler was called."""
-        path = "/messages/" + quote(message.uid, safe="")
-        if self._store.is_handled(message.uid):
-            self._settlement = _Settlement("DELETE", path)
-            return False
-        if message.expiry == 0:
-            # The gateway repeats an expired message only because the device might have stored it.
-            self._settlement = _Settlement("POST", f"{path}/release", {"If-Match": etag})
-            return False
+        message = delivery.message
+        path = _message_path(message.uid)
+        condition = {"If-Match": delivery.etag}
+        is_called = False
         try:
-            with self._store.handling(message.uid):
-                handler(message)
+            if self._store.is_handled(message.uid):
+                self._settlement = _Settlement("DELETE", path)
+            elif message.expiry == 0:
+                # The gateway repeats an expired message only because the device might have stored it.
+                self._settlement = _Settlement("POST", f"{path}/release", condition)
+            elif delivery.is_corrupt:
+                raise Reject
+            else:
+                is_called = True
+                with self._store.handling(message.uid):
+                    handler(message)
+                self._settlement = _Settlement("DELETE", path)
+                self._is_checked = False
         except Reject as rejection:
             self._settlement = _Settlement("POST", f"{path}/reject?reason={rejection.reason}")
         except Release as release:
             query = f"?delay={release.delay}" if release.delay else ""
-            self._settlement = _Settlement("POST", f"{path}/release{query}", {"If-Match": etag})
-        else:
-            self._settlement = _Settlement("DELETE", path)
-            self._is_checked = False
-        return True
+            self._settlement = _Settlement("POST", f"{path}/release{query}", condition)
+            # Keep the file for the next delivery.
+            return True
+        self._inbox.discard(delivery.digest)
+        return is_called
 
     def _settle(self) -> None:
         settlement = self._settlement
@@ -307,8 +341,8 @@ class Device:
 
     def _send_some(self) -> None:
         for _ in range(PUTS_PER_TURN):
-            put = self._store.next_put()
-            if put is None or self._sending.remaining() > 0:
+            put = None if self._sending.remaining() > 0 else self._store.next_put()
+            if put is None:
                 return
             try:
                 if not self._is_checked or put.id > self._checked_put:
@@ -363,12 +397,16 @@ class Device:
         raise response.unavailable()
 
     def _until_next_put(self) -> float:
-        return math.inf if self._store.next_put() is None else self._sending.remaining()
+        return self._sending.remaining() if self._store.next_put_id() else math.inf
 
     def _pause(self, seconds: float, deadline: float) -> None:
-        seconds = min(seconds, self._poll_seconds, deadline - time.monotonic())
+        seconds = min(seconds, PAUSE_SECONDS_MAX, deadline - time.monotonic())
         if seconds > 0:
             time.sleep(seconds)
+
+
+def _message_path(uid: str) -> str:
+    return "/messages/" + quote(uid, safe="")
 
 
 def _deadline(timeout: float | None) -> float:

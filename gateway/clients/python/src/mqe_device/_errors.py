@@ -23,6 +23,10 @@ class MovedError(DeviceError):
     """The device has moved to a gateway that is not among its addresses. The outbox is unchanged."""
 
 
+class StorageError(DeviceError):
+    """The download directory is full or unusable. The gateway keeps the message."""
+
+
 class RestoredDatabaseError(DeviceError):
     """The gateway has seen a later state of the device than the database has. See `Device.accept_restore`."""
 

@@ -2,62 +2,27 @@
 
 from __future__ import annotations
 
-import json
 import random
 import re
-import selectors
 import ssl
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPSConnection
 from urllib.parse import quote, urlsplit
 
 from ._errors import AccessDeniedError, InvalidInputError, MovedError
+from ._exchange import Response, Stream, Unavailable, exchange, interrupt, is_readable
 from ._messages import check_text
 
 CONNECT_SECONDS = 10.0
 # The gateway takes up to 30 seconds for a rejection, or for a put to a remote queue manager.
 RESPONSE_SECONDS = 45.0
-RETRY_AFTER_SECONDS_MAX = 3_600
 # The proxy of a sharded gateway can misdirect a request while the device moves between members.
 MISDIRECTIONS_MAX = 5
 
 _DEVICE_ID = re.compile(r"[A-Za-z0-9._%:-]{1,48}")
 _URL = re.compile(r"https?://([\w-]{1,63}(\.[\w-]{1,63})*\.?|\[[0-9A-Fa-f:.]+\])(:\d+)?(/[\w./~%-]*)?", re.A)
-
-
-class Unavailable(Exception):
-    """A request has failed or has no known outcome, and must be repeated."""
-
-    def __init__(self, text: str, retry_after: float = 0) -> None:
-        super().__init__(text)
-        self.retry_after = retry_after
-
-
-@dataclass(frozen=True)
-class Response:
-    """A complete response, with header names in lower case."""
-
-    status: int
-    headers: Mapping[str, str]
-    body: bytes
-
-    def field(self, name: str) -> object:
-        """Return a field of a JSON body, or None."""
-        with suppress(ValueError, AttributeError):
-            return json.loads(self.body).get(name)
-        return None
-
-    def describe(self) -> str:
-        error = self.field("error")
-        return f"HTTP {self.status}: {error}" if error else f"HTTP {self.status}"
-
-    def unavailable(self) -> Unavailable:
-        seconds = self.headers.get("retry-after", "")
-        retry_after = min(float(seconds), RETRY_AFTER_SECONDS_MAX) if seconds.isdecimal() else 0
-        return Unavailable(self.describe(), retry_after)
 
 
 class Backoff:
@@ -100,6 +65,8 @@ class Link:
             raise InvalidInputError("the token must be printable ASCII, without a line end or outer spaces")
         self._credentials = {"Authorization": f"Bearer {token}"} if token else {}
         self._connection: HTTPConnection | None = None
+        # The connection of the latest stream from the current node.
+        self._lent: HTTPConnection | None = None
         self._was_unavailable = False
         self._misdirections = dict.fromkeys(self._addresses, 0)
 
@@ -121,17 +88,22 @@ class Link:
         raise Unavailable("; ".join(failures), retry_after)
 
     def request(
-        self, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes | None = None
+        self, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes = b""
     ) -> Response:
         """Send one request, and raise for the statuses that mean the same for every request."""
         connection = self.connect()
         address = self._addresses[0]
         target = urlsplit(address).path + self._device_path + path
+        headers = {**self._credentials, **(headers or {})}
         try:
-            response = _exchange(connection, method, target, {**self._credentials, **(headers or {})}, body)
+            response = exchange(connection, method, target, headers, body, RESPONSE_SECONDS)
         except Unavailable:
             self.close()
             raise
+        if response.stream is not None:
+            # Other requests open a second connection until the stream is released.
+            self._connection = None
+            self._lent = connection
         # One 503 may only mean a full queue, which is no reason to leave the node.
         if response.status == 421 or (response.status >= 500 and self._was_unavailable):
             self._leave_node()
@@ -150,6 +122,20 @@ class Link:
             )
         return response
 
+    def release(self, stream: Stream) -> None:
+        """Close a stream, and reuse its connection if possible."""
+        stream.close()
+        if stream.is_finished and stream.connection is self._lent and self._connection is None:
+            self._connection = stream.connection
+        else:
+            stream.connection.close()
+
+    def interrupt(self) -> None:
+        """Make the current request fail, from any thread."""
+        connection = self._connection
+        if connection is not None:
+            interrupt(connection.sock)
+
     def close(self) -> None:
         if self._connection is not None:
             self._connection.close()
@@ -157,6 +143,7 @@ class Link:
 
     def _leave_node(self) -> None:
         self.close()
+        self._lent = None
         self._addresses.append(self._addresses.pop(0))
 
     def _open(self, address: str) -> HTTPConnection:
@@ -167,15 +154,12 @@ class Link:
             connection = HTTPSConnection(url.netloc, timeout=CONNECT_SECONDS, context=self._tls)
         try:
             # A request without an effect finds a standby or frozen node before an outcome can be in doubt.
-            response = _exchange(connection, "HEAD", url.path + "/v1/openapi.json", {}, None)
+            response = exchange(connection, "HEAD", url.path + "/v1/openapi.json", {}, b"", CONNECT_SECONDS)
             if response.status >= 500:
                 raise response.unavailable()
         except Unavailable:
             connection.close()
             raise
-        connection.timeout = RESPONSE_SECONDS
-        if connection.sock is not None:
-            connection.sock.settimeout(RESPONSE_SECONDS)
         return connection
 
 
@@ -189,27 +173,4 @@ def _check_url(address: str) -> str:
 
 def _is_open(connection: HTTPConnection) -> bool:
     """An idle connection becomes readable only when the other end closes it."""
-    if connection.sock is None:
-        return False
-    with selectors.DefaultSelector() as selector:
-        selector.register(connection.sock, selectors.EVENT_READ)
-        return not selector.select(0)
-
-
-def _exchange(
-    connection: HTTPConnection, method: str, target: str, headers: Mapping[str, str], body: bytes | None
-) -> Response:
-    try:
-        if connection.sock is None:
-            connection.connect()
-        # The gateway refuses an oversized body without reading it, and its response is still readable.
-        with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-            connection.request(method, target, body, headers)
-        with connection.getresponse() as response:
-            # http.client accepts a response that breaks off in its headers as one with an empty body.
-            if response.length is None and not response.chunked:
-                raise Unavailable("the response is incomplete")
-            names = {name.lower(): value for name, value in response.getheaders()}
-            return Response(response.status, names, response.read())
-    except (OSError, HTTPException) as error:
-        raise Unavailable(f"{type(error).__name__}: {error}") from error
+    return connection.sock is not None and not is_readable(connection.sock, 0)

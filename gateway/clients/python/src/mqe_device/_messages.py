@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
 
 from ._errors import InvalidInputError, check_number
@@ -40,9 +41,33 @@ class Message:
         return self.body.decode(errors="replace")
 
     @property
+    def path(self) -> Path:
+        """The file with the body, which the handler may move or copy. It is deleted afterwards."""
+        raise InvalidInputError("the message has no file; create the Device with body_files=True")
+
+    @property
     def wants_result(self) -> bool:
         """Whether the sender asks for `Device.report_applied` or `Device.report_failed`."""
         return self.properties.get("mqe_result", "").lower() == "true"
+
+
+class FileMessage(Message):
+    """A message whose body is read from its file, and only on request."""
+
+    def __init__(self, message: Message, path: Path) -> None:
+        vars(self).update(vars(message))
+        self._path = path
+
+    @property
+    def path(self) -> Path:
+        return self._path
+
+    @property
+    def body(self) -> bytes:
+        return self._path.read_bytes()
+
+    def __repr__(self) -> str:
+        return f"Message(uid={self.uid!r}, queue={self.queue!r}, path={self._path!r})"
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sqlite3
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -87,6 +88,14 @@ class Store:
     def is_handled(self, uid: str) -> bool:
         return self._exists("mqe_handled WHERE uid = ?", uid)
 
+    def last_handled(self) -> str | None:
+        row = self._execute("SELECT uid FROM mqe_handled ORDER BY id DESC LIMIT 1").fetchone()
+        return None if row is None else str(row[0])
+
+    def file(self) -> str:
+        """Return the path of the database, which is empty for one in memory."""
+        return os.fsdecode(self._execute("PRAGMA database_list").fetchall()[0][2])
+
     def state(self) -> State:
         query = "SELECT device_id, counter, incarnation, sequence, restored FROM mqe_state"
         return State(*self._execute(query).fetchone())
@@ -106,6 +115,11 @@ class Store:
 
     def next_put(self) -> Put | None:
         return next(iter(self.puts(refused=False, limit=1)), None)
+
+    def next_put_id(self) -> int:
+        """Like `next_put`, without loading a body. Returns 0 if no put waits."""
+        row = self._execute("SELECT id FROM mqe_outbox WHERE refusal IS NULL ORDER BY id LIMIT 1").fetchone()
+        return 0 if row is None else int(row[0])
 
     def last_put_id(self) -> int:
         return int(self._execute("SELECT coalesce(max(id), 0) FROM mqe_outbox").fetchone()[0])

@@ -1,0 +1,164 @@
+"""One HTTP request and its response, with timeouts that limit only silence."""
+
+from __future__ import annotations
+
+import json
+import re
+import selectors
+import socket
+import ssl
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException, HTTPResponse
+
+RETRY_AFTER_SECONDS_MAX = 3_600
+# A longer body waits for "100 Continue", because a reset connection can lose an early refusal.
+EXPECT_BYTES = 256 * 1024
+# A proxy may never send "100 Continue".
+CONTINUE_SECONDS = 10.0
+# The timeout of `sendall` limits the whole call.
+WRITE_BYTES = 16 * 1024
+# A slow link seems silent while it drains the socket's buffer, so a body extends the timeout.
+BUFFERED_BYTES_MAX = 1024 * 1024
+DRAINED_BYTES_PER_SECOND = 4 * 1024
+
+_CLOSED_BY_PEER = (ConnectionError, ssl.SSLEOFError)
+
+
+class Unavailable(Exception):
+    """A request has failed or has no known outcome, and must be repeated."""
+
+    def __init__(self, text: str, retry_after: float = 0) -> None:
+        super().__init__(text)
+        self.retry_after = retry_after
+
+
+class Stream:
+    """The unread body of a download, which occupies its connection."""
+
+    def __init__(self, connection: HTTPConnection, sock: socket.socket, response: HTTPResponse) -> None:
+        self.connection = connection
+        self.sock = sock
+        self.is_finished = False
+        self._response = response
+
+    def read(self) -> bytes:
+        """Return the next bytes, or none at the end."""
+        with _network_errors():
+            data = self._response.read1(64 * 1024)
+        if not data and self._response.length:
+            raise Unavailable("the response is incomplete")
+        self.is_finished = not data
+        return data
+
+    def close(self) -> None:
+        self._response.close()
+
+
+@dataclass(frozen=True)
+class Response:
+    """A response, with header names in lower case. A download has a stream instead of a body."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+    stream: Stream | None = None
+
+    def field(self, name: str) -> object:
+        """Return a field of a JSON body, or None."""
+        with suppress(ValueError, AttributeError):
+            return json.loads(self.body).get(name)
+        return None
+
+    def describe(self) -> str:
+        error = self.field("error")
+        return f"HTTP {self.status}: {error}" if error else f"HTTP {self.status}"
+
+    def unavailable(self) -> Unavailable:
+        seconds = self.headers.get("retry-after", "")
+        retry_after = min(float(seconds), RETRY_AFTER_SECONDS_MAX) if seconds.isdecimal() else 0
+        return Unavailable(self.describe(), retry_after)
+
+
+def exchange(
+    connection: HTTPConnection,
+    method: str,
+    target: str,
+    headers: Mapping[str, str],
+    body: bytes,
+    timeout: float,
+) -> Response:
+    with _network_errors():
+        if connection.sock is None:
+            connection.connect()
+        sock = connection.sock
+        assert sock is not None
+        sock.settimeout(timeout + min(len(body), BUFFERED_BYTES_MAX) / DRAINED_BYTES_PER_SECOND)
+        if body:
+            headers = {**headers, "Content-Length": str(len(body))}
+        if len(body) > EXPECT_BYTES:
+            connection.request(method, target, headers={**headers, "Expect": "100-continue"})
+            return _continue(connection, sock, body)
+        # The gateway refuses an oversized body without reading it, and its response is still readable.
+        with suppress(*_CLOSED_BY_PEER):
+            connection.request(method, target, headers=headers)
+            _write(sock, body)
+        response = connection.getresponse()
+        if method == "GET" and response.status in (200, 206) and response.getheader("mq-sha256") is not None:
+            # Only the start of the body proves that the headers are complete.
+            if response.length == 0 or response.peek(1):
+                return Response(response.status, _headers(response), b"", Stream(connection, sock, response))
+            response.close()
+            raise Unavailable("the response is incomplete")
+        with response:
+            return _read(response)
+
+
+def is_readable(sock: socket.socket, seconds: float) -> bool:
+    with selectors.DefaultSelector() as selector:
+        selector.register(sock, selectors.EVENT_READ)
+        return bool(selector.select(seconds))
+
+
+def interrupt(sock: socket.socket | None) -> None:
+    """End another thread's read or write."""
+    if sock is not None:
+        # The method of SSLSocket would also remove the TLS state that the other thread is using.
+        with suppress(OSError):
+            socket.socket.shutdown(sock, socket.SHUT_RDWR)
+
+
+def _continue(connection: HTTPConnection, sock: socket.socket, body: bytes) -> Response:
+    """Send the body unless it is refused first. http.client cannot do this, or reuse the connection."""
+    with closing(connection), HTTPResponse(sock) as response:
+        start = response.fp.peek(1) if is_readable(sock, CONTINUE_SECONDS) else b""
+        if not re.match(rb"HTTP/\S+ [2-5]", start):
+            with suppress(*_CLOSED_BY_PEER):
+                _write(sock, body)
+        response.begin()
+        return _read(response)
+
+
+def _write(sock: socket.socket, body: bytes) -> None:
+    for offset in range(0, len(body), WRITE_BYTES):
+        sock.sendall(body[offset : offset + WRITE_BYTES])
+
+
+def _read(response: HTTPResponse) -> Response:
+    # http.client accepts a response that breaks off in its headers as one with an empty body.
+    if response.length is None and not response.chunked:
+        raise Unavailable("the response is incomplete")
+    return Response(response.status, _headers(response), response.read())
+
+
+def _headers(response: HTTPResponse) -> dict[str, str]:
+    return {name.lower(): value for name, value in response.getheaders()}
+
+
+@contextmanager
+def _network_errors() -> Iterator[None]:
+    try:
+        yield
+    except (OSError, HTTPException) as error:
+        raise Unavailable(f"{type(error).__name__}: {error}") from error
