@@ -1,5 +1,6 @@
 package mqe.device;
 
+import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 
 /** Creates the library's tables, and runs one transaction at a time. */
@@ -60,6 +61,21 @@ final class Database {
     /** Returns a column of the single row in mqe_state. */
     Object state(String column) throws StorageException {
         return read(() -> storage.query("SELECT " + column + " FROM mqe_state").get(0)[0]);
+    }
+
+    boolean isHandled(String uid) throws StorageException {
+        return !read(() -> storage.query("SELECT 1 FROM mqe_handled WHERE uid = ?", uid)).isEmpty();
+    }
+
+    /** Returns the uid that was stored last, or null. */
+    String lastHandled() throws StorageException {
+        List<Object[]> rows = read(() -> storage.query("SELECT uid FROM mqe_handled ORDER BY id DESC LIMIT 1"));
+        return rows.isEmpty() ? null : (String) rows.get(0)[0];
+    }
+
+    /** Returns the path of the database, which is null or empty for one in memory. */
+    String file() throws StorageException {
+        return (String) read(() -> storage.query("PRAGMA database_list")).get(0)[2];
     }
 
     <T> T read(Body<T, RuntimeException> body) throws StorageException {

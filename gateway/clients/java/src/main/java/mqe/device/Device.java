@@ -16,6 +16,7 @@ public final class Device implements Closeable {
     private final Database database;
     private final Outbox outbox;
     private final RestoreGuard guard;
+    private final DownloadDirectory downloads;
     private Operation operation;
     private boolean isClosed;
 
@@ -37,6 +38,7 @@ public final class Device implements Closeable {
         database = new Database(storage, options.deviceId);
         outbox = new Outbox(database);
         guard = new RestoreGuard(database);
+        downloads = new DownloadDirectory(options.downloadDirectory, database);
     }
 
     /**
@@ -74,10 +76,16 @@ public final class Device implements Closeable {
                 }
             });
             Thread thread = new Thread(sending, "mqe-sender");
+            Inbox inbox = new Inbox(options, database, downloads, started.receiving);
+            Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox);
             thread.start();
             try {
-                new Receiver(database, outbox, guard, started.sender, started.receiving).run(handler);
+                if (options.overtaking) {
+                    receiver.confirmLast();
+                }
+                receiver.run(handler);
             } finally {
+                inbox.close();
                 started.stop();
                 join(thread);
             }

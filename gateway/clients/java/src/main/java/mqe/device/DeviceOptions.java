@@ -1,5 +1,6 @@
 package mqe.device;
 
+import java.io.File;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.util.ArrayList;
@@ -18,6 +19,11 @@ public final class DeviceOptions implements Cloneable {
     int pollSeconds = 30;
     long backoffFirstMillis = 250;
     long backoffMaxMillis = 30_000;
+    File downloadDirectory;
+    boolean bodyFiles;
+    boolean overtaking;
+    /** The time between two polls for urgent messages during a download, and between two syncs of its file. */
+    long turnMillis = 3_000;
 
     /**
      * Creates the default settings.
@@ -98,6 +104,39 @@ public final class DeviceOptions implements Cloneable {
     public DeviceOptions backoffMillis(long firstMillis, long maxMillis) {
         backoffFirstMillis = Syntax.range("the first delay", firstMillis, 1, HOUR_MILLIS);
         backoffMaxMillis = Syntax.range("the longest delay", maxMillis, firstMillis, HOUR_MILLIS);
+        return this;
+    }
+
+    /**
+     * Sets the directory for partial downloads, which no other device may use.
+     *
+     * @param directory the directory, or null for the database's path plus {@code -downloads}
+     * @return these settings
+     */
+    public DeviceOptions downloadDirectory(File directory) {
+        downloadDirectory = directory;
+        return this;
+    }
+
+    /**
+     * Gives every message a {@link Message#file}, which is loaded into memory only on request.
+     *
+     * @param enabled false by default
+     * @return these settings
+     */
+    public DeviceOptions bodyFiles(boolean enabled) {
+        bodyFiles = enabled;
+        return this;
+    }
+
+    /**
+     * Lets messages of a higher priority be handled during a download.
+     *
+     * @param enabled false by default
+     * @return these settings
+     */
+    public DeviceOptions overtaking(boolean enabled) {
+        overtaking = enabled;
         return this;
     }
 

@@ -24,6 +24,10 @@ final class Link {
 
     /** A longer body waits for "100 Continue", because an early refusal would otherwise look like a broken connection. */
     private static final int EXPECT_BYTES = 64 * 1024;
+    private static final int WRITE_BYTES = 16 * 1024;
+    /** A slow link seems silent while it drains the socket's buffer, so a body extends the timeout. */
+    private static final int BUFFERED_BYTES_MAX = 1024 * 1024;
+    private static final int DRAINED_BYTES_PER_SECOND = 4 * 1024;
     private static final long RETRY_AFTER_SECONDS_MAX = 3_600;
     /** A sharded gateway answers 421 briefly while its proxy learns of a move. */
     private static final int MOVED_ROUNDS = 5;
@@ -31,6 +35,7 @@ final class Link {
     private final DeviceOptions options;
     private final Random random = new Random();
     private final CountDownLatch closed = new CountDownLatch(1);
+    private final Waiter waiter = new Waiter();
     private volatile HttpURLConnection current;
     private volatile String trouble;
     private int address;
@@ -72,11 +77,13 @@ final class Link {
 
     /** Makes one request for a path below the device's URL. */
     Response request(String method, String path, Map<String, String> headers, byte[] body) throws IOException {
-        return exchange(method, devicePath(path), headers, body, 0);
+        int drainSeconds = body == null ? 0 : Math.min(body.length, BUFFERED_BYTES_MAX) / DRAINED_BYTES_PER_SECOND;
+        return exchange(method, devicePath(path), headers, body, drainSeconds);
     }
 
-    Response poll() throws IOException {
-        return exchange("GET", devicePath("/messages/next?wait=" + options.pollSeconds), NO_HEADERS, null, options.pollSeconds);
+    /** Like {@link #request}, for a response that may take {@code waitSeconds} longer, and may have a stream to close. */
+    Response get(String path, Map<String, String> headers, int waitSeconds) throws IOException {
+        return exchange("GET", devicePath(path), headers, null, waitSeconds);
     }
 
     /** Checks that the current address has an active node, with a request that changes nothing. */
@@ -114,13 +121,10 @@ final class Link {
     /** Ends the current request or delay, from any thread. */
     void close() {
         closed.countDown();
+        waiter.close();
         HttpURLConnection connection = current;
         if (connection != null) {
-            try {
-                connection.disconnect();
-            } catch (RuntimeException e) {
-                LOG.log(Level.FINE, "the request ended while it was being cancelled", e);
-            }
+            Waiter.disconnect(connection);
         }
     }
 
@@ -163,7 +167,7 @@ final class Link {
             return new Response(e.responseCode());
         } catch (IOException | RuntimeException e) {
             // HttpURLConnection throws unchecked exceptions for some malformed responses, and when close() interrupts it.
-            connection.disconnect();
+            Waiter.disconnect(connection);
             throw e instanceof IOException ? (IOException) e : new IOException(e);
         } finally {
             current = null;
@@ -207,8 +211,8 @@ final class Link {
             throw new IOException("the device was closed");
         }
         if (body != null) {
-            try (OutputStream out = connection.getOutputStream()) {
-                out.write(body);
+            try {
+                write(connection.getOutputStream(), body, connection.getReadTimeout());
             } catch (ProtocolException e) {
                 if (!expectsContinue) {
                     throw e;
@@ -218,6 +222,22 @@ final class Link {
                 return refusal;
             }
         }
-        return new Response(connection);
+        return new Response(connection, waiter, options.timeoutMillis);
+    }
+
+    /** Leaves the stream open after a failure, because closing it would wait for a stalled write. */
+    private void write(OutputStream out, byte[] body, int timeoutMillis) throws IOException {
+        if (body.length <= WRITE_BYTES) {
+            out.write(body);
+        } else {
+            for (int next = 0; next < body.length; next += WRITE_BYTES) {
+                int offset = next;
+                waiter.await(() -> {
+                    out.write(body, offset, Math.min(WRITE_BYTES, body.length - offset));
+                    return null;
+                }, timeoutMillis);
+            }
+        }
+        out.close();
     }
 }

@@ -1,5 +1,7 @@
 package mqe.device;
 
+import java.io.File;
+import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.Map;
@@ -8,9 +10,14 @@ import java.util.Map;
 public final class Message {
     private final Response response;
     private final Map<String, String> properties;
+    private final byte[] body;
+    private final File file;
 
-    Message(Response response) {
+    /** Creates a message that has either a body or a file. */
+    Message(Response response, byte[] body, File file) {
         this.response = response;
+        this.body = body;
+        this.file = file;
         properties = Collections.unmodifiableMap(Syntax.decodePairs(response.header("Mq-Properties")));
     }
 
@@ -38,7 +45,7 @@ public final class Message {
      * @return a copy of the bytes
      */
     public byte[] body() {
-        return response.body.clone();
+        return file == null ? body.clone() : readFile();
     }
 
     /**
@@ -47,7 +54,19 @@ public final class Message {
      * @return the text, with U+FFFD for invalid bytes
      */
     public String text() {
-        return new String(response.body, StandardCharsets.UTF_8);
+        return new String(file == null ? body : readFile(), StandardCharsets.UTF_8);
+    }
+
+    /**
+     * Returns the file with the data, which requires {@link DeviceOptions#bodyFiles}.
+     *
+     * @return a file that the handler may move or copy, and that is deleted afterwards
+     */
+    public File file() {
+        if (file == null) {
+            throw new IllegalStateException("the message has no file; set DeviceOptions.bodyFiles(true)");
+        }
+        return file;
     }
 
     /**
@@ -103,5 +122,17 @@ public final class Message {
      */
     public String header(String name) {
         return response.header(name);
+    }
+
+    boolean isExpired() {
+        return "0".equals(header("Mq-Expiry"));
+    }
+
+    private byte[] readFile() {
+        try {
+            return DownloadDirectory.read(file);
+        } catch (IOException e) {
+            throw new IllegalStateException("cannot read the body; read it in the handler, before moving its file", e);
+        }
     }
 }

@@ -8,7 +8,10 @@ import java.util.Map;
 
 /** The table of puts and results that the gateway has not accepted. */
 final class Outbox {
-    static final String COLUMNS = "id, is_result, target, headers, body, sequence, refusal";
+    static final String COLUMNS = "id, is_result, target, headers, sequence, refusal";
+
+    /** A row must fit Android's cursor window, which is usually 2 MB. */
+    private static final int SLICE_BYTES = 1024 * 1024;
 
     private final Database database;
     private final Storage storage;
@@ -80,11 +83,33 @@ final class Outbox {
 
     private List<OutboxEntry> select(String condition, int limit) throws StorageException {
         Syntax.range("the limit", limit, 1, Integer.MAX_VALUE);
-        String sql = "SELECT " + COLUMNS + " FROM mqe_outbox WHERE " + condition + " ORDER BY id LIMIT " + limit;
-        List<OutboxEntry> entries = new ArrayList<>();
-        for (Object[] row : database.read(() -> storage.query(sql))) {
-            entries.add(new OutboxEntry(row));
+        String sql = "SELECT " + COLUMNS + ", COALESCE(LENGTH(body), 0) FROM mqe_outbox WHERE " + condition + " ORDER BY id LIMIT " + limit;
+        return database.read(() -> {
+            List<OutboxEntry> entries = new ArrayList<>();
+            for (Object[] row : storage.query(sql)) {
+                entries.add(new OutboxEntry(row, body(Database.number(row[0]), (int) Database.number(row[row.length - 1]))));
+            }
+            return entries;
+        });
+    }
+
+    private byte[] body(long id, int length) throws StorageException {
+        if (length == 0) {
+            return Link.NO_BODY;
         }
-        return entries;
+        // SQLite loads the whole body for each slice, so avoid slices where rows have no limit.
+        if (length <= SLICE_BYTES || storage instanceof JdbcStorage) {
+            return blob("body", id);
+        }
+        byte[] body = new byte[length];
+        for (int offset = 0; offset < length; offset += SLICE_BYTES) {
+            byte[] slice = blob("SUBSTR(body, " + (offset + 1) + ", " + SLICE_BYTES + ")", id);
+            System.arraycopy(slice, 0, body, offset, slice.length);
+        }
+        return body;
+    }
+
+    private byte[] blob(String expression, long id) throws StorageException {
+        return (byte[]) storage.query("SELECT " + expression + " FROM mqe_outbox WHERE id = " + id).get(0)[0];
     }
 }

@@ -10,19 +10,20 @@ public final class OutboxEntry {
     final Map<String, String> headers;
     /** The put's number, or 0 before its first attempt. */
     final long sequence;
+    /** Not to be changed. */
+    final byte[] body;
     private final long id;
-    private final byte[] body;
     private final String refusal;
 
     /** Reads a row of {@link Outbox#COLUMNS}. */
-    OutboxEntry(Object[] row) {
+    OutboxEntry(Object[] row, byte[] body) {
         id = Database.number(row[0]);
         isResult = Database.number(row[1]) != 0;
         target = (String) row[2];
         headers = Syntax.decodePairs((String) row[3]);
-        body = row[4] == null ? new byte[0] : (byte[]) row[4];
-        sequence = Database.number(row[5]);
-        refusal = (String) row[6];
+        sequence = Database.number(row[4]);
+        refusal = (String) row[5];
+        this.body = body;
     }
 
     /**

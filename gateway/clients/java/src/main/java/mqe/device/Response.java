@@ -10,31 +10,39 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.regex.Pattern;
 
-/** A complete HTTP response. */
+/** An HTTP response. A download has a stream instead of a body. */
 final class Response {
     /** MQ's longest message, after a conversion to UTF-8 that triples its length. */
-    private static final int BODY_BYTES_MAX = 300 * 1024 * 1024;
+    static final int BODY_BYTES_MAX = 300 * 1024 * 1024;
     private static final int ERROR_BYTES_MAX = 500;
     private static final Pattern REASON = Pattern.compile("[{,]\\s*\"reason\"\\s*:\\s*\\d");
 
     final int status;
     final byte[] body;
+    final BodyStream stream;
     private final Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
 
     /** Creates a response of which only the status is available. */
     Response(int status) {
         this.status = status;
         body = new byte[0];
+        stream = null;
     }
 
     /** Reads a response. HttpURLConnection does not report one that was cut off, so this checks its length. */
-    Response(HttpURLConnection connection) throws IOException {
+    Response(HttpURLConnection connection, Waiter waiter, int timeoutMillis) throws IOException {
         status = connection.getResponseCode();
         for (Map.Entry<String, List<String>> field : connection.getHeaderFields().entrySet()) {
             if (field.getKey() != null) {
                 headers.put(field.getKey(), field.getValue().get(0));
             }
         }
+        if ((status == 200 || status == 206) && header("Mq-Sha256") != null && connection.getRequestMethod().equals("GET")) {
+            body = new byte[0];
+            stream = new BodyStream(connection, number("Content-Length"), waiter, timeoutMillis);
+            return;
+        }
+        stream = null;
         body = readAll(status < 400 ? connection.getInputStream() : connection.getErrorStream());
         boolean hasNoBody = status == 204 || status == 401 || connection.getRequestMethod().equals("HEAD");
         boolean isChunked = "chunked".equalsIgnoreCase(header("Transfer-Encoding"));

@@ -82,7 +82,7 @@ final class Sender {
         Map<String, String> headers = new LinkedHashMap<>(entry.headers);
         headers.put("Mq-Incarnation", Long.toString(incarnation));
         headers.put("Mq-Sequence", Long.toString(sequence));
-        Response response = link.request("POST", "/queues/" + Syntax.encode(entry.target), headers, entry.body());
+        Response response = link.request("POST", "/queues/" + Syntax.encode(entry.target), headers, entry.body);
         if (response.status == 409) {
             // A gateway that was itself restored also responds with 409. A checkpoint then discards the incarnation.
             guard.checkpoint(link);

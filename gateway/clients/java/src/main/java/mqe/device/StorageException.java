@@ -1,6 +1,6 @@
 package mqe.device;
 
-/** The database failed, or belongs to another device. */
+/** The database or the download directory failed, or the database belongs to another device. */
 public final class StorageException extends DeviceException {
     private static final long serialVersionUID = 1L;
 

@@ -4,10 +4,14 @@ import java.io.BufferedInputStream;
 import java.io.DataInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.io.OutputStream;
+import java.math.BigInteger;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
@@ -28,6 +32,13 @@ final class MockGateway implements AutoCloseable {
     final ServerSocket server;
     /** The response to every request, if set. */
     volatile String always;
+    /** The bodies of downloads by uid, and the uids that {@code /messages/next} returns until they are settled. */
+    final Map<String, String> downloads = new ConcurrentHashMap<>();
+    final Queue<String> waiting = new ConcurrentLinkedQueue<>();
+    /** For the next downloads, the number of bytes after which the connection closes. */
+    final Queue<Integer> cuts = new ConcurrentLinkedQueue<>();
+    final AtomicLong served = new AtomicLong();
+    volatile int putBytesMax = 1 << 19;
     private final List<Request> requests = new CopyOnWriteArrayList<>();
     private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
 
@@ -52,6 +63,21 @@ final class MockGateway implements AutoCloseable {
             text.append(header).append("\r\n");
         }
         return text + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
+    }
+
+    static String digest(String body) {
+        try {
+            byte[] digest = MessageDigest.getInstance("SHA-256").digest(body.getBytes(StandardCharsets.UTF_8));
+            return String.format("%064x", new BigInteger(1, digest));
+        } catch (NoSuchAlgorithmException e) {
+            throw new AssertionError(e);
+        }
+    }
+
+    /** Adds a download, whose body must be ASCII. */
+    void add(String uid, String body) {
+        downloads.put(uid, body);
+        waiting.add(uid);
     }
 
     String url() {
@@ -102,9 +128,9 @@ final class MockGateway implements AutoCloseable {
         try (Socket socket = accepted) {
             DataInputStream in = new DataInputStream(new BufferedInputStream(socket.getInputStream()));
             while (true) {
-                Request request = read(in);
+                Request request = read(in, socket.getOutputStream());
                 requests.add(request);
-                String response = respond(request.line);
+                String response = respond(request);
                 if (response == null) {
                     // A long poll lasts until the client disconnects.
                     in.readByte();
@@ -120,7 +146,8 @@ final class MockGateway implements AutoCloseable {
         }
     }
 
-    private String respond(String line) {
+    private String respond(Request request) {
+        String line = request.line;
         if (always != null) {
             return always;
         }
@@ -133,19 +160,53 @@ final class MockGateway implements AutoCloseable {
         if (number != 0) {
             return response(201, "", "Mq-Incarnation: " + number);
         }
+        if (line.contains("overtake=")) {
+            return response(204, "");
+        }
+        if (line.contains("/messages/next") && !waiting.isEmpty()) {
+            return download(waiting.peek(), request);
+        }
+        if (line.endsWith("/body")) {
+            String uid = line.split("/")[5];
+            return downloads.containsKey(uid) ? download(uid, request) : response(404, "");
+        }
+        waiting.removeIf(uid -> line.contains("/messages/" + uid));
         return line.contains("/messages/next") ? null : response(line.contains("/queues/") ? 201 : 204, "");
     }
 
-    private static Request read(DataInputStream in) throws IOException {
+    private String download(String uid, Request request) {
+        String body = downloads.get(uid);
+        String headers = "Mq-Uid: " + uid + "\r\nMq-Sha256: " + digest(body);
+        boolean isRange = ('"' + digest(body) + '"').equals(request.headers.get("If-Range"));
+        if (isRange) {
+            int start = Integer.parseInt(request.headers.get("Range").replaceAll("bytes=(\\d+)-", "$1"));
+            if (start >= body.length()) {
+                return response(416, "");
+            }
+            headers += "\r\nContent-Range: bytes " + start + "-" + (body.length() - 1) + "/" + body.length();
+            body = body.substring(start);
+        }
+        Integer cut = cuts.poll();
+        int count = cut == null ? body.length() : cut;
+        served.addAndGet(count);
+        String whole = response(isRange ? 206 : 200, body, cut == null ? headers : headers + "\r\nX-Truncated: yes");
+        return whole.substring(0, whole.length() - body.length() + count);
+    }
+
+    private Request read(DataInputStream in, OutputStream out) throws IOException {
         Request request = new Request();
         request.line = readLine(in).replace(" HTTP/1.1", "");
         for (String line = readLine(in); !line.isEmpty(); line = readLine(in)) {
             String[] parts = line.split(": ", 2);
             request.headers.put(parts[0], parts[1]);
         }
-        // A request that waits for "100 Continue" gets the final response instead.
-        boolean hasBody = request.headers.containsKey("Content-Length") && !request.headers.containsKey("Expect");
-        byte[] body = new byte[hasBody ? Integer.parseInt(request.headers.get("Content-Length")) : 0];
+        int length = Integer.parseInt(request.headers.getOrDefault("Content-Length", "0"));
+        // An oversized request gets the final response instead of "100 Continue".
+        boolean hasBody = length <= putBytesMax;
+        if (hasBody && request.headers.containsKey("Expect")) {
+            out.write("HTTP/1.1 100 Continue\r\n\r\n".getBytes(StandardCharsets.UTF_8));
+        }
+        byte[] body = new byte[hasBody ? length : 0];
         in.readFully(body);
         request.body = new String(body, StandardCharsets.UTF_8);
         return request;

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.lang.reflect.Proxy;
 import java.util.Collections;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
@@ -38,6 +39,20 @@ class SendingTest extends Fixture {
         device.transaction(transaction -> transaction.send("Q", OutgoingMessage.bytes(new byte[1 << 20])));
         device.flush();
         assertEquals("HTTP 413", device.refused(9).get(0).refusal());
+    }
+
+    @Test
+    void longPutIsSentFromAnyStorage() throws Exception {
+        String body = String.join("", Collections.nCopies(300_000, "0123456"));
+        gateway.putBytesMax = body.length();
+        send(body);
+        device.flush();
+        Object other = Proxy.newProxyInstance(Storage.class.getClassLoader(), new Class<?>[] {Storage.class},
+                (proxy, method, arguments) -> method.invoke(storage, arguments));
+        device = Device.open(options(gateway.url()), (Storage) other);
+        send(body);
+        device.flush();
+        assertEquals(2, gateway.requests("/queues/").stream().filter(put -> put.body.equals(body)).count());
     }
 
     @Test
