@@ -4,8 +4,15 @@
 //! Each iteration handles an event, collects the state machine's actions, and stores all resulting records in
 //! one write. It then notifies the state machine and the callers, and sends the output.
 
+mod downloads;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +31,11 @@ use super::link::{
 };
 use super::status::increment;
 use super::storage::{DeviceStore, Entry};
-use super::{DeviceError, DeviceOptions, NewPut, ReceiveMode, Received, Status};
+use super::{
+    Delivery, DeviceError, DeviceOptions, DownloadOptions, DownloadProgress, NewPut, ReceiveMode, Received,
+    Status,
+};
+use downloads::Downloads;
 
 /// The number of consecutive connections that may be fenced, that is, taken over by another connection of the
 /// same device, before this becomes a fatal error. Some fencing is tolerated, because the HELLO of a broken
@@ -61,7 +72,9 @@ struct PendingWrite {
     stored: Vec<Uid>,
     /// The number of messages in `stored` that the gateway had sent before.
     resent: usize,
-    deliveries: Vec<Received>,
+    /// The number of messages in `deliveries` that were downloaded.
+    downloads: usize,
+    deliveries: Vec<Delivery>,
     put_outcomes: Vec<(Sequence, PutOutcome)>,
     changes: Vec<(oneshot::Sender<Vec<Sequence>>, Vec<Sequence>)>,
     decisions: Vec<oneshot::Sender<bool>>,
@@ -70,15 +83,14 @@ struct PendingWrite {
 pub(super) struct Driver<S> {
     options: DeviceOptions,
     id: DeviceId,
-    tls: Option<Connector>,
-    relay: Option<Relay>,
-    sockets: Option<SocketFactory>,
+    transport: Transport,
     protocol: StateMachine,
     store: S,
+    downloads: Downloads,
     link: Link,
     output: Output,
     pending: PendingWrite,
-    /// The messages of this connection that await the application's decision.
+    /// The messages of this connection that await the application's decision, as they would be recorded.
     undecided: BTreeMap<Uid, (MessageHead, Bytes, Bytes)>,
     /// Whether the state machine must be recreated from the store, because undecided messages were lost with
     /// their connection. The new one has never seen them, as after a crash.
@@ -104,38 +116,46 @@ pub(super) struct Driver<S> {
     refusals: RetryDelayTracker,
     status: Status,
     commands: mpsc::Receiver<Box<Command>>,
-    inbox: mpsc::UnboundedSender<Box<Received>>,
+    inbox: mpsc::UnboundedSender<Box<Delivery>>,
     outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     status_sender: watch::Sender<Status>,
+    long_put_parts: Arc<AtomicU64>,
+}
+
+/// The means by which a device connects.
+pub(super) struct Transport {
+    pub(super) tls: Option<Connector>,
+    pub(super) relay: Option<Relay>,
+    pub(super) sockets: Option<SocketFactory>,
 }
 
 /// The driver's ends of the channels to the application.
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<Box<Command>>,
-    pub(super) inbox: mpsc::UnboundedSender<Box<Received>>,
+    pub(super) inbox: mpsc::UnboundedSender<Box<Delivery>>,
     pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     pub(super) status_sender: watch::Sender<Status>,
+    pub(super) progress: watch::Sender<Option<DownloadProgress>>,
+    pub(super) long_put_parts: Arc<AtomicU64>,
 }
 
 impl<S: DeviceStore> Driver<S> {
     pub(super) fn new(
         id: DeviceId,
         options: DeviceOptions,
-        tls: Option<Connector>,
-        relay: Option<Relay>,
-        sockets: Option<SocketFactory>,
+        downloads: DownloadOptions,
+        transport: Transport,
         store: S,
-        Channels { commands, inbox, outcomes, status_sender }: Channels,
+        Channels { commands, inbox, outcomes, status_sender, progress, long_put_parts }: Channels,
     ) -> Self {
-        let protocol = new_protocol(&options, &store).with_id(id);
+        let protocol = new_protocol(&options, downloads, &store).with_id(id);
         let delivered_count = store.content().unused().len() as u64;
         let mut driver = Self {
             options,
             id,
-            tls,
-            relay,
-            sockets,
+            transport,
             protocol,
+            downloads: Downloads::new(downloads, store.download_store(), progress),
             store,
             link: Link::Waiting(Instant::now()),
             output: Output::default(),
@@ -158,6 +178,7 @@ impl<S: DeviceStore> Driver<S> {
             inbox,
             outcomes,
             status_sender,
+            long_put_parts,
         };
         driver.update_status();
         driver
@@ -174,9 +195,13 @@ impl<S: DeviceStore> Driver<S> {
     }
 
     async fn drive(&mut self) -> Result<(), DeviceError> {
-        self.deliver_stored();
+        // Rarely used futures are boxed, to keep the task of an idle device small.
+        Box::pin(self.recover()).await?;
         loop {
             self.process_actions().await?;
+            if self.output.is_empty() && self.protocol.continue_put(now()) {
+                increment(&self.long_put_parts, 1);
+            }
             while let Some(bytes) = self.protocol.poll_output() {
                 self.output.push(bytes);
             }
@@ -188,17 +213,6 @@ impl<S: DeviceStore> Driver<S> {
                 },
                 event = self.link.event(&mut self.output) => self.handle_link(event),
                 () = sleep_until(timeout) => self.protocol.handle_timeout(now()),
-            }
-        }
-    }
-
-    /// Delivers the messages that were stored, but not used, before the device was opened.
-    fn deliver_stored(&mut self) {
-        for stored in self.store.content().unused() {
-            // Decoding should not fail, because each message was decoded before it was stored.
-            if let Ok(message) = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone()) {
-                let (uid, deliveries) = (stored.uid, stored.deliveries);
-                let _ = self.inbox.send(Box::new(Received { uid, deliveries, again: true, message }));
             }
         }
     }
@@ -215,14 +229,14 @@ impl<S: DeviceStore> Driver<S> {
                 self.address_count = entries(&address).count();
                 self.link = Link::dial(
                     address,
-                    self.tls.clone(),
-                    self.sockets,
+                    self.transport.tls.clone(),
+                    self.transport.sockets,
                     self.suspect_addresses.clone(),
                     self.options.connect_timeout,
                 );
             }
             LinkEvent::Connected(address) => {
-                if let Some(relay) = &self.relay {
+                if let Some(relay) = &self.transport.relay {
                     self.link.pass_through(relay);
                 }
                 self.peer = Some(address);
@@ -248,8 +262,9 @@ impl<S: DeviceStore> Driver<S> {
         tracing::debug!(device = %self.options.name, trouble, "connection over");
         self.protocol.disconnected();
         self.output.clear();
-        if !self.undecided.is_empty() {
-            self.undecided.clear();
+        self.downloads.interrupt();
+        for uid in std::mem::take(&mut self.undecided).into_keys() {
+            self.downloads.keep_for_redelivery(uid);
             self.needs_reset = true;
         }
         let pause = match retry_after {
@@ -302,6 +317,9 @@ impl<S: DeviceStore> Driver<S> {
             let _ = reply.send(false);
             return;
         };
+        if matches!(decision, Decision::Release | Decision::Defer(_)) {
+            self.downloads.keep_for_redelivery(uid);
+        }
         match decision {
             Decision::Accept => self.stage_message(head, envelope, payload),
             Decision::Reject(reason) => self.protocol.reject(now(), uid, reason),
@@ -331,6 +349,10 @@ impl<S: DeviceStore> Driver<S> {
             while let Some(action) = self.protocol.poll_action() {
                 self.apply(action)?;
             }
+            if let Some(event) = self.protocol.poll_download() {
+                Box::pin(self.handle_download(event)).await?;
+                continue;
+            }
             if self.can_request() {
                 self.protocol.ask(now());
             }
@@ -339,6 +361,7 @@ impl<S: DeviceStore> Driver<S> {
             if !is_idle {
                 self.store.write(pending.entries).await?;
             }
+            self.delete_obsolete_payloads().await;
             let counts = &self.options.counts;
             increment(&counts.stored, pending.stored.len());
             increment(&counts.resent, pending.resent);
@@ -347,7 +370,8 @@ impl<S: DeviceStore> Driver<S> {
             pending.tokens.into_iter().for_each(|token| self.protocol.persisted(now, token));
             pending.stored.into_iter().for_each(|uid| self.protocol.stored(now, uid));
             if std::mem::take(&mut self.needs_reset) {
-                self.protocol = new_protocol(&self.options, &self.store).with_id(self.id);
+                self.protocol =
+                    new_protocol(&self.options, self.downloads.options, &self.store).with_id(self.id);
             }
             // Send the outcomes before updating the status, so that a caller that sees no open puts finds all
             // of them.
@@ -357,8 +381,8 @@ impl<S: DeviceStore> Driver<S> {
             self.update_status();
             // Deliver the messages and replies after updating the status, so that their receivers see the new
             // status. A receiver may have been dropped.
-            for received in pending.deliveries {
-                let _ = self.inbox.send(Box::new(received));
+            for delivery in pending.deliveries {
+                let _ = self.inbox.send(Box::new(delivery));
             }
             for (reply, sequences) in pending.changes {
                 let _ = reply.send(sequences);
@@ -401,6 +425,7 @@ impl<S: DeviceStore> Driver<S> {
             Action::Empty => {
                 self.fenced_count = 0;
                 self.status.empty += 1;
+                self.downloads.abandon_idle();
                 self.drained = self.options.get_wait.is_zero();
             }
             Action::Ended { why: reason, retry_after } => {
@@ -418,24 +443,40 @@ impl<S: DeviceStore> Driver<S> {
     }
 
     fn on_delivery(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
-        let MessageHead { uid, deliveries, .. } = head;
-        if self.options.intake != ReceiveMode::Ask
-            && self.options.take_max.is_some_and(|max| self.delivered_count >= max)
-        {
+        let uid = head.uid;
+        if self.has_taken_max() {
             return self.protocol.release(now(), uid);
         }
         match DeviceMessage::from_envelope(&envelope, payload.clone()) {
             // Redelivery would not make the message decodable.
             Err(_) => self.protocol.reject(now(), uid, Reason::FORMAT_ERROR),
-            Ok(message) => {
-                self.pending.deliveries.push(Received { uid, deliveries, again: false, message });
-                if self.options.intake == ReceiveMode::Ask {
-                    self.undecided.insert(uid, (head, envelope, payload));
-                } else {
-                    self.stage_message(head, envelope, payload);
-                }
-            }
+            Ok(message) => self.deliver(head, message, None, envelope, payload),
         }
+    }
+
+    /// Delivers a new message after the next write. `envelope` and `payload` are the contents of its record.
+    fn deliver(
+        &mut self,
+        head: MessageHead,
+        message: DeviceMessage,
+        file: Option<PathBuf>,
+        envelope: Bytes,
+        payload: Bytes,
+    ) {
+        let MessageHead { uid, deliveries, .. } = head;
+        let received = Received { uid, deliveries, again: false, message };
+        self.pending.deliveries.push(Delivery { received, file });
+        if self.options.intake == ReceiveMode::Ask {
+            self.undecided.insert(uid, (head, envelope, payload));
+        } else {
+            self.stage_message(head, envelope, payload);
+        }
+    }
+
+    /// Returns whether `take_max` is reached. A download counts from its start.
+    fn has_taken_max(&self) -> bool {
+        let taken = self.delivered_count + self.downloads.active_count() as u64;
+        self.options.intake != ReceiveMode::Ask && self.options.take_max.is_some_and(|max| taken >= max)
     }
 
     /// Returns an error if the gateway's reason for closing the connection is permanent.
@@ -466,8 +507,9 @@ impl<S: DeviceStore> Driver<S> {
             ReceiveMode::Off => false,
             ReceiveMode::Ask => self.undecided.is_empty(),
             ReceiveMode::Store => {
-                self.options.take_max.is_none_or(|max| self.delivered_count < max)
-                    && self.store.content().unused().len() < self.options.unused_max
+                let downloads = self.downloads.active_count() + self.pending.downloads;
+                !self.has_taken_max()
+                    && self.store.content().unused().len() + downloads < self.options.unused_max
             }
         }
     }
@@ -503,7 +545,11 @@ impl<S: DeviceStore> Driver<S> {
     }
 }
 
-fn new_protocol(options: &DeviceOptions, store: &impl DeviceStore) -> StateMachine {
+fn new_protocol(
+    options: &DeviceOptions,
+    downloads: DownloadOptions,
+    store: &impl DeviceStore,
+) -> StateMachine {
     let settings = DeviceSettings {
         token: options.token.clone(),
         product: options.product.clone(),
@@ -515,7 +561,9 @@ fn new_protocol(options: &DeviceOptions, store: &impl DeviceStore) -> StateMachi
         handshake_timeout: options.connect_timeout,
         ..DeviceSettings::new(options.name)
     };
-    StateMachine::new(now(), settings, store.content().state.clone()).with_early_get()
+    StateMachine::new(now(), settings, store.content().state.clone())
+        .with_early_get()
+        .with_large_messages(downloads.threshold_bytes, downloads.overtaking)
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

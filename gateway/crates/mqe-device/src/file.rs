@@ -10,6 +10,10 @@
 //!
 //! Once the file has grown to several times its compacted size, a snapshot is written to a new file, which is
 //! renamed over the old one.
+//!
+//! Long payloads have their own files in `downloads` and `outbox`, and their records hold a reference.
+
+mod long_puts;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::Write;
@@ -20,6 +24,7 @@ use bytes::{BufMut, BytesMut};
 use mqe::DeviceName;
 use mqe::device_end::{DeviceRecord, Records};
 
+use super::download_store::DownloadStore;
 use super::storage::{DeviceStore, Entry, StateError, StoreContent};
 
 const MAGIC: &[u8; 8] = b"MQEDEV1\n";
@@ -73,7 +78,8 @@ impl FileStore {
             });
         }
         let bytes = fs::read(&path).map_err(io_error("read", &path))?;
-        let (content, length) = parse_log(&bytes, device, directory)?;
+        let (mut content, length) = parse_log(&bytes, device, directory)?;
+        long_puts::load(directory, &mut content.state)?;
         let file = OpenOptions::new().append(true).open(&path).map_err(io_error("open", &path))?;
         if length < bytes.len() {
             // Truncate a torn final write, which was never acknowledged.
@@ -89,15 +95,23 @@ impl FileStore {
         self.length
     }
 
-    async fn append(&mut self, group: BytesMut) -> Result<(), StateError> {
+    async fn append(&mut self, entries: Vec<Entry>) -> Result<(), StateError> {
         let open = Arc::clone(&self.open);
-        self.length += group.len();
-        blocking(move || {
+        let decided = long_puts::decided_files(&open.directory, &self.content.state, &entries);
+        self.length += blocking(move || {
+            let mut group = BytesMut::new();
+            encode_group(&long_puts::save(&open.directory, entries)?, &mut group);
             let path = log_path(&open.directory);
             (&open.file).write_all(&group).map_err(io_error("write", &path))?;
-            open.file.sync_data().map_err(io_error("sync", &path))
+            open.file.sync_data().map_err(io_error("sync", &path))?;
+            for file in decided {
+                // A file that remains is removed when the store is next opened.
+                let _ = fs::remove_file(file);
+            }
+            Ok(group.len())
         })
-        .await
+        .await?;
+        Ok(())
     }
 
     async fn compact(&mut self) -> Result<(), StateError> {
@@ -125,17 +139,20 @@ impl DeviceStore for FileStore {
         if self.failed {
             return Err(StateError::Failed);
         }
-        let mut group = BytesMut::new();
-        encode_group(&entries, &mut group);
         // Treat the store as failed until the write succeeds, in case it fails or is cancelled.
         self.failed = true;
-        self.append(group).await?;
+        self.append(entries.clone()).await?;
         entries.iter().for_each(|entry| self.content.apply(entry));
         if self.length >= COMPACT_BYTES_MIN && self.length >= COMPACT_FACTOR * self.compacted {
             self.compact().await?;
         }
         self.failed = false;
         Ok(())
+    }
+
+    fn download_store(&self) -> DownloadStore {
+        let OpenFiles { directory, _lock: lock, .. } = &*self.open;
+        DownloadStore::in_directory(directory.join("downloads")).with_lock(Arc::clone(lock))
     }
 }
 
@@ -173,7 +190,7 @@ fn replace(
     bytes.put_slice(device.trimmed());
     bytes.put_bytes(b' ', NAME_BYTES - device.trimmed().len());
     if *content != StoreContent::default() {
-        encode_group(&content.snapshot(), &mut bytes);
+        encode_group(&long_puts::save(directory, content.snapshot())?, &mut bytes);
     }
     let options = OpenOptions::new().create(true).truncate(false).append(true).open(&new);
     let mut file = options.map_err(io_error("create", &new))?;
@@ -279,14 +296,21 @@ pub fn decode_group(bytes: &[u8]) -> Option<(Vec<Entry>, usize)> {
     Some((entries, length))
 }
 
-async fn blocking<T: Send + 'static>(
+/// Makes a file durable, with its name and that of its directory, which may be new too.
+pub(super) fn sync_new_file(file: &File, path: &Path) -> std::io::Result<()> {
+    file.sync_all()?;
+    let path = std::path::absolute(path)?;
+    path.ancestors().skip(1).take(2).try_for_each(|directory| File::open(directory)?.sync_all())
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, StateError> {
     // The join fails only if the runtime shuts down or `work` panics.
     tokio::task::spawn_blocking(work).await.unwrap_or(Err(StateError::Failed))
 }
 
-fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StateError {
+pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StateError {
     let path = path.display().to_string();
     move |error| StateError::Io { action, path, error: error.to_string() }
 }

@@ -8,6 +8,8 @@
 //!
 #![doc = include_str!("../README.md")]
 
+mod download;
+mod download_store;
 mod driver;
 mod file;
 mod link;
@@ -18,12 +20,15 @@ mod released;
 mod status;
 mod storage;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use bytes::Bytes;
 pub use mq_wire::{QMgrName, QName, Reason};
 use mqe::device_end::DeviceState;
 pub use mqe::fields::{FieldError, Fields, Value};
+use mqe::frame::download::PAYLOAD_BYTES_MAX;
 pub use mqe::frame::{ErrorCode, PutOutcome};
 pub use mqe::{DeviceId, DeviceMessage, DeviceName, Sequence, Uid};
 pub use mqe_tls::{Connector, Files as TlsFiles};
@@ -31,6 +36,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time;
 
+pub use download::{Delivery, DownloadOptions, DownloadProgress};
+pub use download_store::DownloadStore;
 pub use file::{FileStore, decode_group, encode_group};
 #[doc(hidden)]
 pub use link::{Relay, RelayedSocket, SocketFactory};
@@ -42,7 +49,7 @@ pub use released::*;
 pub use status::{Counts, Status};
 pub use storage::{DeviceStore, Entry, StateError, StoreContent, StoredMessage};
 
-use driver::{Command, Decision, Driver};
+use driver::{Command, Decision, Driver, Transport};
 
 /// A received message.
 #[derive(Debug, Clone, PartialEq)]
@@ -166,9 +173,11 @@ fn error_hint(code: ErrorCode) -> &'static str {
 pub struct Device {
     /// Commands and messages are boxed, because even an empty channel has room for 32.
     commands: mpsc::Sender<Box<Command>>,
-    inbox: mpsc::UnboundedReceiver<Box<Received>>,
+    inbox: mpsc::UnboundedReceiver<Box<Delivery>>,
     outcomes: mpsc::UnboundedReceiver<(Sequence, PutOutcome)>,
     status: watch::Receiver<Status>,
+    download: watch::Receiver<Option<DownloadProgress>>,
+    long_put_parts: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
 
@@ -193,13 +202,25 @@ impl Device {
         options: DeviceOptions,
         tls: Option<Connector>,
     ) -> Result<Self, DeviceError> {
+        Self::open_with_downloads(id, options, tls, DownloadOptions::default()).await
+    }
+
+    /// Like [`Device::open_as`], with options for downloads.
+    pub async fn open_with_downloads(
+        id: DeviceId,
+        options: DeviceOptions,
+        tls: Option<Connector>,
+        downloads: DownloadOptions,
+    ) -> Result<Self, DeviceError> {
         match options.place.clone() {
-            StateLocation::Memory(disk) => Ok(Self::open_on_as(id, options, disk.open(), tls)),
+            StateLocation::Memory(disk) => {
+                Ok(Self::open_on_with_downloads(id, options, disk.open(), tls, downloads))
+            }
             StateLocation::Directory(directory) => {
                 let opened =
                     tokio::task::spawn_blocking(move || FileStore::open(&directory, id.name())).await;
                 let store = opened.unwrap_or(Err(StateError::Failed))?;
-                Ok(Self::open_on_as(id, options, store, tls))
+                Ok(Self::open_on_with_downloads(id, options, store, tls, downloads))
             }
         }
     }
@@ -224,6 +245,17 @@ impl Device {
         Self::open_with_relay(id, options, store, tls, None, None)
     }
 
+    /// Like [`Device::open_on_as`], with options for downloads.
+    pub fn open_on_with_downloads(
+        id: DeviceId,
+        options: DeviceOptions,
+        store: impl DeviceStore,
+        tls: Option<Connector>,
+        downloads: DownloadOptions,
+    ) -> Self {
+        Self::open_with_relay_and_downloads(id, options, store, tls, None, None, downloads)
+    }
+
     /// Like [`Device::open_on_as`], but gets its sockets from `sockets`, and passes each connection through `relay`.
     #[doc(hidden)]
     pub fn open_with_relay(
@@ -234,44 +266,82 @@ impl Device {
         relay: Option<Relay>,
         sockets: Option<SocketFactory>,
     ) -> Self {
+        Self::open_with_relay_and_downloads(
+            id,
+            options,
+            store,
+            tls,
+            relay,
+            sockets,
+            DownloadOptions::default(),
+        )
+    }
+
+    /// Like [`Device::open_with_relay`], with options for downloads.
+    #[doc(hidden)]
+    pub fn open_with_relay_and_downloads(
+        id: DeviceId,
+        options: DeviceOptions,
+        store: impl DeviceStore,
+        tls: Option<Connector>,
+        relay: Option<Relay>,
+        sockets: Option<SocketFactory>,
+        downloads: DownloadOptions,
+    ) -> Self {
         let options = DeviceOptions { name: id.name(), ..options };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
         let (outcome_sender, outcomes) = mpsc::unbounded_channel();
         let (status_sender, status) = watch::channel(Status::default());
+        let (progress, download) = watch::channel(None);
+        let long_put_parts = Arc::default();
         let driver = Driver::new(
             id,
             options,
-            tls,
-            relay,
-            sockets,
+            downloads,
+            Transport { tls, relay, sockets },
             store,
             driver::Channels {
                 commands: command_receiver,
                 inbox: inbox_sender,
                 outcomes: outcome_sender,
                 status_sender,
+                progress,
+                long_put_parts: Arc::clone(&long_put_parts),
             },
         );
         let task = tokio::spawn(Box::new(driver).run());
-        Self { commands, inbox, outcomes, status, task }
+        Self { commands, inbox, outcomes, status, download, long_put_parts, task }
     }
 
-    /// Returns the next message, or `None` if none arrives within `wait`. This method is cancel safe.
+    /// Returns the next message, or `None` if none arrives within `wait`, even during a download. This method is
+    /// cancel safe.
     pub async fn next(&mut self, wait: Duration) -> Result<Option<Received>, DeviceError> {
-        if let Ok(received) = self.inbox.try_recv() {
-            return Ok(Some(*received));
-        }
-        match time::timeout(wait, self.inbox.recv()).await {
-            Err(_) => Ok(None),
-            Ok(Some(received)) => Ok(Some(*received)),
-            Ok(None) => Err(self.stopped_error()),
-        }
+        Ok(self.next_delivery(wait).await?.map(|delivery| delivery.received))
     }
 
     /// Returns the next message if one is available, without waiting.
     pub fn try_next(&mut self) -> Option<Received> {
-        self.inbox.try_recv().ok().map(|received| *received)
+        self.try_receive().map(|delivery| delivery.received)
+    }
+
+    /// Like [`Device::next`], but includes the payload's file, and waits again each time that a download has advanced
+    /// within `wait`. This method is cancel safe.
+    pub async fn receive(&mut self, wait: Duration) -> Result<Option<Delivery>, DeviceError> {
+        loop {
+            let before = *self.download.borrow();
+            let delivery = self.next_delivery(wait).await?;
+            let after = *self.download.borrow();
+            let is_verifying = after.is_some_and(|progress| progress.received == progress.length);
+            if delivery.is_some() || (after == before && !is_verifying) {
+                return Ok(delivery);
+            }
+        }
+    }
+
+    /// Like [`Device::try_next`], but includes the payload's file.
+    pub fn try_receive(&mut self) -> Option<Delivery> {
+        self.inbox.try_recv().ok().map(|delivery| *delivery)
     }
 
     /// Takes one of the outcomes that [`Device::flush`] would return, without waiting.
@@ -286,7 +356,7 @@ impl Device {
     }
 
     /// Puts a message. When this returns, the message is durable in the outbox but may not have reached the
-    /// gateway. See [`Device::flush`].
+    /// gateway. See [`Device::flush`]. A payload above 100 MiB is an error, after which the device remains usable.
     pub async fn put(&self, put: NewPut) -> Result<Sequence, DeviceError> {
         let sequences = self.answer(&[], vec![put]).await?;
         sequences.first().copied().ok_or(DeviceError::Closed)
@@ -294,6 +364,14 @@ impl Device {
 
     /// Atomically marks messages as processed and puts others, so that each request gets exactly one reply.
     pub async fn answer(&self, used: &[Uid], puts: Vec<NewPut>) -> Result<Vec<Sequence>, DeviceError> {
+        let longest = puts.iter().map(|put| put.message.payload.len()).max().unwrap_or(0);
+        if longest > PAYLOAD_BYTES_MAX as usize {
+            return Err(DeviceError::State(StateError::Io {
+                action: "put",
+                path: format!("a payload of {longest} bytes"),
+                error: format!("the limit is {} MiB", PAYLOAD_BYTES_MAX >> 20),
+            }));
+        }
         let (reply, response) = oneshot::channel();
         self.command(Command::Change { used: used.to_vec(), puts, reply }).await?;
         response.await.map_err(|_| self.stopped_error())
@@ -363,6 +441,17 @@ impl Device {
         self.status.clone()
     }
 
+    /// Returns a receiver of the progress of the current download, or of the one that a disconnect has interrupted.
+    pub fn watch_download(&self) -> watch::Receiver<Option<DownloadProgress>> {
+        self.download.clone()
+    }
+
+    /// Returns the number of parts of long puts that were sent, which shows whether such a put is advancing.
+    #[doc(hidden)]
+    pub fn long_put_parts(&self) -> u64 {
+        self.long_put_parts.load(Ordering::Relaxed)
+    }
+
     /// Closes the device gracefully, waiting up to `wait` for outstanding acknowledgements. Returns `false`
     /// if some are missing; that work stays in the store and completes when the device is reopened.
     pub async fn close(mut self, wait: Duration) -> Result<bool, DeviceError> {
@@ -379,6 +468,17 @@ impl Device {
     pub async fn crash(self) {
         self.task.abort();
         let _ = self.task.await;
+    }
+
+    async fn next_delivery(&mut self, wait: Duration) -> Result<Option<Delivery>, DeviceError> {
+        if let Some(delivery) = self.try_receive() {
+            return Ok(Some(delivery));
+        }
+        match time::timeout(wait, self.inbox.recv()).await {
+            Err(_) => Ok(None),
+            Ok(Some(delivery)) => Ok(Some(*delivery)),
+            Ok(None) => Err(self.stopped_error()),
+        }
     }
 
     async fn decide(&self, uid: Uid, decision: Decision) -> Result<(), DeviceError> {

@@ -3,19 +3,21 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use super::download_store::DownloadStore;
 use super::storage::{DeviceStore, Entry, StateError, StoreContent};
 
 /// The in-memory disk of a simulated device. A device that is reopened on it finds whatever was synced.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     synced: Arc<Mutex<StoreContent>>,
+    downloads: DownloadStore,
     sync_time: Duration,
 }
 
 impl MemoryDisk {
     /// Creates a disk whose syncs take `sync_time`. A crash during a sync loses that write.
     pub fn new(sync_time: Duration) -> Self {
-        Self { synced: Arc::default(), sync_time }
+        Self { sync_time, ..Self::default() }
     }
 
     /// Opens the store on this disk.
@@ -54,5 +56,9 @@ impl DeviceStore for MemoryStore {
             self.content.apply(entry);
         }
         Ok(())
+    }
+
+    fn download_store(&self) -> DownloadStore {
+        self.disk.downloads.clone()
     }
 }

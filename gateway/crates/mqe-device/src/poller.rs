@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
-use crate::{Connector, Device, DeviceError, DeviceOptions};
+use crate::{Connector, Device, DeviceError, DeviceOptions, DownloadOptions};
 
 /// The behaviour of a [`Poller`] after a poll that did not reach the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,7 @@ pub enum PollFailurePolicy {
 pub struct Poller {
     options: DeviceOptions,
     tls: Option<Connector>,
+    downloads: DownloadOptions,
     interval: Duration,
     after_failure: PollFailurePolicy,
     due: Option<Instant>,
@@ -46,12 +47,18 @@ impl Poller {
     pub fn new(options: DeviceOptions, interval: Duration, after_failure: PollFailurePolicy) -> Self {
         let options = DeviceOptions { get_wait: Duration::ZERO, ..options };
         let due = (!interval.is_zero()).then(Instant::now);
-        Self { options, tls: None, interval, after_failure, due, trigger: Trigger::default() }
+        let downloads = DownloadOptions::default();
+        Self { options, tls: None, downloads, interval, after_failure, due, trigger: Trigger::default() }
     }
 
     /// Polls over TLS. Each poll resumes the session of the previous one if it can.
     pub fn with_tls(self, tls: Connector) -> Self {
         Self { tls: Some(tls), ..self }
+    }
+
+    /// Polls with these options for downloads.
+    pub fn with_downloads(self, downloads: DownloadOptions) -> Self {
+        Self { downloads, ..self }
     }
 
     /// Returns a trigger that any task or thread can use.
@@ -77,7 +84,9 @@ impl Poller {
             None => triggered.await,
         }
         self.due = Instant::now().checked_add(self.interval).filter(|_| !self.interval.is_zero());
-        let mut device = Device::open_with(self.options.clone(), self.tls.clone()).await?;
+        let id = self.options.name.into();
+        let mut device =
+            Device::open_with_downloads(id, self.options.clone(), self.tls.clone(), self.downloads).await?;
         device.until(self.options.connect_timeout, |status| status.ready || status.trouble.is_some()).await?;
         if device.status().sessions == 0 && self.after_failure == PollFailurePolicy::Stop {
             self.due = None;

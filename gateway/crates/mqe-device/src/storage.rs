@@ -7,6 +7,13 @@ use bytes::Bytes;
 use mqe::Uid;
 use mqe::device_end::{DeviceRecord, DeviceState};
 
+use super::download_store::DownloadStore;
+
+/// The start of the envelope of a record whose payload is in a file. The rest of the envelope identifies the file, and
+/// the record's payload holds the real envelope. No valid envelope starts like this, so a release that does not know
+/// references never mistakes one for a message.
+pub(super) const FILE_REFERENCE: &[u8] = b"\xFF\xFFfile:";
+
 /// A change to a device's stored state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
@@ -18,7 +25,8 @@ pub enum Entry {
     Used(Vec<Uid>),
 }
 
-/// A stored message that the application has not marked as used.
+/// A stored message that the application has not marked as used. For a message that was downloaded into a directory,
+/// `envelope` and `payload` hold an opaque reference to its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredMessage {
     /// The message's unique id.
@@ -88,6 +96,10 @@ impl StoreContent {
         self.unused.values()
     }
 
+    pub(super) fn is_unused(&self, uid: Uid) -> bool {
+        self.positions.contains_key(&uid)
+    }
+
     /// Returns entries that rebuild the same content, apart from internal positions.
     pub fn snapshot(&self) -> Vec<Entry> {
         let is_unused_message = |record: &DeviceRecord| match record {
@@ -121,6 +133,12 @@ pub trait DeviceStore: Debug + Send + 'static {
     /// Writes entries atomically. They are durable when the future completes. If the future is dropped, they
     /// may or may not be durable, and the store must be reopened.
     fn write(&mut self, entries: Vec<Entry>) -> impl Future<Output = Result<(), StateError>> + Send;
+
+    /// Returns the place for this device's downloads. By default they are kept in memory until the device is closed,
+    /// and a complete payload is passed to `write` like any other.
+    fn download_store(&self) -> DownloadStore {
+        DownloadStore::default()
+    }
 }
 
 /// A failure of a device's store.
