@@ -48,7 +48,7 @@ enum Command {
         after_help = "Example: device-sim pull --gateway 127.0.0.1:7414 --device DEV00001 --state dev1 --wait 5"
     )]
     Pull(pull::PullArgs),
-    /// Put each line of standard input as a device, and report what was confirmed.
+    /// Put each line of standard input, or a file, as a device, and report what was confirmed.
     #[command(
         after_long_help = WITHOUT_STATE,
         after_help = "Example: echo hello | device-sim push --device DEV00001 --state dev1 --to DEV.QUEUE.1"

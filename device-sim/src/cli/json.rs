@@ -1,5 +1,7 @@
 //! The JSON form of a message, as printed by `pull`.
 
+use std::path::Path;
+
 use mqe::DeviceName;
 use mqe::fields::{Fields, Value as Field};
 use serde::Serialize;
@@ -31,10 +33,12 @@ pub(crate) struct JsonMessage {
     payload: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_file: Option<String>,
 }
 
-/// Converts a message that `device` received to its JSON form.
-pub(crate) fn to_json(device: DeviceName, received: &Received) -> JsonMessage {
+/// Converts a message that `device` received to its JSON form. `file` takes the place of the payload.
+pub(crate) fn to_json(device: DeviceName, received: &Received, file: Option<&Path>) -> JsonMessage {
     let Received { uid, deliveries, message, .. } = received;
     let md = &message.descriptor;
     let reply_to = match (md.reply_to_q.is_blank(), md.reply_to_q_mgr.is_blank()) {
@@ -42,7 +46,7 @@ pub(crate) fn to_json(device: DeviceName, received: &Received) -> JsonMessage {
         (false, true) => Some(md.reply_to_q.to_string()),
         (false, false) => Some(format!("{}@{}", md.reply_to_q, md.reply_to_q_mgr)),
     };
-    let payload = String::from_utf8(message.payload.to_vec()).ok();
+    let payload = if file.is_none() { String::from_utf8(message.payload.to_vec()).ok() } else { None };
     JsonMessage {
         device: device.to_string(),
         queue: message.queue.to_string(),
@@ -59,8 +63,9 @@ pub(crate) fn to_json(device: DeviceName, received: &Received) -> JsonMessage {
         encoding: md.encoding.0,
         ccsid: md.ccsid.0,
         properties: fields(&message.properties),
-        payload_base64: payload.is_none().then(|| base64(&message.payload)),
+        payload_base64: (payload.is_none() && file.is_none()).then(|| base64(&message.payload)),
         payload,
+        payload_file: file.map(|file| file.display().to_string()),
     }
 }
 
@@ -120,7 +125,7 @@ mod tests {
         message.descriptor.correl_id.0[23] = 0xAB;
         let uid = Uid { store: StoreIdentity([1; 16]), id: store::Id::from_u64(7) };
         let received = Received { uid, deliveries: 2, again: false, message };
-        let text = serde_json::to_string(&to_json("DEV00001".parse().unwrap(), &received)).unwrap();
+        let text = serde_json::to_string(&to_json("DEV00001".parse().unwrap(), &received, None)).unwrap();
         let names = [
             "device",
             "queue",

@@ -1,17 +1,19 @@
 //! `device-sim pull`: receives a device's messages and prints them.
 
-use std::io::Write;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
 use mq_wire::{QName, Reason};
+use tokio::fs;
 use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
 
 use super::DeviceArgs;
 use super::stderr::note;
-use crate::device::{Device, DeviceError, DeviceOptions, ReceiveMode, Received, Status};
+use crate::device::{Delivery, Device, DeviceError, DeviceOptions, DownloadOptions, ReceiveMode, Status};
 
 /// The maximum number of messages that are marked as consumed in one store write.
 const BATCH: usize = 64;
@@ -40,6 +42,13 @@ pub(super) struct PullArgs {
     /// Print the first messages without storing or confirming them; they will be redelivered
     #[arg(long)]
     no_confirm: bool,
+    /// Write each payload to a file in this directory, named after the message's uid, and print the file's path
+    /// instead of the payload
+    #[arg(long, value_name = "DIR")]
+    output_dir: Option<PathBuf>,
+    /// Receive messages of a higher priority while a long message is being downloaded
+    #[arg(long)]
+    overtake: bool,
 }
 
 /// The action taken on a printed message.
@@ -73,30 +82,44 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         },
         ..options
     };
-    let mut device = Device::open_as(args.device.device, options, args.device.tls.connector()?).await?;
+    if let Some(directory) = &args.output_dir {
+        fs::create_dir_all(directory)
+            .await
+            .with_context(|| format!("cannot create {}", directory.display()))?;
+    }
+    let mut downloads = DownloadOptions::default();
+    downloads.overtaking = args.overtake;
+    downloads.as_files = args.output_dir.is_some();
+    let tls = args.device.tls.connector()?;
+    let mut device = Device::open_with_downloads(args.device.device, options, tls, downloads).await?;
     let (finish, finished) = oneshot::channel();
     let reconnects = tokio::spawn(report_reconnects(device.watch(), finished));
     let mut printed = 0;
-    let mut deadline = Instant::now() + args.device.wait;
     while args.limit.is_none_or(|max| printed < max) {
-        let wait = deadline.saturating_duration_since(Instant::now());
         let next = if args.device.wait.is_zero() {
             next_until_drained(&mut device, args.device.gateway_timeout()).await?
         } else {
-            device.next(wait).await?
+            device.receive(args.device.wait).await?
         };
         let Some(first) = next else { break };
         let remaining = args.limit.map_or(u64::MAX, |max| max - printed);
         let mut batch = vec![first];
         while batch.len() < BATCH && (batch.len() as u64) < remaining {
-            let Some(received) = device.try_next() else { break };
-            batch.push(received);
+            let Some(delivery) = device.try_receive() else { break };
+            batch.push(delivery);
         }
         printed += print_batch(&args, disposition, &device, batch).await?;
-        deadline = Instant::now() + args.device.wait;
     }
     let _ = finish.send(());
     reconnects.await?;
+    if let Some(download) = *device.watch_download().borrow() {
+        note!(
+            "device-sim: the download of {} stopped at {} of {} bytes",
+            download.uid,
+            download.received,
+            download.length
+        );
+    }
     let status = device.status();
     close_device(device, disposition, disposition != Disposition::Stored && args.queue.is_some(), printed)
         .await?;
@@ -111,18 +134,21 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Implements `--wait 0`: returns the next message, or `None` once the gateway has no more or is unreachable.
-async fn next_until_drained(device: &mut Device, timeout: Duration) -> Result<Option<Received>, DeviceError> {
+/// A download gets `timeout` to resume after a disconnect.
+async fn next_until_drained(device: &mut Device, timeout: Duration) -> Result<Option<Delivery>, DeviceError> {
     let mut status = device.watch();
-    let is_drained =
-        async move { status.wait_for(|status| status.empty > 0 || status.trouble.is_some()).await.map(drop) };
+    let download = device.watch_download();
+    let has_ended =
+        move |status: &Status| status.empty > 0 || (status.trouble.is_some() && download.borrow().is_none());
+    let is_drained = async move { status.wait_for(has_ended).await.map(drop) };
     tokio::select! {
         biased;
-        next = device.next(timeout) => return next,
+        next = device.receive(timeout) => return next,
         _ = is_drained => {}
     }
     // The last messages may not have been stored yet.
     device.settle(SHORT_SETTLE_TIMEOUT).await?;
-    Ok(device.try_next())
+    Ok(device.try_receive())
 }
 
 /// Reports on standard error when an established connection is lost, and when it is restored. All status
@@ -152,15 +178,21 @@ async fn print_batch(
     args: &PullArgs,
     disposition: Disposition,
     device: &Device,
-    batch: Vec<Received>,
+    batch: Vec<Delivery>,
 ) -> Result<u64, anyhow::Error> {
     let mut used = Vec::new();
     let mut lines = Vec::new();
-    for received in &batch {
+    for delivery in &batch {
+        let received = &delivery.received;
         // A message stored by an earlier run has already been accepted.
         let disposition = if received.again { Disposition::Stored } else { disposition };
         if args.queue.is_some_and(|queue| queue != received.message.queue) {
             continue;
+        }
+        // Save the payload first, because a rejection deletes the device's file.
+        let file = args.output_dir.as_ref().map(|directory| directory.join(received.uid.to_string()));
+        if let Some(file) = &file {
+            save_payload(delivery, file).await.with_context(|| format!("cannot write {}", file.display()))?;
         }
         let is_decided = match disposition {
             Disposition::Stored => true,
@@ -169,13 +201,14 @@ async fn print_batch(
             Disposition::Unconfirmed => true,
         };
         if is_decided {
-            lines.push(serde_json::to_string(&super::json::to_json(args.device.device.name(), received))?);
+            let json = super::json::to_json(args.device.device.name(), received, file.as_deref());
+            lines.push(serde_json::to_string(&json)?);
         }
         if matches!(disposition, Disposition::Stored | Disposition::Accepted) && is_decided {
             used.push(received.uid);
         }
     }
-    let mut out = std::io::stdout().lock();
+    let mut out = io::stdout().lock();
     for line in &lines {
         writeln!(out, "{}", user_input::escape(line))?;
     }
@@ -185,6 +218,19 @@ async fn print_batch(
         device.used(&used).await?;
     }
     Ok(lines.len() as u64)
+}
+
+/// Writes a payload durably. The file gets its name only when it is complete.
+async fn save_payload(delivery: &Delivery, path: &Path) -> io::Result<()> {
+    let new = path.with_extension("new");
+    match &delivery.file {
+        // A move would leave the state without the payload if this program were killed before marking it as used.
+        Some(file) => fs::copy(file, &new).await.map(drop)?,
+        None => fs::write(&new, &delivery.received.message.payload).await?,
+    }
+    fs::File::open(&new).await?.sync_all().await?;
+    fs::rename(&new, path).await?;
+    fs::File::open(path.with_file_name(".")).await?.sync_all().await
 }
 
 /// Returns whether an accept or reject was in time. If it was not, the message will be redelivered.

@@ -1,10 +1,12 @@
-//! `device-sim push`: puts each line of standard input as a message from a device.
+//! `device-sim push`: puts each line of standard input, or a file, as a message from a device.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use clap::Args;
 use mq_wire::{MsgType, Persistence, QMgrName, QName};
 use mqe::DeviceMessage;
@@ -29,7 +31,10 @@ pub(super) struct PushArgs {
     /// Send the messages as requests with this reply-to queue, as QUEUE[@QMGR]
     #[arg(long, value_name = "QUEUE", value_parser = target)]
     reply_to: Option<Target>,
-    /// Put each line this many times
+    /// Put this file, of up to 100 MiB, as one message instead of reading standard input
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Put each line, or the file, this many times
     #[arg(long, alias = "count", value_name = "N", default_value_t = 1)]
     repeat: u32,
     /// Put messages that do not survive a restart of the queue manager
@@ -55,6 +60,10 @@ struct PutCounts {
 }
 
 pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
+    let read = |path: &PathBuf| {
+        user_input::read_bytes(path, Kind::MESSAGE).with_context(|| format!("cannot read {}", path.display()))
+    };
+    let file = args.file.as_ref().map(read).transpose()?;
     let options = DeviceOptions { intake: ReceiveMode::Off, ..args.device.options()? };
     let mut device = Device::open_as(args.device.device, options, args.device.tls.connector()?).await?;
     let earlier_puts = device.status().open_puts;
@@ -64,29 +73,13 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
             user_input::count(earlier_puts, "message")
         );
     }
-    let mut counts = PutCounts::default();
-    let mut input = user_input::stdin_lines(LINE)?;
-    let mut lines = 0_u64;
-    while let Some(line) = input.recv().await.transpose().context("cannot read a line of standard input")? {
-        lines += 1;
-        for _ in 0..args.repeat {
-            device.put(build_put(&args, &line)).await?;
-            counts.put += 1;
-        }
-        if device.status().open_puts >= UNCONFIRMED_MAX {
-            let has_drained = device
-                .until(args.device.gateway_timeout(), |status| status.open_puts < UNCONFIRMED_MAX / 2)
-                .await?;
-            if !has_drained {
-                note!(
-                    "device-sim: stopped reading after {} because the outbox is not draining",
-                    user_input::count(lines, "line")
-                );
-                break;
-            }
-        }
-    }
-    counts.add(device.flush(args.device.gateway_timeout()).await?);
+    let put = match file {
+        Some(payload) => put_repeatedly(&args, &device, payload.into()).await?,
+        None => put_lines(&args, &mut device).await?,
+    };
+    wait_for_outbox(&args, &mut device, 0).await?;
+    let mut counts = PutCounts { put, ..PutCounts::default() };
+    counts.add(device.flush(Duration::ZERO).await?);
     let status = device.status();
     device.close(Duration::ZERO).await?;
     writeln!(
@@ -112,6 +105,48 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     Ok(if counts.refused > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Puts the lines of standard input, and returns the number of puts.
+async fn put_lines(args: &PushArgs, device: &mut Device) -> anyhow::Result<u64> {
+    let mut input = user_input::stdin_lines(LINE)?;
+    let mut lines = 0_u64;
+    let mut puts = 0;
+    while let Some(line) = input.recv().await.transpose().context("cannot read a line of standard input")? {
+        lines += 1;
+        puts += put_repeatedly(args, device, line.into()).await?;
+        if device.status().open_puts >= UNCONFIRMED_MAX
+            && !wait_for_outbox(args, device, UNCONFIRMED_MAX / 2 - 1).await?
+        {
+            note!(
+                "device-sim: stopped reading after {} because the outbox is not draining",
+                user_input::count(lines, "line")
+            );
+            break;
+        }
+    }
+    Ok(puts)
+}
+
+/// Puts a payload as often as `--repeat` specifies, and returns that number.
+async fn put_repeatedly(args: &PushArgs, device: &Device, payload: Bytes) -> anyhow::Result<u64> {
+    let put = build_put(args, payload);
+    for _ in 0..args.repeat {
+        device.put(put.clone()).await?;
+    }
+    Ok(args.repeat.into())
+}
+
+/// Waits until at most `open_max` puts lack an outcome. Returns `false` after a timeout in which no long put advanced.
+async fn wait_for_outbox(args: &PushArgs, device: &mut Device, open_max: usize) -> anyhow::Result<bool> {
+    loop {
+        let parts = device.long_put_parts();
+        let has_drained =
+            device.until(args.device.gateway_timeout(), |status| status.open_puts <= open_max).await?;
+        if has_drained || device.long_put_parts() == parts {
+            return Ok(has_drained);
+        }
+    }
+}
+
 impl PutCounts {
     fn add(&mut self, flushed: FlushResult) {
         for (sequence, outcome) in flushed.outcomes {
@@ -130,12 +165,10 @@ impl PutCounts {
     }
 }
 
-fn build_put(args: &PushArgs, line: &[u8]) -> NewPut {
+fn build_put(args: &PushArgs, payload: Bytes) -> NewPut {
     let Target { queue, queue_manager } = args.to;
-    let mut message = text_message(queue, line.to_vec());
-    if std::str::from_utf8(line).is_err() {
-        message = DeviceMessage::new(queue, line.to_vec().into());
-    }
+    let is_text = std::str::from_utf8(&payload).is_ok();
+    let mut message = if is_text { text_message(queue, payload) } else { DeviceMessage::new(queue, payload) };
     let md = &mut message.descriptor;
     md.persistence = if args.non_persistent { Persistence::NOT_PERSISTENT } else { Persistence::PERSISTENT };
     if let Some(reply_to) = args.reply_to {

@@ -35,6 +35,8 @@ fn accepts_only_valid_arguments() {
     check("pull", false);
     check("push --device D --to Q", true);
     check("push --device D --to Q@QM1 --reply-to R --count 3", true);
+    check("push --device D --to Q --file image.bin", true);
+    check("pull --device D --output-dir received --overtake", true);
     check("push --device D", false);
     check("push --device D --to @QM1", false);
     check("fleet", true);
