@@ -8,12 +8,18 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use crate::body_reader::{TailInFile, TailPlace};
 use crate::files::{Files, map_io_error};
 use crate::planted::{Bug, is_injected};
 use crate::{Id, StoreError};
 
 /// The size above which a body should be stored in its own file (store.md#files).
 pub const BODY_FILE_BYTES: usize = 1 << 20;
+
+/// The longest body that is written at once. A longer one is synced in steps, because the journal's syncs would wait for
+/// all of it, at the disk and at a mirror.
+const SINGLE_WRITE_BYTES_MAX: usize = 4 << 20;
+const STEP_BYTES: usize = 256 << 10;
 
 /// The subdirectory for body files.
 pub(crate) const DIRECTORY: &str = "bodies";
@@ -70,26 +76,42 @@ impl BodyFile {
         }
     }
 
-    /// Reads the file, and verifies its length and checksum.
-    pub(crate) fn read(&self) -> Result<Vec<u8>, StoreError> {
-        let BodyFileRef { number, length, checksum } = self.reference;
-        let (files, path) = (self.guard.files.as_ref(), body_file_path(number));
-        let damaged = |problem: &str| StoreError::Damaged {
-            path: files.display_path(&path),
-            offset: 0,
-            what: problem.to_owned(),
-        };
-        let file = files.open(&path).map_err(map_io_error(files, "open", &path))?;
-        let file = file.ok_or_else(|| damaged("a body file is missing"))?;
-        if file.length().map_err(map_io_error(files, "read", &path))? != length {
-            return Err(damaged("a body file has the wrong length"));
-        }
-        let mut bytes = vec![0; usize::try_from(length).map_err(|_| damaged("it is too long"))?];
-        let read = file.read_at(&mut bytes, 0).map_err(map_io_error(files, "read", &path))?;
-        if read != bytes.len() || crc32fast::hash(&bytes) != checksum {
-            return Err(damaged("a body file does not match its checksum"));
+    /// Reads the file, verifies its length and checksum, and returns `front` followed by the content.
+    pub(crate) fn read_after(&self, front: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let TailInFile { file, place, .. } = self.open()?;
+        let mut bytes = vec![0; front.len() + place.length];
+        let (start, tail) = bytes.split_at_mut(front.len());
+        start.copy_from_slice(front);
+        let read = file.read_at(tail, 0).map_err(self.io_error("read"))?;
+        if read != place.length || crc32fast::hash(tail) != place.checksum {
+            return Err(self.damage("a body file does not match its checksum"));
         }
         Ok(bytes)
+    }
+
+    /// Opens the file, and verifies its length.
+    pub(crate) fn open(&self) -> Result<TailInFile, StoreError> {
+        let BodyFileRef { number, length, checksum } = self.reference;
+        let file = self.guard.files.open(&body_file_path(number)).map_err(self.io_error("open"))?;
+        let file = file.ok_or_else(|| self.damage("a body file is missing"))?;
+        if file.length().map_err(self.io_error("read"))? != length {
+            return Err(self.damage("a body file has the wrong length"));
+        }
+        let length = usize::try_from(length).map_err(|_| self.damage("it is too long"))?;
+        let place = TailPlace { display_path: self.display_path(), offset: 0, length, checksum };
+        Ok(TailInFile { file, place, segment: None })
+    }
+
+    fn display_path(&self) -> String {
+        self.guard.files.display_path(&body_file_path(self.reference.number))
+    }
+
+    fn damage(&self, problem: &str) -> StoreError {
+        StoreError::Damaged { path: self.display_path(), offset: 0, what: problem.to_owned() }
+    }
+
+    fn io_error(&self, action: &'static str) -> impl FnOnce(std::io::Error) -> StoreError + use<> {
+        map_io_error(self.guard.files.as_ref(), action, &body_file_path(self.reference.number))
     }
 }
 
@@ -174,11 +196,14 @@ impl BodyFiles {
         let file = files.create(&path, reference.length).map_err(map_io_error(files, "create", &path))?;
         // Create the handle first, so that any failure below removes the file.
         let body = self.handle(reference);
-        file.write_at(bytes, 0).map_err(map_io_error(files, "write", &path))?;
-        if is_injected(Bug::BodyNotSynced) {
-            return Ok(body);
+        let step = if bytes.len() > SINGLE_WRITE_BYTES_MAX { STEP_BYTES } else { SINGLE_WRITE_BYTES_MAX };
+        for (offset, piece) in (0..).step_by(step).zip(bytes.chunks(step)) {
+            file.write_at(piece, offset).map_err(map_io_error(files, "write", &path))?;
+            if is_injected(Bug::BodyNotSynced) {
+                return Ok(body);
+            }
+            file.sync().map_err(map_io_error(files, "sync", &path))?;
         }
-        file.sync().map_err(map_io_error(files, "sync", &path))?;
         files.sync_directory(DIRECTORY).map_err(map_io_error(files, "sync", DIRECTORY))?;
         Ok(body)
     }

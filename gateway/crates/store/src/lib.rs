@@ -18,6 +18,7 @@
 
 mod batch;
 mod bodies;
+mod body_reader;
 mod files;
 mod format;
 mod head;
@@ -45,6 +46,8 @@ use bytes::Bytes;
 
 pub use batch::{Batch, Commit, Deletion, KeyedChange, MessagePlacement, NewMessage, Op, Prepare};
 pub use bodies::{BODY_FILE_BYTES, BodyFile, BodyFiles};
+#[doc(hidden)]
+pub use body_reader::{BlockChecksums, BodyIdentity, BodyReader, OpenRecord};
 pub use index::{Candidates, IndexStat, Lookup, QueueIndex, ScratchIndex, Summary};
 #[doc(hidden)]
 pub use journal::SimulatedDisk;
@@ -292,6 +295,18 @@ impl BodyRef {
         self.source.try_read_shareable(self.id, self.location)
     }
 
+    /// Opens a durable message for reading its body in ranges. This may block, and reads all but the body file.
+    #[doc(hidden)]
+    pub fn open(&self) -> Result<OpenRecord, StoreError> {
+        self.source.open(self.id, self.location)
+    }
+
+    /// Returns the length of the message's body file, or 0 if it has none.
+    #[doc(hidden)]
+    pub fn file_bytes(&self) -> usize {
+        self.source.file_bytes()
+    }
+
     /// Returns whether [`BodyRef::read`] would be served from memory now. The store may evict the record
     /// later.
     pub fn is_cached(&self) -> bool {
@@ -318,6 +333,16 @@ pub trait ReadRecord: Send + Sync + Debug {
     #[doc(hidden)]
     fn try_read_shareable(&self, id: Id, location: Location) -> Option<ShareableRecord> {
         self.try_read(id, location).map(ShareableRecord::from)
+    }
+    /// See [`BodyRef::open`].
+    #[doc(hidden)]
+    fn open(&self, id: Id, location: Location) -> Result<OpenRecord, StoreError> {
+        self.read(id, location).map(OpenRecord::from)
+    }
+    /// Returns the length of the body file that a read would load.
+    #[doc(hidden)]
+    fn file_bytes(&self) -> usize {
+        0
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use bytes::Bytes;
 
 use crate::batch::Batch;
+use crate::body_reader::{BodyReader, OpenRecord, TailInFile, TailPlace};
 use crate::files::{File, Files};
 use crate::format::message::{Content, SharedTail};
 use crate::format::record;
@@ -168,15 +169,15 @@ pub(crate) struct MessageSource {
 }
 
 impl MessageSource {
-    /// Decodes a verified record, which must be the message `id`. `read_rest` returns the part of the body that is
-    /// outside the record.
+    /// Decodes a verified record, which must be the message `id`. `complete` returns the body if a part of it is outside
+    /// the record.
     fn decode<E: From<StoreError>>(
         &self,
         segment: &SegmentFile,
         bytes: Bytes,
         id: Id,
         location: Location,
-        read_rest: impl FnOnce(Rest<'_>) -> Result<Bytes, E>,
+        complete: impl FnOnce(&Content, Rest<'_>) -> Result<Bytes, E>,
     ) -> Result<ShareableRecord, E> {
         let head = record::head(&bytes);
         let entry = head.and_then(|head| head.index_entry(location)).filter(|entry| entry.id == id);
@@ -191,7 +192,7 @@ impl MessageSource {
             return Err(damaged("its body file is unknown").into());
         }
         let rest = file.map(Rest::File).or(content.shared.map(Rest::Tail));
-        let body = content.body(rest.map(read_rest).transpose()?.unwrap_or_default());
+        let body = rest.map_or_else(|| Ok(content.body(Bytes::new())), |rest| complete(&content, rest))?;
         let tail = head.tail(location.offset);
         Ok(ShareableRecord {
             record: Record { owner: entry.owner, envelope: content.envelope, body, file: file.cloned() },
@@ -226,10 +227,47 @@ impl ReadRecord for MessageSource {
         }
         // The segment is missing if the store stopped before the batch was written.
         let Some(segment) = self.segment.get() else { return MissingSource.read_shareable(id, location) };
-        self.decode(segment, segment.record(location.offset)?.into(), id, location, |rest| match rest {
-            Rest::File(file) => file.read().map(Bytes::from),
-            Rest::Tail(tail) => segment.read_tail(tail),
-        })
+        self.decode(
+            segment,
+            segment.record(location.offset)?.into(),
+            id,
+            location,
+            |content, rest| match rest {
+                Rest::File(file) => file.read_after(&content.body(Bytes::new())).map(Bytes::from),
+                Rest::Tail(tail) => segment.read_tail(tail).map(|tail| content.body(tail)),
+            },
+        )
+    }
+
+    fn open(&self, id: Id, location: Location) -> Result<OpenRecord, StoreError> {
+        let Some(segment) = self.segment.get() else { return self.read(id, location).map(OpenRecord::from) };
+        let bytes = segment.record(location.offset)?.into();
+        let read = self.decode(segment, bytes, id, location, |content, rest| match rest {
+            Rest::File(_) => Ok(content.body(Bytes::new())),
+            Rest::Tail(tail) => segment.read_tail(tail).map(|tail| content.body(tail)),
+        })?;
+        let Record { envelope, body, file, .. } = &read.record;
+        let body = match (file, read.place) {
+            (Some(file), _) => BodyReader::new(body, file.open()?),
+            (None, Some(BodyPlace { tail, .. })) => {
+                let (front, rest) = body.split_at(body.len() - tail.length as usize);
+                let place = TailPlace {
+                    display_path: segment.display_path.clone(),
+                    offset: tail.offset().into(),
+                    length: rest.len(),
+                    checksum: crc32fast::hash(rest),
+                };
+                let file = Arc::clone(&segment.file);
+                BodyReader::new(front, TailInFile { file, place, segment: Some(Arc::clone(segment)) })
+            }
+            (None, None) => return Ok(read.record.into()),
+        };
+        // A slice would keep the whole record in memory.
+        Ok(OpenRecord { envelope: Bytes::copy_from_slice(envelope), body })
+    }
+
+    fn file_bytes(&self) -> usize {
+        self.file.as_ref().map_or(0, |file| file.length() as usize)
     }
 
     fn try_read_shareable(&self, id: Id, location: Location) -> Option<ShareableRecord> {
@@ -237,12 +275,13 @@ impl ReadRecord for MessageSource {
             return batch.read_shareable(id, location).ok();
         }
         let segment = self.segment.get()?;
-        let read_rest = |rest: Rest<'_>| {
+        let complete = |content: &Content, rest: Rest<'_>| {
             let Rest::Tail(tail) = rest else { return Err(None) };
             let bytes = segment.read_cached(tail.place.offset(), tail.place.length);
-            bytes.filter(|bytes| tail.verifies(bytes)).map(Bytes::from).ok_or(None::<StoreError>)
+            let bytes = bytes.filter(|bytes| tail.verifies(bytes)).ok_or(None::<StoreError>)?;
+            Ok(content.body(bytes.into()))
         };
-        self.decode(segment, segment.cached_record(location.offset)?.into(), id, location, read_rest).ok()
+        self.decode(segment, segment.cached_record(location.offset)?.into(), id, location, complete).ok()
     }
 }
 
