@@ -12,7 +12,7 @@ use store::{Batch, BodyFile, Commit, Id, Location, UnitId};
 
 use crate::manager::QueueManager;
 use crate::message::context::{ContextSource, Sender};
-use crate::mqi::put::Message;
+use crate::mqi::put::{ANY_LENGTH, Message};
 use crate::mqi::verb::{Effect, Now, Properties, Rights};
 use crate::queue::held::{HeldMessage, UnitMessages};
 use crate::queue::index::{Entry, Key, MatchCriteria};
@@ -361,6 +361,9 @@ impl QueueManager {
             context,
             vouches_for_header: false,
         };
+        // A device can have a message that never was on a queue, and its dead letter must not wait for ever.
+        let is_dead_letter =
+            putter.rights == Rights::Admin && put.md.format == mq_wire::FormatName::DEAD_LETTER_HEADER;
         let message = Message {
             properties: Properties::from_message(&put.md, &put.body),
             md: put.md,
@@ -368,7 +371,7 @@ impl QueueManager {
             file,
             options: PutOptions::SYNCPOINT,
             put_group_state: None,
-            header_allowance: HEADER_ALLOWANCE,
+            header_allowance: if is_dead_letter { ANY_LENGTH } else { HEADER_ALLOWANCE },
             skip_descriptor_checks: putter.context == PutContext::SetAll,
             check_headers: false,
         };

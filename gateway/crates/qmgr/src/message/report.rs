@@ -91,6 +91,12 @@ impl ReportKind {
         md.report.contains(self.options()[1])
     }
 
+    /// Returns whether the report carries all of the message's data, or its length.
+    #[doc(hidden)]
+    pub fn needs_whole_message(self, md: &Mqmd) -> bool {
+        md.report.contains(self.options()[2]) || md.msg_flags.contains(MessageFlags::SEGMENT)
+    }
+
     /// Returns the report's feedback code.
     #[doc(hidden)]
     pub fn feedback(self) -> Feedback {

@@ -12,7 +12,7 @@ use mqsc::ObjectKind;
 
 pub use self::check::check_message;
 use self::check::{Call, check_options};
-pub(crate) use self::store::Message;
+pub(crate) use self::store::{ANY_LENGTH, Message};
 use crate::manager::{QueueManager, Response};
 use crate::message::context::{Sender, check_context, returned_descriptor, select_context};
 use crate::message::order::PutGroupState;

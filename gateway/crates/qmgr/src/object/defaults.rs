@@ -10,7 +10,7 @@ use crate::settings::Settings;
 /// MAXDEPTH and MAXMSGL for queues that must not fill up, such as the gateway's transmission queue and the
 /// dead-letter queue.
 const DEPTH_MAX: i32 = 999_999_999;
-const LENGTH_MAX: i32 = 104_857_600;
+pub(crate) const LENGTH_MAX: i32 = 104_857_600;
 
 /// MAXHANDS of a new queue manager. Every device is a destination, and Spring keeps a handle open for each
 /// destination, so IBM MQ's 256 would limit an application to as many devices.

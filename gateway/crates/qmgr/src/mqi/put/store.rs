@@ -25,11 +25,15 @@ use crate::message::segment;
 use crate::mqi::connection::Route;
 use crate::mqi::verb::{Now, Properties};
 use crate::object::DefinitionType;
+use crate::object::defaults::LENGTH_MAX;
 use crate::queue::extra_attributes::ExtraAttributes;
 use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags};
 use crate::queue::{expiry_ms, owner_id};
 use crate::trigger::is_dead_lettered_trigger_for;
+
+/// The header allowance of a message that only a queue with less than the highest MAXMSGL can refuse.
+pub(crate) const ANY_LENGTH: u32 = u32::MAX;
 
 /// MQ_MSG_HEADER_LENGTH: the bytes that a transmission queue reserves for headers in addition to the data.
 const HEADER_LENGTH: u32 = 4_000;
@@ -387,7 +391,8 @@ impl QueueManager {
         let q_mgr_max = u64::from(u32::try_from(self.int_attribute(Attribute::MAXMSGL)).unwrap_or_default());
         let q_mgr_max = q_mgr_max + u64::from(headers);
         let length = body.len() as u64;
-        if length <= q_max && length <= q_mgr_max {
+        let takes_any = headers == ANY_LENGTH && object.attrs.max_msgl == LENGTH_MAX.unsigned_abs();
+        if takes_any || (length <= q_max && length <= q_mgr_max) {
             return Ok(Parts::Whole(body));
         }
         if md.msg_flags.contains(MessageFlags::SEGMENTATION_ALLOWED) {
