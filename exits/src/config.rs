@@ -30,7 +30,8 @@ pub struct ExitConfig {
     /// `start_limit_ms`: the time limit for startup, and for shutdown. Default: 10000.
     #[serde(rename = "start_limit_ms", default = "default_start_limit", deserialize_with = "millis")]
     pub start_limit: Duration,
-    /// The maximum size of a returned message in bytes, including headers. Default: 104857600, MQ's maximum.
+    /// The maximum size of a returned message in bytes, including headers. Default: 104923136, which is MQ's maximum and
+    /// 64 KiB for headers.
     #[serde(default = "default_message_bytes_max")]
     pub message_bytes_max: usize,
     /// The action to take on a message when the exit fails. Default: `dead-letter`.
@@ -100,7 +101,7 @@ pub(crate) fn default_start_limit() -> Duration {
 }
 
 pub(crate) fn default_message_bytes_max() -> usize {
-    104_857_600
+    104_923_136
 }
 
 pub(crate) fn millis<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
