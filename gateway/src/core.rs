@@ -56,9 +56,10 @@ pub(crate) use delivery::tokens::reply_token;
 pub(crate) use delivery::transfer::{
     APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name, needed_capacity,
 };
+pub(crate) use devices::downloads::{DownloadCommand, DownloadReport, DownloadSource};
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::moving::{MovingMessage, PeerCommand};
-pub(crate) use devices::permissions::{DeviceRights, TopicRules};
+pub(crate) use devices::permissions::{DeviceRights, TopicRules, TransferRules};
 pub(crate) use devices::{DESTINATION_PROPERTY, SENDER_PROPERTY};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
@@ -82,7 +83,8 @@ pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitErro
 pub(crate) use presence::PresenceSettings;
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{
-    BodyBudget, MemoryPermit, MessageRecords, has_same_tail, read, read_shareable, write_body_file,
+    BodyBudget, MemoryPermit, MessageRecords, has_same_tail, open, read, read_blocking, read_shareable,
+    write_body_file,
 };
 pub(crate) use storage::durable::{DurabilityNotifier, DurabilityWatcher};
 pub(crate) use storage::identity::Identity;

@@ -5,6 +5,7 @@
 mod bucket;
 mod connection;
 mod core_connection;
+mod download;
 mod handshake;
 mod http;
 mod metadata;
@@ -29,8 +30,9 @@ use store::{Batch, Recovered};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use mqtt::describe_mqtt;
+pub(crate) use download::Layouts;
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
+pub(crate) use mqtt::{NoticeAddress, describe_mqtt};
 pub(crate) use parts::MultipartPuts;
 pub(crate) use peer_link::{IDLE_TIMEOUT, Link, Peer, Peers, peers};
 pub(crate) use policy::{fleet_rules, token_digest};
@@ -69,6 +71,10 @@ pub(crate) struct DeviceServer {
     pub(crate) bodies: BodyBudget,
     /// The budget for messages that MQTT connections have checked and not yet sent. No task waits for it.
     pub(crate) read_ahead: BodyBudget,
+    /// What the downloads know about their payloads.
+    pub(crate) layouts: Arc<Layouts>,
+    /// Where MQTT devices fetch long messages.
+    pub(crate) notice_address: NoticeAddress,
     /// The exit chain that puts run through.
     pub(crate) chain: Arc<Chain>,
     pub(crate) names: AddressingRules,
@@ -93,7 +99,7 @@ pub(crate) struct DeviceServer {
 /// Starts the device listeners and the tasks that move devices to peer gateways.
 pub(crate) fn start(
     server: &Arc<DeviceServer>,
-    listeners: Vec<(DeviceListener, Listener)>,
+    mut listeners: Vec<(DeviceListener, Listener)>,
     tasks: &Supervisor,
 ) -> std::io::Result<()> {
     tasks.spawn_cancellable("links to peers", mover::run(Arc::clone(server), tasks.clone()));
@@ -106,6 +112,8 @@ pub(crate) fn start(
     }
     // The HTTP listeners share one router, so that a device has one session across them.
     let router = http::router(Arc::clone(server), tasks.tracker.clone());
+    // An MQTT connection must find the address for its notices.
+    listeners.sort_by_key(|(settings, _)| (settings.protocol != DeviceProtocol::Http, !settings.tls));
     for (settings, listener) in listeners {
         let address = listener.local_addr()?;
         match settings.protocol {
@@ -116,6 +124,7 @@ pub(crate) fn start(
             }
             DeviceProtocol::Http => {
                 tracing::info!(%address, "serving HTTP devices and MQTT over WebSocket");
+                server.notice_address.add_listener(address, settings.tls);
                 let router = router.clone();
                 let serve =
                     move |server, settings, accepted| http::serve(server, router.clone(), settings, accepted);
@@ -173,6 +182,7 @@ pub(crate) fn build_device_store(
     let mut area = Area::new(settings, recovered, now, batch)?;
     area.set_group_rules(config.group_rules());
     area.set_tracking_rules(config.tracking_rules());
+    area.set_payload_limits(config.payload_limits());
     Ok(area)
 }
 

@@ -8,7 +8,7 @@ mod send_queue;
 mod tls;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,12 +24,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use descriptors::DescriptorPermit;
-pub(crate) use descriptors::{DESCRIPTORS, SocketKind};
+pub(crate) use descriptors::{DESCRIPTORS, DescriptorPermit, SocketKind};
 pub(crate) use incoming::{
     IncomingBudget, MemoryReservation, PartialMessage, SenderKind, Upload, UploadError,
 };
-pub(crate) use pipe_io::{PipeIo, ReadReceipt};
+pub(crate) use pipe_io::{PipeIo, ReadReceipt, UnsentLimiter};
 pub(crate) use proxy::{ProxiedClient, ProxyError};
 use send_queue::{SendQueue, StallDetector, peer_read_all_output};
 pub(crate) use tls::{Certificates, at_low_priority, handshake_counts, renewal_advice};
@@ -61,6 +60,10 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// The minimum number of bytes that a peer must read per stall timeout to stay connected.
 const WRITE_BYTES_MIN: usize = 16 * 1024;
+
+/// See [`Pipe::limit_unsent_output`].
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// The maximum number of input bytes that are buffered during a write.
 const READ_WHILE_WRITING_BYTES_MAX: usize = 1024 * 1024;
@@ -496,6 +499,20 @@ impl Pipe {
     /// Makes a blocked write wait as long as the peer accepts data, however slowly.
     pub(crate) fn tolerate_slow_link(&mut self) {
         self.tolerates_slow_link = true;
+    }
+
+    /// Limits the output that the kernel holds without having sent it. A broken link then loses little, and a download that
+    /// stops or is overtaken does so at once.
+    pub(crate) fn limit_unsent_output(&self) {
+        // A failure only leaves the larger buffer.
+        #[cfg(target_os = "linux")]
+        let _ =
+            self.stream.socket().map(|socket| SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
+    }
+
+    /// Returns the address at which the peer has reached this host.
+    pub(crate) fn local_ip(&self) -> Option<IpAddr> {
+        Some(self.stream.socket()?.local_addr().ok()?.ip().to_canonical())
     }
 
     /// Returns the number of written bytes that have not reached the peer, or `None` if there are none.

@@ -68,8 +68,8 @@ pub use index::IndexReport;
 pub(crate) use members::{MemberChange, MemberReport, MembersReport, StepReport};
 pub(crate) use messages::NEVER_SEEN;
 pub(crate) use messages::{
-    DeviceDiagnosis, DeviceQuery, EventPage, EventQuery, MessageContent, MessageReport, TraceEvent,
-    TraceReport,
+    DeviceDiagnosis, DeviceQuery, DownloadProgress, EventPage, EventQuery, MessageContent, MessageReport,
+    TraceEvent, TraceReport,
 };
 pub use messages::{DeviceOrder, MessageQuery, Page};
 pub use operation::{

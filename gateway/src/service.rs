@@ -431,6 +431,8 @@ impl Service {
             incoming,
             certificates: Arc::clone(&certificates),
             read_ahead: BodyBudget::new(device::READ_AHEAD_BYTES_MAX),
+            layouts: Arc::default(),
+            notice_address: device::NoticeAddress::from_config(config),
             handshake_timeout: handshake,
             ack_timeout: Duration::from_secs(config.mqtt.ack_seconds_max.into()),
             origins: config.http.origins.clone(),

@@ -55,6 +55,7 @@ pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
 pub use protocols::{Http, Mqtt, QueueAddress};
 pub use section::Section;
+pub(crate) use sections::MESSAGE_BYTES_DEFAULT;
 pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
 pub use sharding::Sharding;

@@ -4,6 +4,8 @@
 //! The check changes nothing, so it misses problems that only appear when opening listeners or applying
 //! scripts.
 
+mod lengths;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
@@ -88,6 +90,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     check_certificates(&config, &mut findings, &mut warnings);
     if findings.problems.is_empty() {
         warnings.extend(startup_errors_for_service_user(&config, registry));
+        warnings.extend(lengths::warnings(&args.settings, &config));
     }
     // `run` starts even if the operators file is unreadable, but then rejects every named operator's token.
     if let Err(error) = crate::admin::Operators::read(&config.store.directory) {

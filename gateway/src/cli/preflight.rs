@@ -6,6 +6,7 @@
 
 mod calls;
 mod connect;
+mod lengths;
 mod objects;
 mod trace;
 

@@ -125,7 +125,17 @@ pub(crate) enum DeviceOutput {
     /// A frame that needs no read from the store.
     Frame { after_durable: Option<Position>, request: RequestId, frame: Frame },
     /// A message, whose envelope and payload must still be read.
-    Message { after_durable: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
+    Message {
+        after_durable: Position,
+        request: RequestId,
+        head: MessageHead,
+        body: BodyRef,
+        bytes: u32,
+        /// Whether the device gets the payload in ranges, so that it must not be read as a whole.
+        is_download: bool,
+    },
+    /// The limits of the device's class, before WELCOME and after a reload. Sent only if they are not the present ones.
+    Rules(super::TransferRules),
     /// The messages that an MQTT connection must check against its subscriptions. Precedes the END of `request`.
     Candidates { request: RequestId, candidates: Vec<Candidate> },
     /// The session of an MQTT or HTTP device has opened. Sent instead of WELCOME.

@@ -2,6 +2,7 @@
 //! rejections.
 
 pub(super) mod blocked;
+pub(super) mod downloads;
 pub(super) mod hosted;
 pub(super) mod moving;
 pub(super) mod passwords;
@@ -11,7 +12,7 @@ pub(super) mod registry;
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
 use mqe::area::{Counter, DisconnectReason, EnqueueError, PutConflict};
 use mqe::fields::Value;
-use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
+use mqe::frame::{Frame, PutOutcome};
 use mqe::result::{DeviceResult, is_result_queue};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
@@ -599,7 +600,7 @@ impl Core {
         let sender = self.sender();
         let bodies = self.context.bodies.clone();
         self.context.tasks.spawn_job("reader of a rejected message", async move {
-            let _permit = bodies.acquire(FRAME_BYTES_MAX).await;
+            let _permit = bodies.acquire_for(&body).await;
             match super::read(body).await {
                 Ok(record) => {
                     let rejected = Box::new(RejectedMessage { device, uid, reason, record });

@@ -6,9 +6,11 @@ use std::collections::HashSet;
 use mq_wire::{PutOptions, QName};
 use mqe::area::AreaEffect;
 use mqe::frame::Frame;
+use mqe::frame::download::WHOLE_BYTES_MAX;
 use qmgr::{AccessRefusal, CallId, ChannelRequest, ConnId, Effect, QueueManager, Reply, RunRequest, Verb};
 use store::Batch;
 
+use super::TransferRules;
 use super::channels::ChannelStarterRequest;
 use super::command::{DeviceOutput, MqReply, MqResponse};
 use super::event_loop::{Core, Turn};
@@ -141,6 +143,9 @@ impl Core {
     }
 
     pub(super) fn dispatch_area_effect(&mut self, effect: AreaEffect) {
+        if let AreaEffect::Frame { conn, frame: Frame::Welcome(_), .. } = effect {
+            self.send_transfer_rules(conn, |_| TransferRules::DEFAULT);
+        }
         match effect {
             AreaEffect::Frame { conn, needs: after_durable, frame: Frame::Welcome(_), .. }
                 if let Some(joined) = self.area.take_session_snapshot(conn) =>
@@ -165,9 +170,11 @@ impl Core {
             }
             AreaEffect::Message { conn, needs: after_durable, request, head, id, place: location, bytes } => {
                 let body = self.store.body(id, location);
+                let is_download =
+                    self.area.on_message_effect(conn, request, bytes).unwrap_or(bytes > WHOLE_BYTES_MAX);
                 self.send_to_device(
                     conn,
-                    DeviceOutput::Message { after_durable, request, head, body, bytes },
+                    DeviceOutput::Message { after_durable, request, head, body, bytes, is_download },
                 );
             }
             AreaEffect::Close { conn, why: code } => self.send_to_device(conn, DeviceOutput::Close { code }),
@@ -209,7 +216,7 @@ impl Core {
         self.send_to_device(conn, DeviceOutput::Candidates { request, candidates });
     }
 
-    fn send_to_device(&self, conn: mqe::ConnId, message: DeviceOutput) {
+    pub(super) fn send_to_device(&self, conn: mqe::ConnId, message: DeviceOutput) {
         if let Some(out) = self.devices.get(&conn) {
             let _ = out.send(Box::new(message));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mq_wire::QMgrName;
 use mqe::DeviceName;
-use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, Role, TrackingRules};
+use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, PayloadLimits, Role, TrackingRules};
 use store::DiskSpace;
 
 use super::event_loop::{Core, Turn};
@@ -20,6 +20,7 @@ pub(crate) struct Reconfiguration {
     pub(crate) rules: FleetRules,
     pub(crate) groups: GroupRules,
     pub(crate) tracking: TrackingRules,
+    pub(crate) payload_limits: PayloadLimits,
     pub(crate) presence: PresenceSettings,
     pub(crate) rights: DeviceRights,
     /// The address for devices of each peer gateway.
@@ -84,14 +85,21 @@ impl Core {
                 turn,
             )?);
         }
+        let old_classes = self.area.classes().clone();
         self.area.set_rules(new.rules);
+        self.area.set_payload_limits(new.payload_limits);
         self.area.set_group_rules(new.groups);
         self.area.set_tracking_rules(new.tracking);
         if self.sharding.is_none() {
             self.area.set_peers(turn.mqe_now(), new.peers);
         }
         self.context.presence = new.presence;
-        self.context.device_rights = new.rights;
+        let old_rights = std::mem::replace(&mut self.context.device_rights, new.rights);
+        for conn in self.devices.keys() {
+            self.send_transfer_rules(*conn, |device| {
+                old_rights.for_class(old_classes.index_of(device)).transfer
+            });
+        }
         Ok(lines)
     }
 

@@ -18,6 +18,10 @@ impl TokenBucket {
         Self { per_second, full_at: None }
     }
 
+    pub(super) fn per_second(&self) -> u64 {
+        self.per_second
+    }
+
     /// Takes `tokens`, and returns the delay until they are available.
     pub(super) fn take(&mut self, now: Instant, tokens: u64) -> Duration {
         let Some(nanos) = tokens.saturating_mul(1_000_000_000).checked_div(self.per_second) else {

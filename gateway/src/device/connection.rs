@@ -1,12 +1,15 @@
 //! The task that serves one connection in the native protocol. It drives the protocol state machine, sends
 //! requests and confirms to the core, and runs puts through the exits.
 
+mod fetches;
+mod offers;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mq_wire::QMgrName;
+use mq_wire::{QMgrName, Reason};
 use mqe::area::DisconnectReason;
 use mqe::frame::{ErrorCode, Frame, Hello, Put, PutOutcome};
 use mqe::gateway_end::{DeviceConnection, DeviceEvent, EndReason};
@@ -14,6 +17,8 @@ use mqe::parts::Uploader;
 use mqe::{ConnId, DeviceName, RequestId, Uid};
 use tracing::Instrument;
 
+use self::fetches::Fetches;
+use self::offers::{DOWNLOAD_BYTES_MAX, next_chunk};
 use super::core_connection::{
     COALESCE_BYTES_MAX, ClientOrigin, CoreConnection, Failure, ProtocolOutput, PutTask, QUEUED_PUT_BYTES_MAX,
     Refusal, wait_for_puts,
@@ -23,7 +28,10 @@ use super::pending_logins::PendingLogin;
 use super::puts::{self, Submission};
 use super::{DeviceServer, handshake, mover};
 use crate::clock;
-use crate::core::{Command, DeviceCommand, DeviceLogin, DeviceOutput, Lane, SessionCommand, Stopped};
+use crate::core::{
+    Command, DeviceCommand, DeviceLogin, DeviceOutput, DownloadCommand, DownloadSource, Lane, SessionCommand,
+    Stopped,
+};
 use crate::net::{AcceptedConnection, PartialMessage, Pipe, SenderKind, Upload};
 use crate::settings::DeviceListener;
 use crate::telemetry;
@@ -84,6 +92,8 @@ pub(super) async fn serve(
             unsettled: BTreeMap::new(),
             upload: server.incoming.upload(SenderKind::Device),
             parts: PartialMessage::default(),
+            fetches: None,
+            withheld: 0,
         };
         let outcome = tokio::select! {
             biased;
@@ -169,6 +179,10 @@ struct Connection<'a> {
     upload: Upload,
     /// The progress of the multi-part put being received.
     parts: PartialMessage,
+    /// The downloads, from the first OFFER on.
+    fetches: Option<Box<Fetches>>,
+    /// The number of messages in the current window that were not sent after all.
+    withheld: u32,
 }
 
 impl<'a> Connection<'a> {
@@ -231,6 +245,7 @@ impl<'a> Connection<'a> {
                     Ok(None) => return self.on_socket_closed(Failure::Closed).await,
                     Err(error) => return self.on_socket_closed(error.into()).await,
                 },
+                (fetch, chunk) = next_chunk(&mut self.fetches) => self.send_chunk(fetch, chunk)?,
                 outcome = self.upload.watch() => {
                     outcome.map_err(Refusal::from)?;
                     self.transport.state_machine.handle_bytes(clock::instant(), &[]);
@@ -297,7 +312,9 @@ impl<'a> Connection<'a> {
     /// Queues a complete put for the exits.
     fn submit(&mut self, request: RequestId, put: Put) {
         let reservation = self.upload.complete(put.payload.len()).map(Arc::new);
-        self.queued_puts.push(Submission { reservation, ..Submission::native(request, put) });
+        let is_too_long = put.payload.len() > self.core_conn.put_bytes_max as usize;
+        let refusal = is_too_long.then_some(Reason::MSG_TOO_BIG_FOR_Q);
+        self.queued_puts.push(Submission { reservation, refusal, ..Submission::native(request, put) });
     }
 
     /// Passes the first HELLO to the core.
@@ -353,6 +370,12 @@ impl<'a> Connection<'a> {
             Frame::PutPart(span, part) => {
                 let uploader = self.transport.uploader.ok_or(EndReason::Unexpected)?;
                 let received = span.offset as usize + part.payload.len();
+                if uploader.is_too_long(span) {
+                    self.parts = PartialMessage::default();
+                    let is_last = received >= span.total as usize;
+                    self.queued_puts.extend(is_last.then(|| Submission::unreceived(request, part)));
+                    return Ok(None);
+                }
                 match self.server.parts.add(uploader, span, part) {
                     Ok(None) => self.parts = PartialMessage { received, expected: span.total as usize },
                     Ok(Some(put)) => {
@@ -364,15 +387,30 @@ impl<'a> Connection<'a> {
                 return Ok(None);
             }
             Frame::Get { ref mut bytes, .. } => *bytes = self.core_conn.flow.window(*bytes),
-            Frame::Confirm(ref uids) => uids.iter().for_each(|uid| _ = self.unsettled.remove(uid)),
+            Frame::Resume { .. } if let Some(bytes) = self.transport.state_machine.download_bytes() => {
+                let enable = DownloadCommand::Enable {
+                    conn: self.core_conn.conn,
+                    bytes: bytes.min(DOWNLOAD_BYTES_MAX),
+                };
+                self.core_conn
+                    .core
+                    .send(Lane::Control, Command::Device(DeviceCommand::Download(enable)))
+                    .await?;
+            }
+            Frame::Confirm(ref uids) => uids.iter().for_each(|uid| self.on_settled(*uid)),
             Frame::Reject { uid, .. } | Frame::Release(uid) | Frame::Defer { uid, .. } => {
-                self.unsettled.remove(&uid);
+                self.on_settled(uid);
             }
             _ => {}
         }
         let pause = self.core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
         Ok(Some(frame))
+    }
+
+    fn on_settled(&mut self, uid: Uid) {
+        self.unsettled.remove(&uid);
+        self.fetches.iter_mut().for_each(|fetches| _ = fetches.end(uid, None));
     }
 
     /// Sends a final error frame, and returns the reason for closing.
@@ -391,11 +429,17 @@ impl<'a> Connection<'a> {
                 *ms = self.server.traffic.put_retry_ms(clock::instant()).max(*ms);
             }
             Frame::PutAnswer(..) => self.last_put_was_busy = false,
-            Frame::End { waiting, .. } => self.core_conn.flow.set_waiting(*waiting),
+            Frame::End { given, waiting, .. } => {
+                *given = given.saturating_sub(std::mem::take(&mut self.withheld));
+                self.core_conn.flow.set_waiting(*waiting);
+            }
             Frame::Welcome(welcome) => {
                 self.core_conn.flow.set_waiting(welcome.waiting);
-                self.transport.uploader =
-                    self.device.map(|device| self.server.parts.update_welcome(device, welcome));
+                let limit = self.core_conn.put_bytes_max;
+                self.transport.state_machine.set_put_bytes_max(limit);
+                self.transport.uploader = self
+                    .device
+                    .map(|device| self.server.parts.update_welcome(device, welcome).with_limit(limit));
             }
             _ => {}
         }
@@ -427,7 +471,7 @@ impl<'a> Connection<'a> {
             let CoreConnection { core, conn, .. } = self.core_conn;
             core.send(lane, Command::Device(DeviceCommand::Request { conn, request, frame })).await?;
         }
-        Ok(())
+        self.queue_fetches()
     }
 
     async fn flush(&mut self) -> Result<(), CloseReason> {
@@ -446,14 +490,22 @@ impl<'a> Connection<'a> {
                     self.on_outgoing_frame(&mut frame);
                     self.transport.state_machine.send(request, &frame);
                 }
-                DeviceOutput::Message { after_durable, request, head, body, bytes } => {
+                DeviceOutput::Message { after_durable, request, head, body, bytes, is_download: true } => {
+                    self.core_conn.wait_durable(Some(after_durable)).await?;
+                    // Boxed to keep the task small.
+                    let is_sent = Box::pin(self.offer(request, DownloadSource { head, body, bytes })).await?;
+                    self.withheld += u32::from(!is_sent && request != RequestId(0));
+                }
+                DeviceOutput::Message { after_durable, request, head, body, bytes, .. } => {
                     let record = self.core_conn.read_message(after_durable, head.uid, body).await?;
                     // Do not track resent messages, because a resend may cross the device's confirm.
                     self.unsettled.extend((request != RequestId(0)).then_some((head.uid, head.deliveries)));
                     self.transport.state_machine.send_message(request, head, record.envelope, record.body);
                     bytes_buffered += bytes as usize;
                 }
-                DeviceOutput::SessionOpened { .. } | DeviceOutput::Candidates { .. } => {}
+                DeviceOutput::SessionOpened { .. }
+                | DeviceOutput::Candidates { .. }
+                | DeviceOutput::Rules(_) => {}
                 DeviceOutput::Close { code: reason } => {
                     self.flush().await?;
                     return Err(CloseReason::Refused(reason));

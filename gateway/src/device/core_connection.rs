@@ -13,13 +13,14 @@ use mqe_tls::Certificate;
 use store::{BodyRef, Position, Record};
 use tokio::sync::mpsc;
 
+use super::download::DownloadLink;
 use super::pacing::Backlog;
 use super::traffic::{FlowControl, RetryLater};
 use super::{DeviceServer, handshake};
 use crate::clock;
 use crate::core::{
     self, Candidate, Command, CoreHandle, DeviceCommand, DeviceLogin, DeviceOutput, DisconnectGuard, Lane,
-    MemoryPermit, SessionCommand, Stopped, TopicRules,
+    MemoryPermit, SessionCommand, Stopped, TopicRules, TransferRules,
 };
 use crate::net::UploadError;
 use crate::settings::DeviceListener;
@@ -133,13 +134,15 @@ pub(super) trait ProtocolOutput {
 /// One device's connection to the core.
 pub(super) struct CoreConnection<'a> {
     pub(super) server: &'a DeviceServer,
-    pub(super) core: &'a CoreHandle,
+    pub(super) core: &'a Arc<CoreHandle>,
     pub(super) conn: ConnId,
     /// Responses from the core. Unbounded, because the core never waits for a connection. The windows of the
     /// device's requests limit its length.
     pub(super) responses: mpsc::UnboundedReceiver<Box<DeviceOutput>>,
     pub(super) backlog: Backlog<'a>,
     pub(super) flow: FlowControl<'a>,
+    /// The longest payload that the device may put.
+    pub(super) put_bytes_max: u32,
     /// Memory permits for bodies that have been read but not yet written to the socket.
     pub(super) permits: Vec<MemoryPermit>,
     /// The messages to check first, which arrive with a resumed MQTT session to save a round trip.
@@ -157,7 +160,29 @@ impl<'a> CoreConnection<'a> {
         core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await?;
         let (backlog, flow) = (Backlog::default(), server.traffic.new_flow_control());
         let (permits, first_candidates) = Default::default();
-        Ok(Self { server, core, conn, responses, backlog, flow, permits, first_candidates, disconnect_guard })
+        let put_bytes_max = TransferRules::DEFAULT.put_bytes_max;
+        Ok(Self {
+            server,
+            core,
+            conn,
+            responses,
+            backlog,
+            flow,
+            put_bytes_max,
+            permits,
+            first_candidates,
+            disconnect_guard,
+        })
+    }
+
+    pub(super) fn set_rules(&mut self, rules: TransferRules) {
+        self.put_bytes_max = rules.put_bytes_max;
+        self.flow.set_class_rate(rules.bytes_per_second_max);
+    }
+
+    /// Returns what the downloads of this connection need.
+    pub(super) fn download_link(&self, device: DeviceName) -> DownloadLink {
+        DownloadLink::new(Arc::clone(self.core), (self.conn, device), self.flow.rates().clone(), self.server)
     }
 
     /// Releases the connection's share of the rate and memory budgets, and notifies the core.
@@ -208,6 +233,7 @@ impl<'a> CoreConnection<'a> {
                 DeviceOutput::SessionOpened { after_durable, joined, topics } => {
                     return Ok((*joined, topics, after_durable));
                 }
+                DeviceOutput::Rules(rules) => self.set_rules(rules),
                 DeviceOutput::Candidates { candidates, .. } => self.first_candidates = candidates,
                 DeviceOutput::Frame { frame: Frame::Redirect { address, .. }, .. } => {
                     moved_to = Some(address);
@@ -265,17 +291,8 @@ impl<'a> CoreConnection<'a> {
         }
     }
 
-    /// Reports an unreadable message. It stays in doubt, and blocks the device's later messages until an
-    /// operator intervenes.
     pub(super) async fn report_damaged(&mut self, uid: Uid, error: String) -> Failure {
-        let description = format!("message {uid} for a device: {error}");
-        if let Err(stopped) =
-            self.core.send(Lane::Control, Command::Damaged { id: uid.id, description }).await
-        {
-            return stopped.into();
-        }
-        let text = "the gateway cannot read a message; contact its operator";
-        Refusal::new(ErrorCode::LATER, DAMAGED_RETRY_MS, text).into()
+        report_damaged(self.core, uid, error).await
     }
 
     /// Writes the buffered output and releases its memory permits, so that a waiting connection holds none.
@@ -284,6 +301,16 @@ impl<'a> CoreConnection<'a> {
         self.permits = Vec::new();
         Ok(())
     }
+}
+
+/// Reports an unreadable message. It stays in doubt, and blocks the device's later messages until an operator intervenes.
+pub(super) async fn report_damaged(core: &CoreHandle, uid: Uid, error: String) -> Failure {
+    let description = format!("message {uid} for a device: {error}");
+    if let Err(stopped) = core.send(Lane::Control, Command::Damaged { id: uid.id, description }).await {
+        return stopped.into();
+    }
+    let text = "the gateway cannot read a message; contact its operator";
+    Refusal::new(ErrorCode::LATER, DAMAGED_RETRY_MS, text).into()
 }
 
 /// The puts that are running through the exits or being sent to the core. Later puts wait, to preserve order.

@@ -4,7 +4,10 @@
 //! share.
 
 mod headers;
+mod messages;
 mod origin;
+mod problem;
+mod range;
 mod routes;
 mod session;
 
@@ -20,12 +23,13 @@ use mqe::{ConnId, DeviceName, Uid};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+pub(super) use messages::body_path;
 pub(super) use routes::router;
 
 use super::core_connection::ClientOrigin;
 use super::{DeviceServer, handshake};
 use crate::core::{Command, Lane, SessionCommand};
-use crate::net::{AcceptedConnection, ReadReceipt};
+use crate::net::{AcceptedConnection, ReadReceipt, UnsentLimiter};
 use crate::settings::DeviceListener;
 use crate::telemetry;
 
@@ -45,6 +49,7 @@ struct Connection {
     /// logins.
     logged_in: CancellationToken,
     receipt: ReadReceipt,
+    unsent: UnsentLimiter,
     /// The message in the last response, if it had been delivered before.
     redelivered: Arc<Mutex<Option<(DeviceName, Uid)>>>,
 }
@@ -87,7 +92,8 @@ pub(super) async fn serve(
         let (router, logged_in) = (TowerToHyperService::new(router), CancellationToken::new());
         let io = pipe.into_io(server.write_stall);
         let (receipt, redelivered) = (io.receipt(), Arc::default());
-        let connection = Connection { origin, logged_in: logged_in.clone(), receipt, redelivered };
+        let unsent = io.unsent_limiter();
+        let connection = Connection { origin, logged_in: logged_in.clone(), receipt, unsent, redelivered };
         let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(connection.clone());
             router.call(request)

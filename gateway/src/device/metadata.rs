@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use mq_wire::{
-    ByteOrder, Ccsid, Chars, Converter, CorrelId, EbcdicNewline, FormatName, MsgId, MsgType, Persistence,
-    ReportOptions,
+    Ccsid, Chars, Converter, CorrelId, EbcdicNewline, Encoding, FormatName, Mqmd, MsgId, MsgType,
+    Persistence, ReportOptions,
 };
 use mqe::fields::{self, FieldError, Value};
 use mqe::frame::{MessageHead, Put};
@@ -17,7 +17,7 @@ use mqe::{DeviceMessage, Sequence};
 use crate::settings::QueueAddress;
 
 /// The MQ property with the content type.
-const CONTENT_TYPE: &str = "_mqtt_content_type";
+pub(super) const CONTENT_TYPE: &str = "_mqtt_content_type";
 /// The MQ property that holds, as a JSON array of pairs, the properties whose names are duplicated or invalid
 /// in MQ.
 const OTHER_PROPERTIES: &str = "_mqtt_user";
@@ -25,7 +25,7 @@ const OTHER_PROPERTIES: &str = "_mqtt_user";
 thread_local! {
     /// The converters to UTF-8 for the supported character sets that have occurred. Creating one takes longer
     /// than converting a typical message.
-    static CONVERTERS: RefCell<HashMap<(Ccsid, ByteOrder), Converter>> = RefCell::default();
+    static CONVERTERS: RefCell<HashMap<TextCoding, Converter>> = RefCell::default();
 }
 
 /// All of a message's attributes except its destination and payload. `Name` is the type of the field names,
@@ -126,8 +126,13 @@ impl Metadata {
 impl Metadata<&'static str> {
     /// Returns the metadata and payload to send to a device. Text is converted to UTF-8.
     pub(super) fn from_message(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
-        let md = &message.descriptor;
         let text = utf8_payload(message);
+        (Self::describe(message, head, text.is_some()), text.unwrap_or_else(|| message.payload.clone()))
+    }
+
+    /// Returns the metadata of a message whose payload is sent as UTF-8 text, or unchanged.
+    pub(super) fn describe(message: &DeviceMessage, head: &MessageHead, is_text: bool) -> Self {
+        let md = &message.descriptor;
         let reply_to = QueueAddress { queue: md.reply_to_q, q_mgr: md.reply_to_q_mgr };
         let reply_to = (!md.reply_to_q.is_blank()).then_some(reply_to);
         let echoes_msg_id = reply_to.is_some()
@@ -139,19 +144,18 @@ impl Metadata<&'static str> {
             ("mq-message-id", (!md.msg_id.is_none()).then(|| hex::encode(md.msg_id.0))),
             ("mq-priority", (md.priority != 0).then(|| md.priority.to_string())),
             ("mq-type", (md.msg_type != MsgType::DATAGRAM).then(|| md.msg_type.0.to_string())),
-            ("mq-format", (text.is_none() && !md.format.is_blank()).then(|| md.format.text())),
-            ("mq-ccsid", (text.is_none() && !md.format.is_blank()).then(|| md.ccsid.0.to_string())),
+            ("mq-format", (!is_text && !md.format.is_blank()).then(|| md.format.text())),
+            ("mq-ccsid", (!is_text && !md.format.is_blank()).then(|| md.ccsid.0.to_string())),
         ];
-        let metadata = Self {
-            is_text: text.is_some(),
+        Self {
+            is_text,
             content_type: message.properties.get(CONTENT_TYPE).and_then(as_text),
             expiry_s: head.remaining_ms.map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX)),
             reply_to,
             correl_id: (!correl_id.is_none()).then_some(correl_id),
             fields: fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
             properties: device_properties(message),
-        };
-        (metadata, text.unwrap_or_else(|| message.payload.clone()))
+        }
     }
 }
 
@@ -218,28 +222,59 @@ fn is_usr_property_name(name: &str) -> bool {
 }
 
 /// Returns the payload in UTF-8, if it is MQSTR and converts without loss.
-fn utf8_payload(DeviceMessage { descriptor: md, payload, .. }: &DeviceMessage) -> Option<Bytes> {
-    if md.format != FormatName::STRING {
-        return None;
+fn utf8_payload(message: &DeviceMessage) -> Option<Bytes> {
+    TextCoding::of(&message.descriptor)?.to_utf8(&message.payload)
+}
+
+/// The character set of an MQSTR payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct TextCoding {
+    ccsid: Ccsid,
+    is_big_endian: bool,
+}
+
+impl TextCoding {
+    pub(super) fn of(md: &Mqmd) -> Option<Self> {
+        let is_big_endian = md.encoding.byte_order() == Encoding::BIG.byte_order();
+        (md.format == FormatName::STRING).then_some(Self { ccsid: md.ccsid, is_big_endian })
     }
-    if [Ccsid::UTF_8, Ccsid::Q_MGR].contains(&md.ccsid) {
-        return std::str::from_utf8(payload).is_ok().then(|| payload.clone());
-    }
-    CONVERTERS.with_borrow_mut(|converters| {
-        let converter = match converters.entry((md.ccsid, md.encoding.byte_order())) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let utf8 = (Ccsid::UTF_8, md.encoding);
-                new.insert(Converter::new((md.ccsid, md.encoding), utf8, EbcdicNewline::NlToLf).ok()?)
-            }
-        };
-        // All other supported character sets are extensions of ASCII.
-        if !md.ccsid.is_ebcdic() && !md.ccsid.is_utf_16() && payload.is_ascii() {
-            return Some(payload.clone());
+
+    /// Returns the text in UTF-8, if it converts without loss.
+    pub(super) fn to_utf8(self, payload: &Bytes) -> Option<Bytes> {
+        if self.is_utf8() {
+            return std::str::from_utf8(payload).is_ok().then(|| payload.clone());
         }
-        let mut text = Vec::with_capacity(payload.len());
-        (converter.convert(payload, &mut text) == Ok(0)).then(|| text.into())
-    })
+        CONVERTERS.with_borrow_mut(|converters| {
+            let converter = match converters.entry(self) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let encoding = if self.is_big_endian { Encoding::BIG } else { Encoding::LITTLE };
+                    let utf8 = (Ccsid::UTF_8, encoding);
+                    new.insert(Converter::new((self.ccsid, encoding), utf8, EbcdicNewline::NlToLf).ok()?)
+                }
+            };
+            // All other supported character sets are extensions of ASCII.
+            if !self.ccsid.is_ebcdic() && !self.ccsid.is_utf_16() && payload.is_ascii() {
+                return Some(payload.clone());
+            }
+            let mut text = Vec::with_capacity(payload.len());
+            (converter.convert(payload, &mut text) == Ok(0)).then(|| text.into())
+        })
+    }
+
+    /// Returns the start of the character that covers the even offset `at`. The text must continue for two bytes after it.
+    pub(super) fn character_start(self, text: &[u8], at: usize) -> usize {
+        let is_continuation = |at: &usize| text[*at] & 0xC0 == 0x80;
+        if self.is_utf8() {
+            return (at.saturating_sub(3)..=at).rfind(|at| !is_continuation(at)).unwrap_or(at);
+        }
+        let is_low_surrogate = text[at + usize::from(!self.is_big_endian)] & 0xFC == 0xDC;
+        if self.ccsid.is_utf_16() && is_low_surrogate { at - 2 } else { at }
+    }
+
+    fn is_utf8(self) -> bool {
+        [Ccsid::UTF_8, Ccsid::Q_MGR].contains(&self.ccsid)
+    }
 }
 
 pub(super) fn as_text(value: &Value) -> Option<String> {
@@ -259,7 +294,7 @@ pub(super) fn as_text(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use mq_wire::{Encoding, QName};
+    use mq_wire::QName;
 
     use super::*;
 

@@ -8,6 +8,7 @@ mod description;
 mod hold;
 mod in_flight;
 mod inbound;
+mod notice;
 mod publish;
 mod reason;
 mod replies;
@@ -38,6 +39,7 @@ use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
 
 pub(crate) use description::describe_mqtt;
+pub(crate) use notice::NoticeAddress;
 pub(super) use takeover::TakeoverRegistry;
 pub(super) use wills::put_wills;
 
@@ -56,6 +58,9 @@ use wire::PacketStream;
 
 /// The maximum number of messages in flight to a 3.1.1 client, which cannot state its own limit.
 const WINDOW_311: u32 = 16;
+
+/// The allowance for the parts of a PUBLISH other than its payload.
+const PACKET_OVERHEAD_MAX: u32 = 64 << 10;
 
 /// The reason a connection closed, other than the client's DISCONNECT.
 #[derive(Debug, thiserror::Error)]
@@ -303,7 +308,11 @@ async fn accept<'a>(
 
     wire.limit_tls_records(rules.tls_record_bytes_max);
     let topics = TopicMapper::new(id, rules, server.names.q_mgr);
-    let bytes_max = server.limits.frame_bytes_max;
+    // The packet has a topic and properties too. A payload that exceeds a lower limit is refused like any other put.
+    let bytes_max = match core_conn.put_bytes_max {
+        limit if limit == server.limits.frame_bytes_max => limit,
+        limit => server.limits.frame_bytes_max.max(limit + PACKET_OVERHEAD_MAX),
+    };
     let credit = u16::try_from(server.limits.put_credit).ok().and_then(NonZeroU16::new);
     wire.accept(
         bytes_max as usize,
@@ -321,7 +330,7 @@ async fn accept<'a>(
     // A client cannot read a part of a TLS record or WebSocket frame, so on a slow link it would get a shared
     // CONNACK too late.
     let with_window = joined.has_waiting && wire.is_plain_tcp();
-    let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
+    let mut session = Box::new(Session::new(core_conn, topics, joined, &connect, wire));
     session.start(core_conn, wire, after_durable, with_window).await?;
     Ok(session)
 }

@@ -106,6 +106,10 @@ impl CoreConnection<'_> {
     }
 
     fn forward_or_defer(&mut self, response: Box<DeviceOutput>) -> Option<Box<DeviceOutput>> {
+        if let DeviceOutput::Rules(rules) = *response {
+            self.set_rules(rules);
+            return None;
+        }
         let Backlog { deferred, slow_until, .. } = &self.backlog;
         if is_resend(&response)
             && (!deferred.is_empty() || slow_until.is_some_and(|until| clock::instant() < until))
@@ -165,8 +169,9 @@ async fn wait_for_gate(gate: &mut SendGate<'_>) {
     };
 }
 
+/// Returns the size of a message that is sent as a whole. A download is charged as it proceeds.
 fn message_bytes(response: &DeviceOutput) -> Option<u32> {
-    if let DeviceOutput::Message { bytes, .. } = response { Some(*bytes) } else { None }
+    if let DeviceOutput::Message { bytes, is_download: false, .. } = response { Some(*bytes) } else { None }
 }
 
 /// Returns `true` for a native message that is resent because its confirm is late.

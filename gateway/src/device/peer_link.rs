@@ -28,9 +28,9 @@ use crate::system;
 
 const SECRET_BYTES_MIN: usize = 32;
 const TAG_BYTES: usize = 32;
-/// The maximum size of one batch of requests to a peer. A batch has 1 MiB of messages plus one more message;
-/// the rest is for tombstones.
-const BATCH_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The maximum size of one batch of requests to a peer. A batch has a few MiB of messages plus one more message, which an
+/// operator's request has in Base64; the rest is for tombstones.
+const BATCH_BYTES_MAX: usize = (32 << 20) + mqe::frame::download::PAYLOAD_BYTES_MAX as usize / 2 * 3;
 /// The time without progress after which a link is considered broken.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 

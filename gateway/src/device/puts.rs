@@ -57,6 +57,8 @@ pub(super) struct Submission {
     /// The reason a remote queue manager refused an earlier attempt. The put then becomes a dead letter that
     /// keeps its destination.
     pub(super) remote_refusal: Option<Reason>,
+    /// Whether the payload was too long to be received, so that it cannot be compared with that of a repeat.
+    pub(super) is_unreceived: bool,
     /// Counts a long payload against the memory budget for as long as the connection keeps it.
     #[expect(dead_code, reason = "it is released when it is dropped")]
     pub(super) reservation: Option<Arc<MemoryReservation>>,
@@ -70,8 +72,15 @@ impl Submission {
             options: DevicePutOptions::default(),
             refusal: None,
             remote_refusal: None,
+            is_unreceived: false,
             reservation: None,
         }
+    }
+
+    /// Returns the refusal of a put that exceeds its limit, given its last part.
+    pub(super) fn unreceived(request: RequestId, last_part: Put) -> Self {
+        let put = Put { payload: Bytes::new(), ..last_part };
+        Self { refusal: Some(Reason::MSG_TOO_BIG_FOR_Q), is_unreceived: true, ..Self::native(request, put) }
     }
 }
 
@@ -127,8 +136,8 @@ pub(super) async fn submit_and_compare(
     server: &DeviceServer,
     puts: Vec<Submission>,
 ) -> Result<Vec<Option<Repeat>>, Stopped> {
-    let identify = |Submission { request, put, .. }: &Submission| {
-        (*request, put.sequence, PutDigest::new(fingerprint_of(put)))
+    let identify = |Submission { request, put, is_unreceived, .. }: &Submission| {
+        (*request, put.sequence, (!is_unreceived).then(|| PutDigest::new(fingerprint_of(put))))
     };
     let arrived = puts.iter().map(identify).collect();
     let (checks, incarnation) = core

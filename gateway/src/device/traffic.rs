@@ -3,7 +3,7 @@
 //! Nothing here sleeps or reads a clock. Methods return the delay that the connection must apply.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -35,7 +35,7 @@ pub(crate) struct TrafficLimiter {
     login_retries: Mutex<TokenBucket>,
     /// Spreads the retry times of puts that got BUSY.
     put_retries: Mutex<TokenBucket>,
-    bytes: Mutex<TokenBucket>,
+    bytes: Arc<Mutex<TokenBucket>>,
     /// The number of connections that have messages waiting.
     backlogged: AtomicU64,
     limits: Limits,
@@ -54,10 +54,43 @@ pub(super) struct FlowControl<'a> {
     traffic: &'a TrafficLimiter,
     slot: Option<SemaphorePermit<'a>>,
     requests: TokenBucket,
-    bytes: TokenBucket,
+    bytes: ByteRates,
     /// Bytes that have been granted but not sent yet.
     credit: u64,
     is_backlogged: bool,
+}
+
+/// The byte rates that apply to a connection. Its downloads have clones.
+#[derive(Debug, Clone)]
+pub(super) struct ByteRates {
+    own: Arc<Mutex<TokenBucket>>,
+    fleet: Option<Arc<Mutex<TokenBucket>>>,
+}
+
+impl ByteRates {
+    /// Charges bytes, and returns the delay until they may be sent.
+    pub(super) fn take(&self, now: Instant, bytes: u64) -> Duration {
+        let fleet = self.fleet.as_ref().map_or(Duration::ZERO, |fleet| lock(fleet).take(now, bytes));
+        lock(&self.own).take(now, bytes).max(fleet)
+    }
+
+    /// Returns the most that a download may take at once, so that it is never silent for long, and the fleet takes turns.
+    pub(super) fn turn_bytes_max(&self) -> u64 {
+        let own = match lock(&self.own).per_second() {
+            0 => u64::MAX,
+            rate => (rate / 16).max(rate.min(QUANTUM)),
+        };
+        self.fleet.as_ref().map_or(own, |fleet| own.min(QUANTUM.max(lock(fleet).per_second() / 1_024)))
+    }
+
+    /// Returns the number of clones.
+    pub(super) fn sharers(&self) -> usize {
+        Arc::strong_count(&self.own) - 1
+    }
+
+    fn is_limited(&self) -> bool {
+        self.fleet.is_some() || lock(&self.own).per_second() > 0
+    }
 }
 
 impl TrafficLimiter {
@@ -70,7 +103,7 @@ impl TrafficLimiter {
             login_rate: Mutex::new(hellos),
             login_retries: Mutex::new(hellos),
             put_retries: Mutex::new(TokenBucket::new(PUT_RETRIES_PER_SECOND)),
-            bytes: Mutex::new(TokenBucket::new(limits.fleet_bytes_per_second_max)),
+            bytes: Arc::new(Mutex::new(TokenBucket::new(limits.fleet_bytes_per_second_max))),
             backlogged: AtomicU64::new(0),
             limits: limits.clone(),
         }
@@ -81,7 +114,10 @@ impl TrafficLimiter {
             traffic: self,
             slot: None,
             requests: TokenBucket::new(self.limits.device_requests_per_second_max.into()),
-            bytes: TokenBucket::new(self.limits.device_bytes_per_second_max),
+            bytes: ByteRates {
+                own: Arc::new(Mutex::new(TokenBucket::new(self.limits.device_bytes_per_second_max))),
+                fleet: (self.limits.fleet_bytes_per_second_max > 0).then(|| Arc::clone(&self.bytes)),
+            },
             credit: 0,
             is_backlogged: false,
         }
@@ -122,6 +158,17 @@ impl FlowControl<'_> {
         Ok(delay)
     }
 
+    /// Applies the byte rate of the device's class, which is 0 if it has none.
+    pub(super) fn set_class_rate(&mut self, per_second: u64) {
+        let per_second =
+            if per_second > 0 { per_second } else { self.traffic.limits.device_bytes_per_second_max };
+        *lock(&self.bytes.own) = TokenBucket::new(per_second);
+    }
+
+    pub(super) fn rates(&self) -> &ByteRates {
+        &self.bytes
+    }
+
     /// Counts a request, and returns how long reads must be paused.
     pub(super) fn count_request(&mut self, now: Instant) -> Duration {
         self.requests.take(now, 1)
@@ -155,8 +202,7 @@ impl FlowControl<'_> {
     /// Tokens are taken one quantum at a time (deficit round robin), so that large messages get no more bytes
     /// per second than small ones.
     pub(super) fn charge(&mut self, now: Instant, bytes: u64, messages: u64) -> Option<Duration> {
-        let limits = &self.traffic.limits;
-        if limits.fleet_bytes_per_second_max == 0 && limits.device_bytes_per_second_max == 0 {
+        if !self.bytes.is_limited() {
             return None;
         }
         if let Some(left) = self.credit.checked_sub(bytes) {
@@ -165,7 +211,7 @@ impl FlowControl<'_> {
         }
         let tokens = QUANTUM.min(bytes * messages.max(1) - self.credit);
         self.credit += tokens;
-        Some(self.bytes.take(now, tokens).max(lock(&self.traffic.bytes).take(now, tokens)))
+        Some(self.bytes.take(now, tokens))
     }
 }
 

@@ -26,6 +26,18 @@ pub(crate) struct PipeIo {
     stall: StallDetector,
     receipt: ReadReceipt,
     is_shut_down: bool,
+    limiter: UnsentLimiter,
+}
+
+/// Calls [`Pipe::limit_unsent_output`] on a pipe that a library owns.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UnsentLimiter(Arc<AtomicBool>);
+
+impl UnsentLimiter {
+    /// Applies the limit from the next write on.
+    pub(crate) fn request(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// Reports whether the peer read all output before it closed a pipe that a library owns.
@@ -56,14 +68,18 @@ impl ReadReceipt {
 impl Pipe {
     /// Converts a pipe from which nothing has been read.
     pub(crate) fn into_io(self, stall_max: Duration) -> PipeIo {
-        let (stall, receipt) = Default::default();
-        PipeIo { pipe: self, stall_max, stalled: None, stall, receipt, is_shut_down: false }
+        let (stall, receipt, limiter) = Default::default();
+        PipeIo { pipe: self, stall_max, stalled: None, stall, receipt, is_shut_down: false, limiter }
     }
 }
 
 impl PipeIo {
     pub(crate) fn receipt(&self) -> ReadReceipt {
         self.receipt.clone()
+    }
+
+    pub(crate) fn unsent_limiter(&self) -> UnsentLimiter {
+        self.limiter.clone()
     }
 
     /// Takes the pipe back from the library. `unread` is the input that the library had buffered.
@@ -133,6 +149,9 @@ impl AsyncWrite for PipeIo {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if self.limiter.0.swap(false, Ordering::Relaxed) {
+            self.pipe.limit_unsent_output();
+        }
         let poll = self.stream()?.poll_write_vectored(cx, slices);
         self.check_stall(cx, poll)
     }

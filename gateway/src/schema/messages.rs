@@ -108,6 +108,25 @@ pub(crate) struct DeviceDiagnosis {
     /// The same reasons, classified and without commands.
     #[serde(default)]
     pub(crate) findings: Vec<Finding>,
+    /// The messages that it has begun to download, and not yet settled.
+    #[serde(default)]
+    pub(crate) downloads: Vec<DownloadProgress>,
+    /// The bytes of messages that it was sent since the gateway started, including repeats.
+    #[serde(default)]
+    pub(crate) sent_bytes: u64,
+}
+
+/// The progress of a download since the gateway started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DownloadProgress {
+    /// The message's id, as in `messages list`.
+    pub(crate) id: String,
+    /// The length of its data.
+    pub(crate) length: u32,
+    /// The offset up to which the data has been sent.
+    pub(crate) position: u32,
+    /// The bytes sent, including repeats.
+    pub(crate) sent_bytes: u64,
 }
 
 impl DeviceDiagnosis {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of the data, in MiB.
-pub(crate) const SEND_DATA_MIB_MAX: usize = 16;
+pub(crate) const SEND_DATA_MIB_MAX: usize = 100;
 
 /// A persistent message to send through the exits.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -14,7 +14,7 @@ pub(crate) struct SendRequest {
     pub(crate) to: String,
     /// The queue at the device.
     pub(crate) queue: String,
-    /// Up to 16 MiB of data, in Base64. Valid UTF-8 is marked as text.
+    /// Up to 100 MiB of data, in Base64. Valid UTF-8 is marked as text.
     pub(crate) data_base64: String,
     /// The code page of the data, which is then marked as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::api::dry_run::RouteContext;
 use super::api::{messages, operations};
-use super::objects::execute;
+use super::objects::{execute, scripts};
 use super::{CoreParts, close_store, start_core};
 use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, MergeProgress, MergeReport, Merger, Stopped};
@@ -64,6 +64,13 @@ impl Offline {
     /// recovery.
     pub(crate) fn open_read_only(config: Config) -> anyhow::Result<Self> {
         Self::open_with(config, Journal::open_unchanged, None)
+    }
+
+    /// Like `open_read_only`, with the objects that the startup scripts will define.
+    pub(crate) fn rehearse_start(config: Config) -> anyhow::Result<Self> {
+        let offline = Self::open_read_only(config)?;
+        offline.runtime.block_on(scripts::apply_definitions(&offline.parts.core, &offline.config))?;
+        Ok(offline)
     }
 
     fn open_with(

@@ -222,6 +222,7 @@ impl Reloader {
             rules: new.rules.clone(),
             groups: new.config.group_rules(),
             tracking: new.config.tracking_rules(),
+            payload_limits: new.config.payload_limits(),
             presence: PresenceSettings::from_config(&new.config),
             rights: DeviceRights::from_config(&new.config),
             peers: new.config.peer_redirects(),

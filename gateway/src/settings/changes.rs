@@ -9,6 +9,7 @@ use mq_wire::{QMgrName, QName, UserId};
 use pg_mirror::Servers;
 
 use super::class::DeviceQueues;
+use super::protocols::BaseUrl;
 use super::{
     Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, DeliveryRule, Destinations,
     DevicePattern, DeviceProtocol, Devices, IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding,
@@ -170,6 +171,7 @@ macro_rules! impl_display_setting {
 }
 
 impl_display_setting! {
+    BaseUrl
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
     MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni Route TopicStyle
     Replication Servers QueueAddress DeliveryRule DeviceProtocol IdentitySource IpNet

@@ -5,14 +5,18 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use mqe::DeviceName;
-use mqe::area::TrackingRules;
+use mqe::area::{PayloadLimits, TrackingRules};
+use mqe::frame::download::PAYLOAD_BYTES_MAX;
 use toml::Spanned;
 use toml::de::DeValue;
 
 use super::section::read_with_defaults;
-use super::sections::MESSAGE_BYTES_MIN;
+use super::sections::{MESSAGE_BYTES_DEFAULT, MESSAGE_BYTES_MIN};
 use super::setting::read_text;
 use super::{Config, Devices, Onboarding, Problem, Section, Setting, Source};
+
+/// MQ_MSG_HEADER_LENGTH: the part of a transmission queue's MAXMSGL that is reserved for headers.
+const TRANSMISSION_HEADER_BYTES: u32 = 4_000;
 
 /// A class of devices.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -29,6 +33,9 @@ impl Section for DeviceClass {
         "name",
         "pattern",
         "enrolment_key_file",
+        "message_bytes_max",
+        "notice_above_bytes",
+        "bytes_per_second_max",
         "messages_max",
         "bytes_max",
         "when_full",
@@ -178,6 +185,27 @@ impl Config {
                 .extend(devices.newest_only.iter().map(|queues| (class.clone(), queues.0.clone())));
         }
         rules
+    }
+
+    pub(crate) fn payload_limits(&self) -> PayloadLimits {
+        let mut limits = PayloadLimits::default();
+        limits.classes = self.classes.iter().map(|class| class.devices.message_bytes_max).collect();
+        limits.default = self.devices.message_bytes_max;
+        limits
+    }
+
+    /// Returns the settings of the devices whose `message_bytes_max` is above the default, each with the name of its section.
+    pub(crate) fn devices_with_long_messages(&self) -> impl Iterator<Item = (String, &Devices)> {
+        let classes = self.classes.iter().map(|class| (format!("class {}", class.name), &class.devices));
+        let all = classes.chain([("[devices]".to_owned(), &self.devices)]);
+        all.filter(|(_, devices)| devices.message_bytes_max > MESSAGE_BYTES_DEFAULT)
+    }
+
+    /// Returns the MAXMSGL that the longest message needs on a transmission queue, if MQ's default is too low for it.
+    pub(crate) fn needed_maxmsgl(&self) -> Option<u32> {
+        let longest =
+            self.devices_with_long_messages().map(|(_, devices)| devices.message_bytes_max).max()?;
+        Some((longest + TRANSMISSION_HEADER_BYTES).min(PAYLOAD_BYTES_MAX))
     }
 
     fn has_enrolment_key(&self) -> bool {

@@ -5,11 +5,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use axum::http::Uri;
 use ipnet::IpNet;
 use mq_wire::{QMgrName, QName};
+use toml::de::DeValue;
 
-use super::IdentitySource;
 use super::section::section;
+use super::setting::read_text;
+use super::{IdentitySource, Setting};
 
 section! {
     /// The listener for MQTT devices.
@@ -54,6 +57,34 @@ section! {
         origins: Vec<String> = Vec::new();
         /// Whether the W3C trace headers of a put become message properties.
         trace_context: bool = false;
+        /// The URL at which MQTT devices fetch long messages. If empty, their notices have the listener's address.
+        public_url: Option<BaseUrl> = None;
+    }
+}
+
+/// An HTTP or HTTPS URL to which a path can be appended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BaseUrl(String);
+
+impl Setting for BaseUrl {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        const EXPECTED: &str = "a URL such as \"https://gw.example.com:8443\", without a query";
+        let text = read_text(EXPECTED, value)?;
+        let is_base = |url: Uri| {
+            matches!(url.scheme_str(), Some("http" | "https"))
+                && url.host().is_some_and(|host| !host.is_empty())
+        };
+        if text.parse().is_ok_and(is_base) && !text.contains(['?', '#', '@']) {
+            Ok(Self(text.trim_end_matches('/').to_owned()))
+        } else {
+            Err(format!("invalid URL {text:?}: expected {EXPECTED}"))
+        }
+    }
+}
+
+impl fmt::Display for BaseUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
     }
 }
 

@@ -18,6 +18,8 @@ use super::values::{
     Segments, Separator, TopicStyle, WhenFull,
 };
 
+/// The default limit on the data of a message, which is that of MQ.
+pub(crate) const MESSAGE_BYTES_DEFAULT: u32 = 4 << 20;
 /// The smallest byte limit that can hold a message, whose descriptor alone counts for at least 280 bytes.
 pub(super) const MESSAGE_BYTES_MIN: u64 = 300;
 
@@ -183,6 +185,12 @@ section! {
         /// Whether each message from a device gets the property _device_id with the device's authenticated
         /// id.
         sender_property: bool = false;
+        /// Maximum size of the data of one message to or from a device, in bytes.
+        message_bytes_max: u32 = MESSAGE_BYTES_DEFAULT, in 1024..=mqe::frame::download::PAYLOAD_BYTES_MAX;
+        /// Size above which an MQTT device is sent a notice, and fetches the message over HTTP.
+        notice_above_bytes: u32 = MESSAGE_BYTES_DEFAULT, in 0..=MESSAGE_BYTES_DEFAULT;
+        /// Maximum message bytes per second sent to each device; 0 means the rate in `[limits]`.
+        bytes_per_second_max: u64 = 0, in 0..=1 << 40;
         /// Maximum number of messages per device, including those in doubt.
         messages_max: u64 = 100_000, in 1..=999_999_999;
         /// Maximum total size of one device's messages, in bytes.

@@ -183,6 +183,13 @@ impl Setting for Option<QMgrName> {
 }
 
 /// An empty string means `None`.
+impl Setting for Option<super::protocols::BaseUrl> {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        read_optional(value, || Setting::read(value))
+    }
+}
+
+/// An empty string means `None`.
 impl Setting for Option<QName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         read_optional(value, || {

@@ -19,7 +19,9 @@ use mqe_exits::{Rule, UndeliveredAction, UndeliveredMessage};
 use super::address;
 use super::listener::Interruption;
 use crate::clock;
-use crate::core::{Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, is_control_queue};
+use crate::core::{
+    Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, has_same_tail, is_control_queue,
+};
 
 /// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
 /// each attempt, up to `RETRY_DELAY_MAX`.
@@ -224,7 +226,12 @@ impl UndeliveredHandler {
     /// parked under the gateway's own name.
     fn message_to_park(&self, q_mgr: QMgrName, transfer: &Transfer) -> (DeviceName, Box<DeviceMessage>) {
         let saved = self.tried.get(&transfer.key).and_then(|tried| tried.parkable.clone());
-        saved.unwrap_or_else(|| (self.gateway, Box::new(address::to_parkable(&transfer.original, q_mgr))))
+        saved.unwrap_or_else(|| {
+            let message = address::to_parkable(&transfer.original, q_mgr);
+            let original = transfer.original.bytes();
+            let file = transfer.file.clone().filter(|file| has_same_tail(&message.payload, original, file));
+            (self.gateway, Box::new(message.with_file(file)))
+        })
     }
 
     /// Counts an attempt, and returns its number and how long the message has waited.

@@ -48,9 +48,10 @@ pub use common::{
 pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 #[doc(hidden)]
 pub use messages::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, Happening, HistoryEntry, HistoryPage,
-    KeptMessage, KeptStats, RecountError, ResultCounts, ResultState, SuspectView, TotalLimits, TrackingRules,
-    TrackingStats, Treatment, UncheckedMessage, VisitView,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DownloadStep, DownloadView, DueSummary,
+    Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecountError, ResultCounts,
+    ResultState, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment, UncheckedMessage,
+    VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,
@@ -69,7 +70,8 @@ pub use sessions::{
 };
 #[doc(hidden)]
 pub use sessions::{
-    MqttSessionView, PutDigest, Repeat, SESSION_ENTRY_TAG, SelectionUpdate, UnmatchedMessages,
+    DownloadRefusal, Downloadable, MqttSessionView, PutDigest, Repeat, SESSION_ENTRY_TAG, SelectionUpdate,
+    UnmatchedMessages,
 };
 
 use common::Notices;

@@ -35,6 +35,8 @@ pub const UIDS_MAX: usize = 16_384;
 pub const LENGTH_BYTES: usize = 4;
 /// The combined size of the type and request id fields.
 pub const HEAD_BYTES: usize = 5;
+/// The size of a MESSAGE frame without its envelope and payload.
+pub(crate) const MESSAGE_HEAD_BYTES: usize = HEAD_BYTES + Uid::LENGTH + 1 + 1 + 8 + 4;
 
 mq_wire::constants! {
     /// The reason for an ERROR frame.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::frame::download::{DownloadFrame, FETCHES_MAX};
 use crate::frame::{
     Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, Hello, LENGTH_BYTES, Limits, MessageHead,
     Splitter,
@@ -43,6 +44,17 @@ pub enum DeviceEvent {
     },
     /// The connection has ended. The caller must write the remaining output and then close the socket.
     Ended(EndReason),
+}
+
+/// A request for a range of an offered payload.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fetch {
+    pub request: RequestId,
+    pub uid: Uid,
+    pub offset: u32,
+    pub length: u32,
 }
 
 /// The reason why the gateway closed a connection.
@@ -89,6 +101,11 @@ pub struct DeviceConnection {
     pong: Option<RequestId>,
     end_reason: Option<EndReason>,
     id: Option<DeviceId>,
+    /// The length above which the device downloads a message, if it can.
+    download_bytes: Option<u32>,
+    /// The longest payload that WELCOME permits in a put.
+    put_bytes_max: Option<u32>,
+    fetches: VecDeque<Fetch>,
 }
 
 impl DeviceConnection {
@@ -106,6 +123,9 @@ impl DeviceConnection {
             pong: None,
             end_reason: None,
             id: None,
+            download_bytes: None,
+            put_bytes_max: None,
+            fetches: VecDeque::new(),
         }
     }
 
@@ -162,6 +182,7 @@ impl DeviceConnection {
                 Ok((request, Decoded::Frame(frame))) => {
                     if let Frame::Hello(_) = frame {
                         self.id = Hello::decode_id(&bytes);
+                        self.download_bytes = Hello::decode_download_bytes(&bytes);
                     }
                     if let Some(event) = self.handle_frame(request, frame) {
                         return Some(event);
@@ -170,10 +191,7 @@ impl DeviceConnection {
                 Ok((request, Decoded::Unknown(_))) if self.state != State::Open => {
                     self.fail_unexpected(request);
                 }
-                Ok((request, Decoded::Unknown(code))) => {
-                    let text = format!("unknown frame type {code:#04x}");
-                    self.send(request, &Frame::error(ErrorCode::UNKNOWN_TYPE, 0, text));
-                }
+                Ok((request, Decoded::Unknown(code))) => self.handle_other_frame(request, code, &bytes),
                 Err(error) => {
                     self.fail(RequestId(0), ErrorCode::PROTOCOL, error.to_string(), error.into());
                 }
@@ -185,6 +203,34 @@ impl DeviceConnection {
     /// Returns the device id from the last HELLO. The HELLO event has only the name that the id maps to.
     pub fn id(&self) -> Option<DeviceId> {
         self.id
+    }
+
+    /// Returns `download_bytes` from the last HELLO.
+    #[doc(hidden)]
+    pub fn download_bytes(&self) -> Option<u32> {
+        self.download_bytes
+    }
+
+    /// Sets `put_bytes_max` for WELCOME.
+    #[doc(hidden)]
+    pub fn set_put_bytes_max(&mut self, bytes: u32) {
+        self.put_bytes_max = Some(bytes);
+    }
+
+    /// Takes the oldest FETCH among the input that [`DeviceConnection::poll_event`] has decoded.
+    #[doc(hidden)]
+    pub fn poll_fetch(&mut self) -> Option<Fetch> {
+        self.fetches.pop_front()
+    }
+
+    /// Sends a frame of a download, without copying its data.
+    #[doc(hidden)]
+    pub fn send_download_frame(&mut self, request: RequestId, frame: &DownloadFrame) {
+        if self.state != State::Ended {
+            let (head, data) = frame.to_parts(request);
+            self.push(head);
+            self.push(data);
+        }
     }
 
     /// Returns whether the caller may read more from the socket.
@@ -217,6 +263,7 @@ impl DeviceConnection {
                 self.part_splitter = PartSplitter::DISABLED;
             }
             self.splitter.set_frame_bytes_max(welcome.limits.frame_bytes_max as usize);
+            return self.push(welcome.to_bytes_with(self.put_bytes_max, request));
         }
         self.push(frame.to_bytes(request));
     }
@@ -259,6 +306,7 @@ impl DeviceConnection {
         self.state = State::Ended;
         self.splitter.clear();
         self.pong = None;
+        self.fetches.clear();
     }
 
     /// Returns the next bytes to write to the socket.
@@ -316,6 +364,27 @@ impl DeviceConnection {
             }
         }
         Some(DeviceEvent::Request { request, frame })
+    }
+
+    fn handle_other_frame(&mut self, request: RequestId, code: u8, bytes: &Bytes) {
+        match self.download_bytes.map_or(Ok(None), |_| DownloadFrame::decode(bytes)) {
+            Ok(None) => {
+                let text = format!("unknown frame type {code:#04x}");
+                self.send(request, &Frame::error(ErrorCode::UNKNOWN_TYPE, 0, text));
+            }
+            // The limit has a margin for the requests of downloads that the device has given up.
+            Ok(Some(DownloadFrame::Fetch { uid, offset, length }))
+                if self.fetches.len() < 4 * FETCHES_MAX =>
+            {
+                self.fetches.push_back(Fetch { request, uid, offset, length });
+            }
+            Ok(Some(DownloadFrame::Fetch { .. })) => {
+                let text = format!("more than {FETCHES_MAX} FETCH requests are unanswered");
+                self.fail(request, ErrorCode::PROTOCOL, text, EndReason::Unexpected);
+            }
+            Ok(Some(_)) => self.fail_unexpected(request),
+            Err(error) => self.fail(request, ErrorCode::PROTOCOL, error.to_string(), error.into()),
+        }
     }
 
     fn fail_unexpected(&mut self, request: RequestId) {

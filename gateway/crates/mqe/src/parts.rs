@@ -144,8 +144,18 @@ impl<K: Copy + PartialEq> Reassembler<K> {
 
     /// Adds a part, and returns the payload once it is complete. An error discards the received prefix.
     pub(crate) fn add(&mut self, key: K, span: PartSpan, data: &[u8]) -> Result<Option<Bytes>, PartError> {
+        self.add_up_to(FRAME_BYTES_MAX as u32, key, span, data)
+    }
+
+    fn add_up_to(
+        &mut self,
+        total_max: u32,
+        key: K,
+        span: PartSpan,
+        data: &[u8],
+    ) -> Result<Option<Bytes>, PartError> {
         let mut bytes = match self.0.take() {
-            _ if span.total as usize > FRAME_BYTES_MAX => return Err(PartError::TooLong(span.total)),
+            _ if span.total > total_max => return Err(PartError::TooLong(span.total)),
             _ if span.offset == 0 => BytesMut::new(),
             Some((saved, next, bytes)) if (saved, next) == (key, span) => bytes,
             _ => return Err(PartError::OutOfPlace(span.offset)),
@@ -182,9 +192,23 @@ pub struct Uploader {
     device: DeviceName,
     incarnation: Incarnation,
     session: SessionId,
+    payload_bytes_max: u32,
 }
 
 impl Uploader {
+    /// Sets the longest payload that the session may put.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limit(self, payload_bytes_max: u32) -> Self {
+        Self { payload_bytes_max, ..self }
+    }
+
+    /// Returns whether a part belongs to a payload that exceeds the limit.
+    #[doc(hidden)]
+    pub fn is_too_long(&self, span: PartSpan) -> bool {
+        span.total > self.payload_bytes_max
+    }
+
     /// Returns the session's device.
     #[doc(hidden)]
     pub fn device(&self) -> DeviceName {
@@ -220,7 +244,7 @@ impl Uploads {
                 welcome.partial = partial.map(|((_, sequence), bytes)| (sequence, bytes));
             }
         }
-        Uploader { device, incarnation, session }
+        Uploader { device, incarnation, session, payload_bytes_max: FRAME_BYTES_MAX as u32 }
     }
 
     /// Adds a part, and returns the put once it is complete.
@@ -231,12 +255,14 @@ impl Uploads {
         span: PartSpan,
         part: Put,
     ) -> Result<Option<Put>, PartError> {
-        let Uploader { device, incarnation, session } = uploader;
+        let Uploader { device, incarnation, session, payload_bytes_max } = uploader;
         if self.by_device.get(&device).is_some_and(|upload| upload.session > session) {
             return Err(PartError::OutOfPlace(span.offset));
         }
         let mut reassembler = self.remove(&device).map_or(Reassembler::EMPTY, |upload| upload.reassembler);
-        if let Some(payload) = reassembler.add((incarnation, part.sequence), span, &part.payload)? {
+        if let Some(payload) =
+            reassembler.add_up_to(payload_bytes_max, (incarnation, part.sequence), span, &part.payload)?
+        {
             return Ok(Some(Put { payload, ..part }));
         }
         let total = u64::from(span.total);

@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::fields::{Fields, Value, ValueRef};
 use crate::frame::FRAME_BYTES_MAX;
+use crate::frame::download::PAYLOAD_BYTES_MAX;
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::result::DeviceResult;
 use crate::wire::Cursor;
@@ -198,7 +199,7 @@ pub fn decode_requests_with_records(
         let state = DeliveryState::read(cursor)?;
         let envelope = cursor.length_prefixed(CONTEXT, ENVELOPE_BYTES_MAX)?;
         records.extend(MovedRecord::from_envelope(envelope).map(|record| (state.uid, record)));
-        let payload = bytes.slice_ref(cursor.length_prefixed(CONTEXT, FRAME_BYTES_MAX)?);
+        let payload = bytes.slice_ref(cursor.length_prefixed(CONTEXT, PAYLOAD_BYTES_MAX as usize)?);
         Ok((state, DeviceMessage::from_envelope(envelope, payload)?))
     };
     decode_versioned_list(bytes, |cursor| {

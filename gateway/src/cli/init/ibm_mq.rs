@@ -75,6 +75,11 @@ impl<'a> Script<'a> {
              * MAXMSGL includes a header of 428 bytes. Raise it on the queue manager, queue and channel together.\n",
             self.config.gateway.name
         );
+        if let Some(needed) = self.config.needed_maxmsgl() {
+            out += "* message_bytes_max needs this. Also raise it on the applications' channels, the dead-letter queue and the\n\
+                    * queues that devices put to. Omit the next line if the queue manager's limit is already higher.\n";
+            out += &format!("ALTER QMGR MAXMSGL({needed})\n");
+        }
         out += &self.define_transmission_queue();
         out.extend(self.aliases.iter().map(|alias| self.define_alias(alias)));
         if let Some(sync) = self.source.sync_queue {
@@ -85,11 +90,16 @@ impl<'a> Script<'a> {
         out
     }
 
+    fn maxmsgl(&self) -> u32 {
+        self.config.needed_maxmsgl().unwrap_or(MESSAGE_BYTES_MAX)
+    }
+
     pub(in crate::cli) fn define_transmission_queue(&self) -> String {
         format!(
             "DEFINE QLOCAL('{}') USAGE(XMITQ) DEFPSIST(YES) PROPCTL(ALL) MAXDEPTH(999999999) \
-             MAXMSGL({MESSAGE_BYTES_MAX}) NOREPLACE\n",
-            self.queue
+             MAXMSGL({}) NOREPLACE\n",
+            self.queue,
+            self.maxmsgl()
         )
     }
 
@@ -135,7 +145,8 @@ impl<'a> Script<'a> {
         let tls = cipher.map_or_else(String::new, |cipher| format!("{} ", self.tls_attributes(cipher)));
         format!(
             "DEFINE CHANNEL('{channel}') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('*NOACCESS') DISCINT(120) \
-             MAXMSGL({MESSAGE_BYTES_MAX}) {tls}NOREPLACE\n"
+             MAXMSGL({}) {tls}NOREPLACE\n",
+            self.maxmsgl()
         )
     }
 

@@ -33,6 +33,7 @@ impl Preflight<'_> {
             self.transmission_queue(&mut link, endpoint).await?;
             self.dead_letter_queue(&mut link).await?;
             self.destinations(&mut link).await?;
+            self.length_limits(&mut link, endpoint).await?;
             self.sync_queue(&mut link).await
         };
         match checks.await {
@@ -314,7 +315,7 @@ impl Preflight<'_> {
 
     /// Reports a check as passed if `passed` is true. If not, reports it with the outcome `failure_outcome`
     /// and the fix.
-    fn report_check(
+    pub(super) fn report_check(
         &mut self,
         passed: bool,
         failure_outcome: Outcome,
@@ -346,7 +347,7 @@ async fn try_open(
 }
 
 /// Inquires on an object's integer attributes. An attribute that does not apply to the object is negative.
-async fn inquire<const N: usize>(
+pub(super) async fn inquire<const N: usize>(
     link: &mut Link,
     od: Mqod,
     selectors: [Selector; N],

@@ -43,7 +43,7 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
 /// (store.md#bodies). Call it just before the message is added to the batch.
 pub(in crate::core) fn keep_shared(md: &Mqmd, body: &Bytes, batch: &mut Batch) {
     let data = application_data(md, body);
-    // Longer data was never copied to a group, and its digest would delay the core.
+    // Longer data keeps its body file, and its digest would delay the core.
     if data.len() <= mqe::frame::FRAME_BYTES_MAX {
         batch.deduplicate(data);
     }

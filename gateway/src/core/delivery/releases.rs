@@ -216,7 +216,8 @@ impl Core {
         let bodies = self.context.bodies.clone();
         self.releases.is_reading = true;
         self.context.tasks.spawn_job("reader of held messages", async move {
-            let _permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
+            let file_bytes: usize = due.iter().map(|(.., body)| body.file_bytes()).sum();
+            let _permit = bodies.acquire(file_bytes.max(mqe::frame::FRAME_BYTES_MAX)).await;
             let mut read = Vec::new();
             for (id, work, body) in due {
                 read.push((id, work, crate::core::read_shareable(body).await));

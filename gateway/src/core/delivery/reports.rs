@@ -6,20 +6,23 @@
 use bytes::Bytes;
 use mq_wire::{Feedback, Mqmd, QMgrName, Reason};
 use mqe::area::PendingReport;
+use mqe::frame::FRAME_BYTES_MAX;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
-use store::{BodyRef, Commit, Id, ShareableRecord, StoreError};
+use store::{BodyRef, Commit, Id, OpenRecord, OwnerId, Record, ShareableRecord, StoreError};
 use tokio::sync::oneshot;
 
 use super::dead_letter::keep_shared;
 use super::outbox::without_alias;
 use super::transfer::gateway_put_identity;
-use crate::core::DeviceCommand;
 use crate::core::command::{Command, DeadLetter};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::lanes::Lane;
-use crate::core::storage::bodies::MemoryPermit;
+use crate::core::storage::bodies::{
+    BodyBudget, MemoryPermit, read_blocking, read_shareable, write_body_file,
+};
+use crate::core::{CoreHandle, DeviceCommand};
 use crate::refusal::RefusedBy;
 
 /// The record of a message that has a pending report.
@@ -50,6 +53,9 @@ impl PendingReportRecord {
 /// that the report does not expire immediately.
 pub(crate) const FALLBACK_EXPIRY: i32 = 600;
 
+/// The length of the start of a payload that has the headers and the data for a report.
+const REPORT_DATA_BYTES_MAX: usize = 256 << 10;
+
 /// Returns a message's descriptor and data for its dead letter or report.
 pub(crate) fn to_mq_even_if_expired(message: &DeviceMessage, wall_ms: u64) -> (Mqmd, Bytes) {
     let expired = || Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() };
@@ -69,6 +75,53 @@ pub(crate) fn entry_reporter(entry: &OutboxEntry) -> Option<QMgrName> {
     }
 }
 
+/// Reads as much of a message as its pending action needs.
+async fn read_for(
+    pending: PendingReport,
+    body: BodyRef,
+    bodies: &BodyBudget,
+    core: &CoreHandle,
+) -> (Result<ShareableRecord, StoreError>, Option<MemoryPermit>) {
+    if body.file_bytes() > REPORT_DATA_BYTES_MAX
+        && let Some(kind) = report_kind(pending)
+    {
+        let permit = bodies.acquire(FRAME_BYTES_MAX).await;
+        let body = body.clone();
+        if let Some(start) = read_blocking(move || read_start_for(kind, &body)).await.transpose() {
+            return (start.map(ShareableRecord::from), permit);
+        }
+    }
+    let permit = bodies.acquire_for(&body).await;
+    let mut read = read_shareable(body).await;
+    // Copies can share a body in the journal only within a segment, which a long one fills by itself.
+    if let Ok(ShareableRecord { record, .. }) = &mut read
+        && pending == PendingReport::Copies
+        && record.file.is_none()
+        && record.body.len() > FRAME_BYTES_MAX
+    {
+        record.file = write_body_file(core, &record.body).await.unwrap_or_default();
+    }
+    (read, permit)
+}
+
+/// Returns a message with only the start of its payload, if that gives the same report.
+fn read_start_for(kind: ReportKind, body: &BodyRef) -> Result<Option<Record>, StoreError> {
+    let OpenRecord { envelope, body, .. } = body.open()?;
+    let is_enough = DeviceMessage::from_envelope(&envelope, Bytes::new())
+        .is_ok_and(|message| !kind.needs_whole_message(&message.descriptor));
+    let record = |body| Record { owner: OwnerId(0), envelope, body, file: None };
+    is_enough.then(|| body.read_unverified(0..REPORT_DATA_BYTES_MAX).map(record)).transpose()
+}
+
+fn report_kind(pending: PendingReport) -> Option<ReportKind> {
+    match pending {
+        PendingReport::Delivered => Some(ReportKind::Delivery),
+        PendingReport::Expired => Some(ReportKind::Expiration),
+        PendingReport::Displaced => Some(ReportKind::Exception(Feedback(Reason::Q_FULL.0))),
+        PendingReport::DeadLetter(_) | PendingReport::Again | PendingReport::Copies => None,
+    }
+}
+
 impl Core {
     /// Spawns a job that reads the message for a pending report.
     pub(in crate::core) fn read_for_pending_report(
@@ -80,6 +133,7 @@ impl Core {
     ) {
         let sender = self.sender();
         let bodies = self.context.bodies.clone();
+        let core = self.handle().connection();
         let cached = self.cached_original.take_if(|(original, _)| *original == id);
         // Dead letters and retries can be delivered later, so their reads must finish in order.
         let (reading, finished) = oneshot::channel();
@@ -93,10 +147,9 @@ impl Core {
             if let Some(previous) = previous {
                 _ = previous.await;
             }
-            let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
-            let record = match cached {
-                Some((_, record)) => Ok(record),
-                None => crate::core::read_shareable(body).await,
+            let (record, permit) = match cached {
+                Some((_, record)) => (Ok(record), bodies.acquire_for(&body).await),
+                None => read_for(pending, body, &bodies, &core).await,
             };
             let pending = Box::new(PendingReportRecord {
                 id,
@@ -164,17 +217,13 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (md, data) = to_mq_even_if_expired(&message, turn.now.wall_ms);
-        let kind = match pending {
-            PendingReport::Delivered => ReportKind::Delivery,
-            PendingReport::Expired => ReportKind::Expiration,
+        match pending {
             PendingReport::DeadLetter(reason) => {
                 let (queue, q_mgr) = message.address(device);
                 let DeviceMessage { file, origin_qmgr, .. } = message;
                 let letter = DeadLetter { reason, queue, q_mgr, md, body: data, file, explanation: None };
                 return self.dead_letter_to_origin(Some(device), origin_qmgr, letter, commit, turn);
             }
-            PendingReport::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
-            PendingReport::Copies => return Ok(()),
             // The message was parked, and its device's slot has moved.
             PendingReport::Again
                 if let Some(unit) =
@@ -184,7 +233,9 @@ impl Core {
                 return Ok(());
             }
             PendingReport::Again => return self.retry_put(device, message, md, data, commit, turn),
-        };
+            _ => {}
+        }
+        let Some(kind) = report_kind(pending) else { return Ok(()) };
         match self.put_report(Some(device), message.origin_qmgr, kind, (&md, &data), commit, turn)? {
             // The report is the only trace of a displaced message, so it must not be dropped.
             Some(reason)

@@ -8,8 +8,11 @@ use std::time::Duration;
 use mq_wire::{QMgrName, QName, UserId};
 use mqe::DeviceName;
 use mqe::area::matches;
+use mqe::frame::FRAME_BYTES_MAX;
 
-use crate::settings::{Config, DeliveryRule, Destinations, Devices, Route, TopicStyle};
+use crate::settings::{
+    Config, DeliveryRule, Destinations, Devices, MESSAGE_BYTES_DEFAULT, Route, TopicStyle,
+};
 
 /// The rights of all devices.
 #[derive(Debug)]
@@ -29,7 +32,30 @@ pub(crate) struct ClassRights {
     pub(crate) separator: char,
     pub(super) deliveries_max: u8,
     pub(super) sender_property: bool,
+    pub(crate) transfer: TransferRules,
     pub(crate) topics: Arc<TopicRules>,
+}
+
+/// The limits of a class that its connections apply, in every protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TransferRules {
+    /// The longest payload of a put.
+    pub(crate) put_bytes_max: u32,
+    /// The rate of each device, or 0 for that of `[limits]`.
+    pub(crate) bytes_per_second_max: u64,
+}
+
+impl TransferRules {
+    pub(crate) const DEFAULT: Self = Self { put_bytes_max: FRAME_BYTES_MAX as u32, bytes_per_second_max: 0 };
+
+    fn from_settings(devices: &Devices) -> Self {
+        let put_bytes_max = match devices.message_bytes_max {
+            // Devices rely on being able to fill a frame.
+            MESSAGE_BYTES_DEFAULT => Self::DEFAULT.put_bytes_max,
+            bytes => bytes,
+        };
+        Self { put_bytes_max, bytes_per_second_max: devices.bytes_per_second_max }
+    }
 }
 
 /// The MQTT settings of a class. A connection keeps the settings that it started with.
@@ -47,6 +73,8 @@ pub(crate) struct TopicRules {
     pub(crate) tls_record_bytes_max: usize,
     pub(crate) topic_properties: bool,
     pub(crate) disconnect_on_refusal: bool,
+    /// The length above which a message is sent as a notice, if the class can have such messages.
+    pub(crate) notice_above_bytes: Option<usize>,
 }
 
 /// The number of messages that an MQTT client is sent at a time, and the pause after them.
@@ -74,6 +102,8 @@ impl TopicRules {
             tls_record_bytes_max: devices.tls_record_bytes_max as usize,
             topic_properties: devices.topic_properties,
             disconnect_on_refusal: devices.disconnect_on_refusal,
+            notice_above_bytes: (devices.notice_above_bytes < devices.message_bytes_max)
+                .then_some(devices.notice_above_bytes as usize),
         })
     }
 }
@@ -98,6 +128,7 @@ impl DeviceRights {
             separator: config.gateway.separator.char(),
             deliveries_max: devices.deliveries_max as u8,
             sender_property: devices.sender_property,
+            transfer: TransferRules::from_settings(devices),
             topics: TopicRules::from_settings(devices),
         };
         Self {
@@ -234,6 +265,7 @@ mod tests {
                 separator: '%',
                 deliveries_max: 0,
                 sender_property: false,
+                transfer: TransferRules::DEFAULT,
                 topics: TopicRules::from_settings(&Devices::default()),
             };
             let (device, queue) = ("DEV1".parse().unwrap(), QName::new(queue).unwrap());

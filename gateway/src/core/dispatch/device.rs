@@ -5,6 +5,7 @@ use mqe::frame::Frame;
 use mqe::{Incarnation, RequestId, Sequence};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::core::DownloadCommand;
 use crate::core::command::{DeviceLogin, DeviceOutput, DevicePut, RejectedMessage};
 use crate::core::delivery::reports::PendingReportRecord;
 use crate::core::event_loop::{Core, Turn, reply};
@@ -26,11 +27,14 @@ pub(crate) enum DeviceCommand {
     /// Checks incoming puts against the put history. Each new put must then run through the exits.
     PutsArrived {
         conn: mqe::ConnId,
-        puts: Vec<(RequestId, Sequence, PutDigest)>,
+        /// A put has no digest if its payload was too long to be received.
+        puts: Vec<(RequestId, Sequence, Option<PutDigest>)>,
         responder: oneshot::Sender<CheckedPuts>,
     },
     /// New puts from a device that have run through the exits.
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
+    /// A step of a download.
+    Download(DownloadCommand),
     /// The device's socket has closed.
     Closed { conn: mqe::ConnId, reason: DisconnectReason },
     /// Carries the record of a message that a device rejected permanently.
@@ -54,8 +58,12 @@ impl Core {
                 let now = turn.mqe_now();
                 let check = |(request, sequence, digest)| {
                     let out = &mut turn.area_effects;
-                    let (check, repeat) =
-                        self.area.put_arrived_with_digest(conn, request, sequence, digest, out);
+                    let (check, repeat) = match digest {
+                        Some(digest) => {
+                            self.area.put_arrived_with_digest(conn, request, sequence, digest, out)
+                        }
+                        None => (self.area.put_arrived(conn, request, sequence, out), None),
+                    };
                     if check == PutCheck::Waits {
                         self.area.put_waits(now, conn, request, sequence);
                     }
@@ -69,6 +77,7 @@ impl Core {
                 self.area.closed_because(conn, reason);
             }
             DeviceCommand::Puts { conn, puts } => self.apply_device_puts(conn, puts, turn),
+            DeviceCommand::Download(command) => self.handle_download_command(command, turn),
             DeviceCommand::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
             DeviceCommand::PendingReport { pending } => self.send_pending_report(*pending, turn),
         }

@@ -2,12 +2,13 @@
 
 use mqe::DeviceName;
 use mqe::area::{
-    Counter, Credential, DeviceView, Protocol, QueueFullPolicy, Role, SuspectView, UnmatchedMessages,
+    Counter, Credential, DeviceView, DownloadView, Protocol, QueueFullPolicy, Role, SuspectView,
+    UnmatchedMessages,
 };
 
 use crate::core::event_loop::Core;
 use crate::schema::human::count;
-use crate::schema::{Advice, DeviceDiagnosis, DeviceState, Problem, Remedy, human};
+use crate::schema::{Advice, DeviceDiagnosis, DeviceState, DownloadProgress, Problem, Remedy, human};
 
 impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
@@ -15,7 +16,16 @@ impl Core {
         let snapshot = self.device_snapshot(view.clone(), crate::clock::now().wall_ms);
         let states = snapshot.states;
         let refusals = &self.inspector.refusals;
-        let mut found = DeviceDiagnosis { device: snapshot.into(), ..DeviceDiagnosis::default() };
+        let (downloads, sent_bytes) = self.area.downloads(name);
+        let progress = |DownloadView { id, length, position, sent_bytes, .. }| DownloadProgress {
+            id: id.to_string(),
+            length,
+            position,
+            sent_bytes,
+        };
+        let downloads = downloads.into_iter().map(progress).collect();
+        let mut found =
+            DeviceDiagnosis { device: snapshot.into(), downloads, sent_bytes, ..DeviceDiagnosis::default() };
         if let Some(moving) = &view.moving {
             let peer = moving.peer;
             if let Some(trouble) = &moving.trouble {
@@ -94,6 +104,12 @@ impl Core {
                 let text =
                     format!("it is connected but has not subscribed to devices/{}/in/#", found.device.id);
                 found.obstacle("no-subscription", text);
+            }
+            _ if view.session.is_some() && !found.downloads.is_empty() => {
+                found.note(
+                    "downloading",
+                    "it has not finished a download; messages of the same or a lower priority wait for that",
+                );
             }
             _ if self.area.waits_for_http(name) => {
                 let fact = "its MQTT subscription waits until it settles the message that was sent over HTTP";

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use qmgr::SegmentLocation;
 use store::{
-    BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, DiskSpace, Id, Location, Record, ShareableRecord,
-    StoreError,
+    BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, DiskSpace, Id, Location, OpenRecord, Record,
+    ShareableRecord, StoreError,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -66,10 +66,21 @@ impl BodyBudget {
 
     /// Waits until `bytes` can be reserved. A request that exceeds the budget reserves all of it.
     pub(crate) async fn acquire(&self, bytes: usize) -> Option<MemoryPermit> {
-        // The semaphore is never closed, so this always succeeds eventually.
-        let budget = self.budget_for(bytes);
-        let units = Arc::clone(&budget.semaphore).acquire_many_owned(budget.units_for(bytes)).await.ok()?;
+        self.budget_for(bytes).acquire(bytes).await
+    }
+
+    /// Reserves `bytes` if half of the budget for long bodies then remains, for a task that can do without them.
+    pub(crate) fn try_acquire_spare(&self, bytes: usize) -> Option<MemoryPermit> {
+        let units = self.long.units_for(bytes);
+        let is_spare = self.long.semaphore.available_permits() >= (units + self.long.units / 2) as usize;
+        let units =
+            is_spare.then(|| Arc::clone(&self.long.semaphore).try_acquire_many_owned(units).ok())??;
         Some(MemoryPermit { _units: units })
+    }
+
+    /// Reserves enough for any message of a device that has this body file, or none.
+    pub(crate) async fn acquire_for(&self, body: &BodyRef) -> Option<MemoryPermit> {
+        self.acquire(body.file_bytes().max(mqe::frame::FRAME_BYTES_MAX)).await
     }
 
     /// Reserves `bytes` if they are available now.
@@ -81,6 +92,12 @@ impl BodyBudget {
 }
 
 impl MemoryBudget {
+    async fn acquire(&self, bytes: usize) -> Option<MemoryPermit> {
+        // The semaphore is never closed, so this always succeeds eventually.
+        let units = Arc::clone(&self.semaphore).acquire_many_owned(self.units_for(bytes)).await.ok()?;
+        Some(MemoryPermit { _units: units })
+    }
+
     fn units_for(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).clamp(1, self.units)
     }
@@ -97,7 +114,19 @@ pub(crate) async fn read_shareable(body: BodyRef) -> Result<ShareableRecord, Sto
     if let Some(record) = body.try_read_shareable() {
         return Ok(record);
     }
-    system::blocking(move || body.read_shareable()).await.unwrap_or_else(|panicked| {
+    read_blocking(move || body.read_shareable()).await
+}
+
+/// Opens a durable record, without reading its body file. The caller must hold a permit for the rest.
+pub(crate) async fn open(body: BodyRef) -> Result<OpenRecord, StoreError> {
+    read_blocking(move || body.open()).await
+}
+
+/// Runs a read of the store on the blocking pool.
+pub(crate) async fn read_blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    system::blocking(read).await.unwrap_or_else(|panicked| {
         Err(StoreError::Io { action: "read", path: "a record".to_owned(), error: panicked.to_string() })
     })
 }

@@ -189,7 +189,8 @@ impl TestDevice {
             }
             DeviceOutput::Close { .. }
             | DeviceOutput::SessionOpened { .. }
-            | DeviceOutput::Candidates { .. } => {}
+            | DeviceOutput::Candidates { .. }
+            | DeviceOutput::Rules(_) => {}
         }
         answer
     }

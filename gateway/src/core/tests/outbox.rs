@@ -173,7 +173,7 @@ impl Device {
 /// Sends a PUT to the core as a connection task would, with exits that change nothing.
 async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
-    let puts = vec![(request, sequence, mqe::area::PutDigest::new(sequence.0 as u32))];
+    let puts = vec![(request, sequence, Some(mqe::area::PutDigest::new(sequence.0 as u32)))];
     let arrived = |responder| Command::Device(DeviceCommand::PutsArrived { conn, puts, responder });
     let Some((mqe::area::PutCheck::New(device), _)) = link.core.call(Lane::Request, arrived).await?.0.pop()
     else {

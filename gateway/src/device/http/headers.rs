@@ -73,8 +73,8 @@ pub(super) fn if_match(headers: &HeaderMap) -> Result<Vec<Option<u16>>, InvalidI
         return Err(InvalidIfMatch);
     }
     let packet = |tag: &str| match tag.trim_start_matches("W/").strip_prefix('"') {
-        // No delivery has the id 0, so a foreign tag matches nothing.
-        Some(quoted) => Some(quoted.strip_suffix('"')?.parse().unwrap_or(0)),
+        // No delivery has the id 0, so a foreign tag matches nothing. That of a download ends with its digest.
+        Some(quoted) => Some(quoted.strip_suffix('"')?.split('-').next()?.parse().unwrap_or(0)),
         None => tag.parse().ok(),
     };
     tags.into_iter().map(|tag| packet(tag).map(Some).ok_or(InvalidIfMatch)).collect()

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{FromRequestParts, Path, Query, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
@@ -19,18 +19,20 @@ use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::{LoginClientInfo, Repeat};
 use mqe::frame::{self, ErrorCode, PutOutcome};
-use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, Sequence, Uid};
+use mqe::{DeviceId, DeviceName, Incarnation, Sequence};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
 use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, trace_context};
+use super::problem::Problem;
 use super::session::{Call, Reply, Sessions, unavailable};
-use super::{Connection, origin};
+use super::{Connection, messages, origin};
 use crate::clock;
-use crate::core::{Command, Lane, MemoryPermit, RefusedAction, SessionCommand};
+use crate::core::{Command, Lane, RefusedAction, SessionCommand};
 use crate::device::DeviceServer;
 use crate::device::core_connection::Refusal;
+use crate::device::download::DownloadLink;
 use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
 use crate::net::{MemoryReservation, PartialMessage, SenderKind, UploadError};
@@ -54,8 +56,9 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
     // By default HEAD runs the handler of GET, which would put a message in doubt.
     let only_get = move || async move { ([(header::ALLOW, "GET")], wrong_method()) };
     Router::new()
-        .route("/v1/devices/{device}/messages/next", get(next).head(only_get).fallback(only_get))
+        .route("/v1/devices/{device}/messages/next", get(messages::next).head(only_get).fallback(only_get))
         .route("/v1/devices/{device}/messages/{uid}", delete(confirm))
+        .route("/v1/devices/{device}/messages/{uid}/body", get(messages::body))
         .route("/v1/devices/{device}/messages/{uid}/reject", post(reject))
         .route("/v1/devices/{device}/messages/{uid}/release", post(release))
         .route("/v1/devices/{device}/queues/{*queue}", post(put))
@@ -99,65 +102,6 @@ fn is_for_mqtt(request: &Request) -> bool {
         || (request.headers().contains_key(header::SEC_WEBSOCKET_KEY) && !path.starts_with("/v1/"))
 }
 
-/// An error response.
-struct Problem {
-    status: StatusCode,
-    text: String,
-    reason: Option<Reason>,
-    retry_after_ms: u32,
-    /// Whether the device itself is temporarily refused, regardless of the request's content.
-    is_about_device: bool,
-}
-
-impl Problem {
-    fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Self { status, text: text.into(), reason: None, retry_after_ms: 0, is_about_device: false }
-    }
-
-    fn malformed(text: impl ToString) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, text.to_string())
-    }
-}
-
-impl From<Refusal> for Problem {
-    fn from(Refusal { code, retry_after_ms, text, .. }: Refusal) -> Self {
-        let status = match code {
-            ErrorCode::NOT_AUTHENTICATED => StatusCode::UNAUTHORIZED,
-            ErrorCode::UNKNOWN_DEVICE | ErrorCode::DISABLED => StatusCode::FORBIDDEN,
-            ErrorCode::FENCED | ErrorCode::INCARNATION | ErrorCode::SEQUENCE => StatusCode::CONFLICT,
-            ErrorCode::TIMED_OUT => StatusCode::REQUEST_TIMEOUT,
-            ErrorCode::MOVED => StatusCode::MISDIRECTED_REQUEST,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        let is_about_device =
-            matches!(code, ErrorCode::UNKNOWN_DEVICE | ErrorCode::DISABLED | ErrorCode::FENCED);
-        Self { retry_after_ms, is_about_device, ..Self::new(status, text) }
-    }
-}
-
-impl From<QueryRejection> for Problem {
-    fn from(rejection: QueryRejection) -> Self {
-        Self::malformed(rejection.body_text())
-    }
-}
-
-impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
-        let mut headers = HeaderMap::new();
-        if self.retry_after_ms > 0 {
-            headers.insert(header::RETRY_AFTER, self.retry_after_ms.div_ceil(1_000).into());
-        }
-        if self.status == StatusCode::UNAUTHORIZED {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        let mut body = json!({ "error": self.text });
-        if let Some(reason) = self.reason {
-            body["reason"] = reason.0.into();
-        }
-        (self.status, headers, Json(body)).into_response()
-    }
-}
-
 /// The parameters in a request's path.
 #[derive(Deserialize)]
 struct Target {
@@ -167,13 +111,16 @@ struct Target {
 }
 
 /// The authenticated device that sent a request.
-struct Device {
-    sessions: Arc<Sessions>,
-    id: DeviceId,
+pub(super) struct Device {
+    pub(super) sessions: Arc<Sessions>,
+    pub(super) id: DeviceId,
     token: Vec<u8>,
     caller: LoginClientInfo,
     /// The uid, the MsgId or the queue in the path.
-    uid_or_queue: String,
+    pub(super) uid_or_queue: String,
+    /// Keeps the session open for the whole request.
+    pub(super) link: DownloadLink,
+    put_bytes_max: u32,
 }
 
 impl FromRequestParts<Arc<Sessions>> for Device {
@@ -198,16 +145,19 @@ impl FromRequestParts<Arc<Sessions>> for Device {
         };
         let connection = parts.extensions.get::<Connection>().ok_or_else(unavailable)?;
         let caller = connection.origin.caller(id)?;
-        let device = Self { sessions: Arc::clone(sessions), id, token, caller, uid_or_queue: target.uid };
         // Authenticate before any of the body is read.
-        device.call(Call::LogIn).await?;
+        let Reply::LoggedIn { link, put_bytes_max } = sessions.call(id, &token, caller, Call::LogIn).await?
+        else {
+            return Err(unavailable().into());
+        };
         connection.logged_in.cancel();
-        Ok(device)
+        let sessions = Arc::clone(sessions);
+        Ok(Self { sessions, id, token, caller, uid_or_queue: target.uid, link: *link, put_bytes_max })
     }
 }
 
 impl Device {
-    async fn call(&self, call: Call) -> Result<Reply, Refusal> {
+    pub(super) async fn call(&self, call: Call) -> Result<Reply, Refusal> {
         self.sessions.call(self.id, &self.token, self.caller, call).await
     }
 
@@ -216,88 +166,10 @@ impl Device {
         packet: Option<u16>,
         refusal: Option<frame::Refusal>,
     ) -> Result<StatusCode, Problem> {
-        let uid = Uid::from_text(&self.uid_or_queue)
-            .ok_or_else(|| Problem::malformed("expected the Mq-Uid of a message"))?;
+        let uid = messages::parse_uid(&self.uid_or_queue)?;
         self.call(Call::Settle { uid, packet, refusal }).await?;
         Ok(StatusCode::NO_CONTENT)
     }
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NextQuery {
-    #[serde(default)]
-    wait: u32,
-}
-
-async fn next(
-    device: Device,
-    Extension(connection): Extension<Connection>,
-    query: Result<Query<NextQuery>, QueryRejection>,
-) -> Result<Response, Problem> {
-    let wait_ms = query?.wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
-    // A new request on a connection proves that the client has read the previous response.
-    let name = device.id.name();
-    let unsettled = connection
-        .replace_redelivered(None)
-        .filter(|(device_name, _)| *device_name == name)
-        .map(|(_, uid)| uid);
-    Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()), unsettled)).await? {
-        Reply::Message(delivery) => {
-            // Do not count the first delivery, because that would cost a write for every message.
-            connection.replace_redelivered(delivery.head.resent.then_some((name, delivery.head.uid)));
-            message_response(delivery.packet, &delivery.head, &delivery.message, delivery.permits)
-        }
-        _ => StatusCode::NO_CONTENT.into_response(),
-    })
-}
-
-fn message_response(
-    packet: u16,
-    head: &frame::MessageHead,
-    message: &DeviceMessage,
-    permits: Vec<MemoryPermit>,
-) -> Response {
-    /// A payload that holds its memory permits until it has been written.
-    struct PayloadWithPermits(Bytes, #[expect(dead_code, reason = "released on drop")] Vec<MemoryPermit>);
-    impl AsRef<[u8]> for PayloadWithPermits {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
-        }
-    }
-
-    let (metadata, payload) = Metadata::from_message(message, head);
-    let content_type = match metadata.content_type {
-        // Text has been converted to UTF-8, whatever its sender declared.
-        Some(declared) => match MediaType::parse(&declared) {
-            MediaType { essence, charset: Some(_) } if metadata.is_text => {
-                format!("{essence}; charset=utf-8")
-            }
-            _ => declared,
-        },
-        None if metadata.is_text => "text/plain; charset=utf-8".to_owned(),
-        None => "application/octet-stream".to_owned(),
-    };
-    let properties = serde_urlencoded::to_string(&metadata.properties).ok();
-    let standard_headers = [
-        ("content-type", Some(content_type)),
-        ("etag", Some(format!("\"{packet}\""))),
-        ("mq-queue", Some(message.queue.to_string())),
-        ("mq-expiry", metadata.expiry_s.map(|seconds| seconds.to_string())),
-        ("mq-reply-to", metadata.reply_to.map(|address| address.to_string())),
-        ("mq-correlation-id", metadata.correl_id.map(|id| hex::encode(id.0))),
-        ("mq-properties", properties.filter(|text| !text.is_empty())),
-    ];
-    let standard_headers = standard_headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let trace_headers = TRACE_CONTEXT.into_iter().filter_map(|header| {
-        metadata.properties.iter().find(|(name, _)| name == header).map(|(_, value)| (header, value.clone()))
-    });
-    // Skip values that are invalid in a header, because an application can write anything into a descriptor.
-    let headers = standard_headers.chain(metadata.fields).chain(trace_headers).filter_map(|(name, value)| {
-        Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
-    });
-    (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(PayloadWithPermits(payload, permits))))
-        .into_response()
 }
 
 async fn confirm(device: Device) -> Result<StatusCode, Problem> {
@@ -341,7 +213,7 @@ async fn release(
 
 /// Handles a result. It is a put without a number, because a repeat changes nothing.
 async fn report_result(device: Device, body: Body) -> Result<StatusCode, Problem> {
-    let (data, _charge) = read_body(&device.sessions.server, body).await?;
+    let (data, _charge) = read_body(&device, body).await?;
     let put = metadata::result_put(&device.uid_or_queue, &data).map_err(Problem::malformed)?;
     let Reply::Put(outcome, _) = device.call(Call::Put(Box::new(put), None)).await? else {
         return Err(unavailable().into());
@@ -463,7 +335,7 @@ async fn read_put(
         metadata.properties.extend(trace_context(headers));
     }
 
-    let (payload, charge) = read_body(&device.sessions.server, body).await?;
+    let (payload, charge) = read_body(device, body).await?;
     if let Some(encoding) = content_encoding(headers) {
         metadata.properties.push((CONTENT_ENCODING.to_owned(), encoding));
     } else if let Some(declared) = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()) {
@@ -497,15 +369,15 @@ async fn is_for_devices(server: &DeviceServer, to: QueueAddress) -> Result<bool,
 }
 
 /// Reads a body within the memory budget.
-async fn read_body(
-    server: &DeviceServer,
-    mut body: Body,
-) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
-    let limit = server.limits.frame_bytes_max as usize;
-    let too_large =
-        || Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"));
+async fn read_body(device: &Device, mut body: Body) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
+    let server = &device.sessions.server;
+    let limit = device.put_bytes_max as usize;
+    let too_large = |rest| {
+        tokio::spawn(discard(rest, server.write_stall));
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"))
+    };
     let expected = body.size_hint().exact().map_or(Ok(limit), usize::try_from);
-    let expected = expected.ok().filter(|length| *length <= limit).ok_or_else(too_large)?;
+    let Some(expected) = expected.ok().filter(|length| *length <= limit) else { return Err(too_large(body)) };
     let (mut upload, mut payload) = (server.incoming.upload(SenderKind::Device), BytesMut::new());
     loop {
         // Count at least one byte, so that a request that sends no body can also be detected as stalled.
@@ -518,25 +390,25 @@ async fn read_body(
             }
             Err(error) => {
                 if error == UploadError::NoMemory {
-                    // A client that sends its whole body before it reads would otherwise see a reset instead
-                    // of the response.
-                    tokio::spawn(tokio::time::timeout(server.write_stall, discard(body, limit)));
+                    tokio::spawn(discard(body, server.write_stall));
                 }
                 return Err(Refusal::from(error).into());
             }
         };
         payload.extend_from_slice(&frame.into_data().unwrap_or_default());
         if payload.len() > expected {
-            return Err(too_large());
+            return Err(too_large(body));
         }
     }
     let charge = upload.complete(payload.len());
     Ok((payload.freeze(), charge))
 }
 
-async fn discard(body: Body, bytes_max: usize) {
-    let mut body = Limited::new(body, bytes_max);
-    while let Some(Ok(_)) = body.frame().await {}
+/// Reads the rest of a refused body. A client that sends all of it before it reads would otherwise see a reset instead of the
+/// response, and repeat the request.
+async fn discard(body: Body, stall_max: Duration) {
+    let mut body = Limited::new(body, frame::download::PAYLOAD_BYTES_MAX as usize);
+    while let Ok(Some(Ok(_))) = tokio::time::timeout(stall_max, body.frame()).await {}
 }
 
 fn parse_header<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {
@@ -556,44 +428,4 @@ async fn upgrade(
         return Err(Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"));
     }
     mqtt::upgrade(Arc::clone(&sessions.server), connection.origin, request).map_err(Problem::malformed)
-}
-
-#[cfg(test)]
-mod tests {
-    use mq_wire::{Ccsid, Chars, MsgId, MsgType};
-    use mqe::fields::Value;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn response_has_all_metadata() {
-        let uid = Uid { store: mqe::StoreIdentity([0x0B; 16]), id: store::Id::from_u64(7) };
-        let head = frame::MessageHead { uid, deliveries: 1, resent: false, remaining_ms: Some(1_500) };
-        let mut message = DeviceMessage::new("CMD".parse().unwrap(), Bytes::from_static(b"gr\xFCn"));
-        message.properties.set("colour", Value::Int(3)).unwrap();
-        let md = &mut message.descriptor;
-        (md.ccsid, md.priority, md.msg_type, md.msg_id) = (Ccsid(819), 7, MsgType::REQUEST, MsgId([1; 24]));
-        md.reply_to_q = "BACK".parse().unwrap();
-        let (store, id) = ("0b".repeat(16), "01".repeat(24));
-        let common = format!(
-            "etag=\"5\" mq-queue=CMD mq-expiry=2 mq-reply-to=BACK mq-correlation-id={id} mq-properties=colour=3 \
-             mq-uid={store}-{} mq-message-id={id} mq-priority=7 mq-type=1",
-            uid.id
-        );
-        for (format, content_type, extra, body) in [
-            ("MQSTR", "text/plain; charset=utf-8", "", "grün".as_bytes()),
-            ("OWN", "application/octet-stream", " mq-format=OWN mq-ccsid=819", b"gr\xFCn"),
-            ("A\nB", "application/octet-stream", " mq-ccsid=819", b"gr\xFCn"),
-        ] {
-            message.descriptor.format = Chars::truncated(format);
-            let (parts, found) = message_response(5, &head, &message, Vec::new()).into_parts();
-            let headers =
-                parts.headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap()));
-            assert_eq!(
-                Vec::from_iter(headers).join(" "),
-                format!("content-type={content_type} {common}{extra}")
-            );
-            assert_eq!(found.collect().await.unwrap().to_bytes(), body);
-        }
-    }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use mqe::area::{
     DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, Repeat, SessionAction, SessionParams,
 };
-use mqe::frame::{self, ErrorCode, Frame, MessageHead, Put, PutOutcome};
+use mqe::frame::{self, ErrorCode, Frame, Put, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, RequestId, Sequence, Uid};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
@@ -20,34 +20,47 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use crate::clock;
-use crate::core::{Command, DeviceOutput, Lane, MemoryPermit, SessionCommand, Stopped};
+use crate::core::{Command, DeviceOutput, DownloadSource, Lane, MemoryPermit, SessionCommand, Stopped};
 use crate::device::core_connection::{CoreConnection, Failure, Refusal};
+use crate::device::download::DownloadLink;
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 
 /// How long a session's task outlives its last request.
 const LINGER: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent requests per device.
-const REQUESTS_MAX: usize = 16;
+pub(super) const REQUESTS_MAX: usize = 16;
 
 /// An operation that an HTTP request performs on the session.
 pub(super) enum Call {
     /// Only checks the credentials.
     LogIn,
-    /// Requests the next message, waiting up to the given time. The uid is a message that the client has read
-    /// but not settled.
-    Next(Duration, Option<Uid>),
+    Next(MessagePoll),
     /// Confirms, rejects or releases a delivered message. See [`SessionAction::Settle`].
-    Settle { uid: Uid, packet: Option<u16>, refusal: Option<frame::Refusal> },
+    Settle {
+        uid: Uid,
+        packet: Option<u16>,
+        refusal: Option<frame::Refusal>,
+    },
     /// Reserves an incarnation.
     Reserve,
     /// Puts a message. If an incarnation is given, the device has chosen the sequence number.
     Put(Box<Put>, Option<Incarnation>),
 }
 
+/// A request for the next message.
+pub(super) struct MessagePoll {
+    pub(super) wait: Duration,
+    /// A message that the client has read but not settled.
+    pub(super) unsettled: Option<Uid>,
+    /// A download that the message must overtake.
+    pub(super) overtaken: Option<Uid>,
+}
+
 /// The response to a [`Call`], sent once its result is durable.
 pub(super) enum Reply {
     Done,
+    LoggedIn { link: Box<DownloadLink>, put_bytes_max: u32 },
     Message(Box<Delivery>),
     Reserved(Incarnation),
     Put(PutOutcome, Option<Repeat>),
@@ -55,12 +68,9 @@ pub(super) enum Reply {
 
 pub(super) struct Delivery {
     pub(super) packet: u16,
-    pub(super) head: MessageHead,
-    pub(super) message: DeviceMessage,
-    /// Memory permits that must be held until the body has been written.
-    pub(super) permits: Vec<MemoryPermit>,
-    /// The bytes charged to the byte rates, which are refunded if the response is not sent.
-    bytes: u32,
+    pub(super) source: DownloadSource,
+    /// The message unless it is a download, with the memory permits that must be held until it has been written.
+    pub(super) whole: Option<(DeviceMessage, Vec<MemoryPermit>)>,
 }
 
 type Responder = oneshot::Sender<Result<Reply, Refusal>>;
@@ -152,7 +162,7 @@ impl Sessions {
     }
 }
 
-fn too_many_requests() -> Refusal {
+pub(super) fn too_many_requests() -> Refusal {
     Refusal::new(
         ErrorCode::LATER,
         1_000,
@@ -241,7 +251,7 @@ impl Session<'_> {
                     // Check while holding the lock, so that no call can arrive between the check and the
                     // removal.
                     let mut running = self.sessions.running();
-                    if self.requests.len() == 0 && self.calls.is_empty() {
+                    if self.requests.len() == 0 && self.calls.is_empty() && core_conn.flow.rates().sharers() == 0 {
                         running.remove(&self.key);
                         self.is_registered = false;
                         return Ok(());
@@ -266,9 +276,11 @@ impl Session<'_> {
         if !pause.is_zero() {
             clock::sleep_until(Some(now + pause)).await;
         }
+        let mut steps = Vec::new();
         let (request, step) = match call {
             Call::LogIn => {
-                let _ = responder.send(Ok(Reply::Done));
+                let link = Box::new(core_conn.download_link(self.key.0.name()));
+                let _ = responder.send(Ok(Reply::LoggedIn { link, put_bytes_max: core_conn.put_bytes_max }));
                 return Ok(());
             }
             Call::Reserve => {
@@ -283,7 +295,8 @@ impl Session<'_> {
                 return Ok(());
             }
             Call::Next(..) if responder.is_closed() => return Ok(()),
-            Call::Next(wait, unsettled) => {
+            Call::Next(MessagePoll { wait, unsettled, overtaken }) => {
+                steps.extend(overtaken.map(SessionAction::Overtake));
                 if let Some(uid) = unsettled {
                     core_conn.count_failed_delivery(self.key.0.name(), uid).await?;
                 }
@@ -299,13 +312,9 @@ impl Session<'_> {
                 (self.requests.add(responder), SessionAction::Settle { uid, packet, refusal })
             }
         };
+        steps.push(step);
         Ok(core_conn
-            .send_session_command(SessionCommand::UpdateState {
-                conn,
-                request,
-                steps: vec![step],
-                subscriptions: None,
-            })
+            .send_session_command(SessionCommand::UpdateState { conn, request, steps, subscriptions: None })
             .await?)
     }
 
@@ -347,19 +356,25 @@ impl Session<'_> {
     ) -> Result<(), Failure> {
         let (after_durable, request, frame) = match reply {
             DeviceOutput::Frame { after_durable, request, frame } => (after_durable, request, frame),
-            DeviceOutput::Message { after_durable, request, head, body, bytes } => {
-                let record = core_conn.read_message(after_durable, head.uid, body).await?;
-                let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
-                    Ok(message) => message,
-                    Err(error) => return Err(core_conn.report_damaged(head.uid, error.to_string()).await),
-                };
-                let (packet, permits) = (
-                    InFlightSlot::of_message(request, head.uid).packet,
-                    std::mem::take(&mut core_conn.permits),
-                );
-                *delivery = Some(Box::new(Delivery { packet, head, message, permits, bytes }));
+            DeviceOutput::Message { after_durable, request, head, body, bytes, is_download } => {
+                core_conn.wait_durable(Some(after_durable)).await?;
+                let mut whole = None;
+                if !is_download {
+                    let record = core_conn.read_message(after_durable, head.uid, body.clone()).await?;
+                    let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
+                        Ok(message) => message,
+                        Err(error) => {
+                            return Err(core_conn.report_damaged(head.uid, error.to_string()).await);
+                        }
+                    };
+                    whole = Some((message, std::mem::take(&mut core_conn.permits)));
+                }
+                let packet = InFlightSlot::of_message(request, head.uid).packet;
+                *delivery =
+                    Some(Box::new(Delivery { packet, source: DownloadSource { head, body, bytes }, whole }));
                 return Ok(());
             }
+            DeviceOutput::Rules(_) => return Ok(()),
             DeviceOutput::Close { .. }
             | DeviceOutput::SessionOpened { .. }
             | DeviceOutput::Candidates { .. } => return Err(Failure::Closed),
@@ -370,8 +385,10 @@ impl Session<'_> {
                 // Refund the bytes, so that a client that timed out during the rate limit's delay does not
                 // wait as long again.
                 let is_abandoned = self.requests.sent.get(&request).is_none_or(Responder::is_closed);
-                if let Some(delivery) = delivery.as_ref().filter(|_| is_abandoned) {
-                    core_conn.flow.refund(delivery.bytes.into());
+                if let Some(delivery) =
+                    delivery.as_ref().filter(|delivery| is_abandoned && delivery.whole.is_some())
+                {
+                    core_conn.flow.refund(delivery.source.bytes.into());
                 }
                 self.requests.respond(request, delivery.take().map_or(Reply::Done, Reply::Message));
             }

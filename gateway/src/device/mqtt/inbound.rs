@@ -181,6 +181,7 @@ impl InboundPublishes {
                         options,
                         refusal,
                         remote_refusal: None,
+                        is_unreceived: false,
                         reservation: charge.map(Arc::new),
                     },
                     false,

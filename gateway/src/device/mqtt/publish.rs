@@ -113,6 +113,7 @@ pub(super) fn to_dead_letter(
         reason::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
         reason::TOPIC_NAME_INVALID => Reason::UNKNOWN_OBJECT_NAME,
         reason::PAYLOAD_FORMAT_INVALID => Reason::FORMAT_ERROR,
+        reason::QUOTA_EXCEEDED => Reason::MSG_TOO_BIG_FOR_Q,
         _ => Reason::MD_ERROR,
     });
     // Use a placeholder, because an envelope needs a queue name. The dead letter omits it.

@@ -27,7 +27,7 @@ use super::takeover::{TakeoverTicket, TakeoverWaiter};
 use super::topics::TopicMapper;
 use super::wire::{PacketStream, ack, release_ack};
 use crate::clock;
-use crate::core::{DeviceOutput, RefusedAction, SessionCommand, Stopped, SubscriptionUpdate};
+use crate::core::{DeviceOutput, DownloadSource, RefusedAction, SessionCommand, Stopped, SubscriptionUpdate};
 use crate::device::core_connection::{
     COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, wait_for_puts,
 };
@@ -56,6 +56,7 @@ pub(super) struct Session<'a> {
     in_flight: InFlight,
     inbound: InboundPublishes,
     put_task: PutTask<'a>,
+    put_bytes_max: u32,
     upload: Upload,
     /// The session updates not yet sent to the core, and the reply packets to send once they are durable.
     pending_updates: Vec<SessionAction>,
@@ -85,12 +86,13 @@ pub(super) struct Session<'a> {
 impl<'a> Session<'a> {
     /// Resumes a stored session, and queues its outstanding PUBRELs first.
     pub(super) fn new(
-        server: &'a DeviceServer,
+        core_conn: &CoreConnection<'a>,
         mut topics: TopicMapper,
         joined: SessionSnapshot,
         connect: &Connect,
         wire: &mut PacketStream,
     ) -> Self {
+        let server = core_conn.server;
         let received = joined.slots.iter().filter(|(slot, _)| slot.received);
         for packet in received.filter_map(|(slot, _)| NonZeroU16::new(slot.packet)) {
             wire.send(Packet::PublishRelease(release_ack(packet, true)));
@@ -120,6 +122,7 @@ impl<'a> Session<'a> {
                 refusal_mode,
             ),
             put_task: None,
+            put_bytes_max: core_conn.put_bytes_max,
             upload: server.incoming.upload(SenderKind::Device),
             pending_updates: Vec::new(),
             replies: Vec::new(),
@@ -465,7 +468,13 @@ impl<'a> Session<'a> {
         let digest = if qos == QoS::ExactlyOnce { content() } else { 0 };
         let (refusal_mode, topic, payload) =
             (self.inbound.refusal_mode, publish.topic.clone(), publish.payload.clone());
-        let put = publish::to_put(&self.topics, publish, clock::now().wall_ms).or_else(|fault| {
+        let put = match self.put_bytes_max {
+            limit if payload.len() > limit as usize => {
+                Err(MqttError::new(reason::QUOTA_EXCEEDED, format!("a payload may have up to {limit} bytes")))
+            }
+            _ => publish::to_put(&self.topics, publish, clock::now().wall_ms),
+        };
+        let put = put.or_else(|fault| {
             self.record_refusal(RefusedAction::Publication, &fault);
             let is_reported = refusal_mode.has_reason_code(qos) || refusal_mode == RefusalMode::Disconnect;
             if is_reported { Err(fault) } else { publish::to_dead_letter(&topic, payload, fault) }
@@ -508,7 +517,7 @@ impl<'a> Session<'a> {
             self.replies.extend((qos == 2).then(|| Packet::PublishRelease(release_ack(ack.packet_id, true))));
             return Ok(());
         };
-        if slot.qos != qos {
+        if slot.publish_qos() != qos {
             return Err(MqttError::protocol("an acknowledgement does not match the QoS of its message"));
         }
         let refusal = match ack.reason_code {
@@ -540,9 +549,13 @@ impl<'a> Session<'a> {
     }
 
     fn complete_delivery(&mut self, packet: u16, refusal: Option<frame::Refusal>) {
-        if let Some(uid) = self.in_flight.remove(packet, clock::instant()) {
-            self.pending_updates.push(SessionAction::Settle { uid, packet: Some(packet), refusal });
-        }
+        let is_notice = self.in_flight.slot(packet).is_some_and(|slot| slot.is_notice());
+        let Some(uid) = self.in_flight.remove(packet, clock::instant()) else { return };
+        self.pending_updates.push(match refusal {
+            // The device confirms the message over HTTP, once it has the payload.
+            None if is_notice => SessionAction::Received(packet),
+            _ => SessionAction::Settle { uid, packet: Some(packet), refusal },
+        });
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect) -> Result<(), MqttError> {
@@ -575,6 +588,14 @@ impl<'a> Session<'a> {
                     core_conn.wait_durable(after_durable).await?;
                     self.handle_frame(request, frame, core_conn, wire)?;
                 }
+                DeviceOutput::Message { after_durable, request, head, body, bytes, .. }
+                    if InFlightSlot::of_message(request, head.uid).is_notice() =>
+                {
+                    core_conn.wait_durable(Some(after_durable)).await?;
+                    let slot = InFlightSlot::of_message(request, head.uid);
+                    Box::pin(self.send_notice(slot, DownloadSource { head, body, bytes }, core_conn, wire))
+                        .await?;
+                }
                 DeviceOutput::Message { after_durable, request, head, body, .. } => {
                     let message = if let Some(message) = self.read_ahead.take(body.id()) {
                         core_conn.wait_durable(Some(after_durable)).await?;
@@ -593,6 +614,7 @@ impl<'a> Session<'a> {
                     };
                     self.deliver(InFlightSlot::of_message(request, head.uid), &head, message, wire);
                 }
+                DeviceOutput::Rules(_) => {}
                 DeviceOutput::Candidates { request, .. } if request != self.get => {}
                 DeviceOutput::Candidates { candidates, .. } => {
                     if !self.reserve_read_ahead(&candidates) {

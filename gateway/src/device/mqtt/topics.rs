@@ -163,7 +163,7 @@ impl TopicMapper {
         Some(if is_capped { self.telemetry_qos(highest) } else { highest })
     }
 
-    /// Returns whether each message must be checked, because not all are sent at [`Self::delivery_qos`].
+    /// Returns whether each message must be checked, because not all are sent whole and at [`Self::delivery_qos`].
     pub(super) fn is_selective(&self) -> bool {
         let Some(highest) = self.delivery_qos() else { return false };
         let takes_all = if self.is_telemetry() {
@@ -173,7 +173,7 @@ impl TopicMapper {
             // Only a wildcard matches the level `+`.
             self.subscriptions.granted_qos(&["devices/", self.id.as_str(), "/in/+"].concat()) == Some(highest)
         };
-        !(takes_all && self.has_only_default_topics())
+        !(takes_all && self.has_only_default_topics()) || self.rules.notice_above_bytes.is_some()
     }
 
     /// Returns the QoS for a telemetry-style subscription. It weakens the class's guarantee only if the class

@@ -100,6 +100,10 @@ impl PacketStream {
         self.pipe.limit_tls_records(bytes);
     }
 
+    pub(super) fn local_ip(&self) -> Option<std::net::IpAddr> {
+        self.pipe.local_ip()
+    }
+
     pub(super) fn is_accepted(&self) -> bool {
         self.is_accepted
     }

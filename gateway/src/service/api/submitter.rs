@@ -86,7 +86,7 @@ impl Submitter {
                     tokio::time::sleep(after).await;
                 }
                 Some(Interruption::Retry { detail, .. } | Interruption::Stop(detail)) => {
-                    return Err(Problem::refused(format!("the exits do not pass it now ({detail})")));
+                    return Err(Problem::refused(format!("it cannot be accepted now ({detail})")));
                 }
                 Some(_) => return Err(Stopped.into()),
             }

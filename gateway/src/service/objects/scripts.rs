@@ -52,6 +52,18 @@ pub(in crate::service) async fn apply_at_takeover(
     Ok(problems)
 }
 
+/// Applies only the commands that define, change or delete objects, as far as they succeed.
+pub(in crate::service) async fn apply_definitions(core: &CoreHandle, config: &Config) -> anyhow::Result<()> {
+    use MqscCommand::{Alter, Define, Delete, End};
+    let mut scripts = read_all(&config.queue_manager)?;
+    for script in &mut scripts {
+        script
+            .commands
+            .retain(|located| matches!(located.command, Ok(Define(_) | Alter(_) | Delete(_) | End)));
+    }
+    run_all(core, scripts, config, true).await.map(drop)
+}
+
 /// Passes each command of a startup script to `each`. A YAML wrapper, such as a ConfigMap, gets one error
 /// instead of one for each of its lines.
 pub(crate) fn read(

@@ -9,6 +9,7 @@ mod attempts;
 mod counters;
 mod delays;
 mod delivery;
+mod downloads;
 mod evict;
 mod expiry;
 mod finish;
@@ -41,6 +42,7 @@ use store::{DiskSpace, Id, Position, UnitId};
 use crate::area::common::{AreaSettings, DeviceNumber, NoticeKind, Table, keys};
 use crate::area::registry::Registry;
 use crate::{Now, StoreIdentity, Uid};
+pub use admission::PayloadLimits;
 pub(crate) use admission::{Plan, Route};
 use arrivals::ArrivalTimes;
 use attempts::DeliveryAttempts;
@@ -49,6 +51,8 @@ use counters::OrphanCounters;
 pub use counters::{Counter, Counters, DeferredRefusals};
 use delays::Delays;
 pub(crate) use delivery::Resumption;
+use downloads::Downloads;
+pub use downloads::{DownloadStep, DownloadView};
 use evict::OffloadedQueues;
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 use history::History;
@@ -100,6 +104,8 @@ pub(crate) struct Messages {
     /// The unsuccessful deliveries of each message that has had any.
     attempts: BTreeMap<(DeviceNumber, Id), DeliveryAttempts>,
     delays: Delays,
+    downloads: Downloads,
+    payload_limits: Option<PayloadLimits>,
     expiry: ExpirySchedule,
     chores: Chores,
     limit_notices: BTreeMap<DeviceNumber, NoticeKind>,
@@ -136,6 +142,8 @@ impl Messages {
             totals: Totals::default(),
             attempts: BTreeMap::new(),
             delays: Delays::default(),
+            downloads: Downloads::default(),
+            payload_limits: None,
             expiry: ExpirySchedule::new(now, settings.sweep_every),
             chores: Chores::default(),
             limit_notices: BTreeMap::new(),
@@ -174,6 +182,10 @@ impl Messages {
 
     pub(crate) fn offloaded(&self) -> &OffloadedQueues {
         &self.offloaded
+    }
+
+    pub(crate) fn downloads(&self) -> &Downloads {
+        &self.downloads
     }
 
     pub(crate) fn reports(&self) -> &PendingReports {
@@ -232,7 +244,7 @@ impl Messages {
         let Chores { purging, displacing, obsolete_marks } = &self.chores;
         let has_chores = !(purging.is_empty() && displacing.is_empty() && obsolete_marks.is_empty());
         let times = [
-            has_chores.then_some(self.now.instant),
+            (has_chores || self.downloads.has_ended()).then_some(self.now.instant),
             self.expiry.next_sweep(),
             self.delays.next_deadline(),
             self.next_eviction(),
@@ -254,6 +266,7 @@ impl Messages {
         self.parked.remove_all(number, tx);
         self.limit_notices.remove(&number);
         self.history.forget_device(number);
+        self.downloads.forget_device(number);
         self.chores.purging.remove(&number);
         self.chores.displacing.remove(&number);
         for key in [keys::delivery_mark(number), keys::counters(number), keys::purge(number)] {

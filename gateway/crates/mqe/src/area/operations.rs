@@ -3,6 +3,7 @@
 mod admission;
 mod deliveries;
 mod devices;
+mod downloads;
 mod groups;
 mod history;
 mod logins;

@@ -2,6 +2,7 @@
 
 mod connect;
 mod deliver;
+mod downloads;
 mod hosted;
 mod link;
 mod puts;
@@ -21,6 +22,7 @@ use crate::frame::Frame;
 use crate::{ConnId, Incarnation, RequestId};
 use connect::WaitingHellos;
 pub(crate) use deliver::Window;
+pub use downloads::{DownloadRefusal, Downloadable};
 use hosted::HostedSessions;
 pub(crate) use hosted::ImportedSession;
 pub use hosted::{

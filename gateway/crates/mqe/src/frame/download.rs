@@ -6,12 +6,14 @@ use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{LENGTH_BYTES, MessageHead, body, encode_framed};
+use super::{FRAME_BYTES_MAX, LENGTH_BYTES, MESSAGE_HEAD_BYTES, MessageHead, body, encode_framed};
 use crate::wire::Cursor;
 use crate::{DecodeError, RequestId, Uid};
 
 /// The longest payload that a gateway can be configured to accept, which is MQ's limit.
 pub const PAYLOAD_BYTES_MAX: u32 = 100 << 20;
+/// The longest envelope and payload that fit into one MESSAGE frame.
+pub const WHOLE_BYTES_MAX: u32 = (FRAME_BYTES_MAX - MESSAGE_HEAD_BYTES) as u32;
 /// The maximum number of FETCH frames that may await their last CHUNK.
 pub const FETCHES_MAX: usize = 16;
 
@@ -167,7 +169,7 @@ mod tests {
             assert_eq!(length[..], (bytes.len() as u32).to_be_bytes());
             assert_eq!(DownloadFrame::decode(&bytes), Ok(Some(frame)));
             assert!(matches!(Frame::decode(&bytes), Ok((RequestId(4), Decoded::Unknown(_)))));
-            assert!(DownloadFrame::decode(&bytes.slice(..30)).is_err());
+            assert!(DownloadFrame::decode(&bytes.slice(..29)).is_err());
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, format_pairs, time_and_age};
 use crate::schema::connection::ConnectionReport;
-use crate::schema::{DeviceDiagnosis, DeviceIdentity};
+use crate::schema::{DeviceDiagnosis, DeviceIdentity, DownloadProgress};
 
 pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };
@@ -20,7 +20,7 @@ pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> any
 }
 
 fn format_device(
-    DeviceDiagnosis { device, why, .. }: DeviceDiagnosis,
+    DeviceDiagnosis { device, why, downloads, sent_bytes, .. }: DeviceDiagnosis,
     identity: Option<DeviceIdentity>,
     connection: Option<ConnectionReport>,
 ) -> String {
@@ -47,6 +47,8 @@ fn format_device(
         ("in doubt", device.in_doubt.to_string()),
         ("bytes", bytes(device.bytes)),
     ]);
+    lines.extend(downloads.iter().map(|download| ("download", describe_download(download))));
+    lines.extend((sent_bytes > 0).then(|| ("bytes sent", format!("{} since the start", bytes(sent_bytes)))));
     lines.extend(device.oldest_ms.map(|at_ms| ("oldest", format_time(at_ms))));
     lines.extend(
         device.moving.iter().map(|moving| ("move", crate::cli::admin::move_device::describe_move(moving))),
@@ -59,4 +61,16 @@ fn format_device(
         text += &format_pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
     }
     text
+}
+
+fn describe_download(DownloadProgress { id, length, position, sent_bytes }: &DownloadProgress) -> String {
+    let position = u64::from(*position);
+    let length = u64::from(*length);
+    let percent = (100 * position).checked_div(length).unwrap_or(100);
+    format!(
+        "message {id}: {} of {} ({percent} %), {} sent",
+        bytes(position),
+        bytes(length),
+        bytes(*sent_bytes)
+    )
 }

@@ -3,8 +3,9 @@
 use std::num::NonZeroU16;
 
 use bytestring::ByteString;
-use mq_wire::Reason;
+use mq_wire::{Ccsid, FormatName, Reason};
 use mqe::area::{InFlightSlot, SessionAction};
+use mqe::fields::Value;
 use mqe::frame::{self, MessageHead};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::Packet;
@@ -12,12 +13,14 @@ use rmqtt_codec::v5::Packet;
 use super::Session;
 use super::selection::AddressedMessage;
 use crate::clock;
-use crate::core::{RefusedAction, SessionCommand, Stopped};
-use crate::device::core_connection::CoreConnection;
+use crate::core::{DownloadSource, RefusedAction, SessionCommand, Stopped};
+use crate::device::core_connection::{CoreConnection, Failure};
+use crate::device::download::{DownloadError, Opened, PayloadForm};
+use crate::device::metadata::CONTENT_TYPE;
 use crate::device::mqtt::hold::DeliveryHold;
-use crate::device::mqtt::publish;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::wire::PacketStream;
+use crate::device::mqtt::{notice, publish};
 
 impl Session<'_> {
     pub(super) fn deliver(
@@ -44,8 +47,8 @@ impl Session<'_> {
             .map_while(|omitted| {
                 let mut publish = Publish {
                     dup,
-                    qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
-                    packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
+                    qos: slot.publish_qos().try_into().unwrap_or(QoS::AtLeastOnce),
+                    packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.publish_qos() > 0),
                     ..publish::from_message(
                         &self.topics,
                         &self.correlations,
@@ -75,9 +78,50 @@ impl Session<'_> {
             }
             self.hold = DeliveryHold::Pausing { until: clock::instant() + burst.pause };
         }
-        if slot.qos == 0 {
+        if slot.publish_qos() == 0 {
             self.complete_delivery(slot.packet, None);
         }
+    }
+
+    /// Sends a notice in place of a message.
+    pub(super) async fn send_notice(
+        &mut self,
+        slot: InFlightSlot,
+        source: DownloadSource,
+        core_conn: &mut CoreConnection<'_>,
+        wire: &mut PacketStream,
+    ) -> Result<(), Failure> {
+        let head = source.head;
+        let Some(base_url) = self.server.notice_address.base_url(wire.local_ip()) else {
+            if self.in_flight.add(slot, head.uid).is_some() {
+                let cause = "must be fetched over HTTP, for which the gateway has no listener";
+                self.dead_letter(slot, &head, Reason::MSG_TOO_BIG_FOR_Q, cause);
+            }
+            return Ok(());
+        };
+        core_conn.flush(wire).await?;
+        let link = core_conn.download_link(self.topics.id.name());
+        let announce = async {
+            let mut opened = link.open(source, PayloadForm::Converted).await?;
+            opened.download.announce(!head.resent).await.map(|()| opened)
+        };
+        let Opened { mut message, download, .. } = match announce.await {
+            Ok(opened) => opened,
+            Err(DownloadError::Gone(_)) => {
+                // Free the slot.
+                self.in_flight.add(slot, head.uid);
+                self.complete_delivery(slot.packet, None);
+                return Ok(());
+            }
+            Err(DownloadError::Failed(failure)) => return Err(failure),
+        };
+        message.payload = notice::encode(&base_url, self.topics.id, head.uid, download.payload().summary());
+        message.descriptor.format = FormatName::STRING;
+        message.descriptor.ccsid = Ccsid::UTF_8;
+        // With too many properties, the notice has no content type.
+        _ = message.properties.set(CONTENT_TYPE, Value::Ascii("application/json".to_owned()));
+        self.deliver(slot, &head, self.address(message), wire);
+        Ok(())
     }
 
     /// Reports the only message in flight, if the client has read it and is leaving in an orderly way.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use mqe::DeviceMessage;
-use mqe::area::{SelectionUpdate, SessionAction};
+use mqe::area::{InFlightSlot, SelectionUpdate, SessionAction};
 use rmqtt_codec::v5::{
     Packet, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe, UnsubscribeAck, UnsubscribeAckReason,
 };
@@ -12,9 +12,10 @@ use store::Id;
 
 use super::Session;
 use crate::core::{self, Candidate, MemoryPermit, RefusedAction, SubscriptionUpdate};
+use crate::device::metadata;
 use crate::device::mqtt::reason::{self, MqttError};
-use crate::device::mqtt::replies;
 use crate::device::mqtt::template::TopicError;
+use crate::device::mqtt::{notice, replies};
 
 /// The maximum number of filters in one packet. Each costs a pass over the session's filters.
 const PACKET_FILTERS_MAX: usize = 10_000;
@@ -125,9 +126,11 @@ impl Session<'_> {
 
     /// Reserves memory for keeping these messages, and returns whether there was enough.
     pub(super) fn reserve_read_ahead(&mut self, candidates: &[Candidate]) -> bool {
-        let bytes = candidates.iter().map(|candidate| candidate.bytes + size_of::<AddressedMessage>());
+        let bytes =
+            candidates.iter().map(|candidate| self.checked_bytes(candidate) + size_of::<AddressedMessage>());
+        let bytes = bytes.sum();
         self.read_ahead = ReadAhead::default();
-        self.read_ahead.permit = self.server.read_ahead.try_acquire(bytes.sum());
+        self.read_ahead.permit = self.server.read_ahead.try_acquire(bytes);
         self.read_ahead.permit.is_some()
     }
 
@@ -136,22 +139,33 @@ impl Session<'_> {
     pub(super) async fn check_messages(&mut self, candidates: Vec<Candidate>) {
         let is_kept = self.read_ahead.permit.is_some();
         self.read_ahead.messages.reserve_exact(if is_kept { candidates.len() } else { 0 });
-        for Candidate { body, bytes } in candidates {
-            let _permit = if is_kept { None } else { self.server.bodies.acquire(bytes).await };
-            let (id, record) = (body.id(), core::read(body).await.ok());
+        for candidate in candidates {
+            let _permit =
+                if is_kept { None } else { self.server.bodies.acquire(self.checked_bytes(&candidate)).await };
+            let id = candidate.body.id();
+            let has_long_file = self.needs_notice(candidate.body.file_bytes());
+            let record = match has_long_file {
+                true => core::open(candidate.body).await.map(|record| (record.envelope, Bytes::new())),
+                false => core::read(candidate.body).await.map(|record| (record.envelope, record.body)),
+            };
             let message =
-                record.and_then(|record| DeviceMessage::from_envelope(&record.envelope, record.body).ok());
+                record.ok().and_then(|(envelope, body)| DeviceMessage::from_envelope(&envelope, body).ok());
+            let is_notice =
+                has_long_file || message.as_ref().is_some_and(|message| self.is_sent_by_notice(message));
+            let qos_of = |granted| if is_notice { InFlightSlot::notice_qos(granted) } else { granted };
             let addressed = message.map(|message| self.address(message));
             let selection = &mut self.subscription_update.get_or_insert_default().selection;
             let Some(AddressedMessage { message, topic: Ok(topic) }) = &addressed else {
                 // The delivery reports the fault. At QoS 0, a crash before that would lose the message.
-                selection.matched.push((id, 1));
+                selection.matched.push((id, qos_of(1)));
                 continue;
             };
             match self.topics.qos_for(&message.queue, topic) {
                 Some(qos) => {
-                    selection.matched.push((id, qos));
-                    self.read_ahead.messages.extend(addressed.filter(|_| is_kept).map(|kept| (id, kept)));
+                    selection.matched.push((id, qos_of(qos)));
+                    self.read_ahead
+                        .messages
+                        .extend(addressed.filter(|_| is_kept && !is_notice).map(|kept| (id, kept)));
                 }
                 None => selection.unmatched.push((id, topic.clone())),
             }
@@ -159,6 +173,22 @@ impl Session<'_> {
         if self.read_ahead.messages.is_empty() {
             self.read_ahead = ReadAhead::default();
         }
+    }
+
+    /// Returns the number of bytes that the check of a message reads.
+    fn checked_bytes(&self, Candidate { body, bytes }: &Candidate) -> usize {
+        if self.needs_notice(body.file_bytes()) { bytes.saturating_sub(body.file_bytes()) } else { *bytes }
+    }
+
+    fn needs_notice(&self, payload_bytes: usize) -> bool {
+        self.topics.rules.notice_above_bytes.is_some_and(|limit| payload_bytes > limit)
+    }
+
+    /// A message that looks like a notice is sent as one, so that no sender can make a device present its token elsewhere.
+    fn is_sent_by_notice(&self, message: &DeviceMessage) -> bool {
+        self.needs_notice(message.payload.len())
+            || (self.topics.rules.notice_above_bytes.is_some()
+                && metadata::device_payload(message).starts_with(notice::PREFIX.as_bytes()))
     }
 }
 

@@ -89,10 +89,10 @@ impl Untracked {
         Page { items: items.collect(), next: selected.next().map(|(at, _)| at.to_string()) }
     }
 
-    /// Cancels each copy that is waiting. This loads its device's queue.
+    /// Cancels each copy that is waiting, or whose download is incomplete. This loads its device's queue.
     pub(super) async fn cancel(&self, core: &CoreHandle) -> Result<(), Problem> {
         for (&id, (device, state)) in &self.copies {
-            let Some(device) = device.filter(|_| *state == CopyState::Waiting) else { continue };
+            let Some(device) = device.filter(|_| state.is_pending()) else { continue };
             let cancel = |owner| {
                 messages::inspect_entries(core, owner, move |responder| MessageOperation::Cancel {
                     id,

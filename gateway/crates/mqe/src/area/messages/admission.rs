@@ -16,15 +16,23 @@ use super::tracking::{CopyRules, LAST_ID, NewRecord, ignored_request};
 use super::transaction::Transaction;
 use crate::area::common::{DeviceNumber, EnqueueError, NonPersistent, Notices};
 use crate::area::registry::{Recipient, Registry};
-use crate::frame::HEAD_BYTES;
+use crate::frame::MESSAGE_HEAD_BYTES;
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::slots::SlotSet;
-use crate::{DeviceMessage, DeviceName, Now, Uid, digest};
+use crate::{DeviceMessage, DeviceName, Now, digest};
 
-/// The size of a MESSAGE frame without its envelope and payload.
-const MESSAGE_HEAD_BYTES: usize = HEAD_BYTES + Uid::LENGTH + 1 + 1 + 8 + 4;
 /// The bit in the second tag that marks a report request.
 pub(crate) const REPORTS_TAG: u64 = 1;
+
+/// The longest payload for the devices of each class.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct PayloadLimits {
+    /// In the order of the classes.
+    pub classes: Vec<u32>,
+    pub default: u32,
+}
 
 /// The way by which a message arrives, which decides the limits that apply to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +109,30 @@ impl Plan<'_> {
 }
 
 impl Messages {
+    pub(crate) fn set_payload_limits(&mut self, limits: PayloadLimits) {
+        self.payload_limits = Some(limits);
+    }
+
+    /// Returns the longest payload that any device may be sent.
+    pub(super) fn longest_payload(&self) -> u32 {
+        let Some(limits) = &self.payload_limits else { return self.settings.message_bytes_max };
+        limits.classes.iter().copied().fold(limits.default, u32::max)
+    }
+
+    /// Returns the limit of a device or class. A message to a group, or one that is parked under the gateway's name, can be
+    /// for a device of any class.
+    fn payload_bytes_max(&self, to: &DeviceName) -> u32 {
+        let Some(limits) = &self.payload_limits else { return self.settings.message_bytes_max };
+        let classes = &self.settings.classes;
+        match classes.index_of_address(to) {
+            None if to.is_class() || to.queue_manager() == self.settings.gateway => self.longest_payload(),
+            class => {
+                let class = class.or_else(|| classes.index_of(to));
+                class.and_then(|class| limits.classes.get(class).copied()).unwrap_or(limits.default)
+            }
+        }
+    }
+
     /// Checks the disk space and the message's queue name and size, which need no recipient.
     pub(crate) fn check_message(
         &self,
@@ -124,18 +156,17 @@ impl Messages {
             let name = message.queue.to_string();
             return Err(EnqueueError::BadQueueName { device, name });
         }
+        let payload_max = self.payload_bytes_max(&device) as usize;
+        if message.payload.len() > payload_max {
+            return Err(EnqueueError::TooBig { device, bytes: message.payload.len(), max: payload_max });
+        }
         let envelope = message.envelope();
         let bytes = envelope.len() + message.payload.len();
         let frame_capacity =
             (self.settings.limits.frame_bytes_max as usize).saturating_sub(MESSAGE_HEAD_BYTES);
-        let max = frame_capacity.min(LENGTH_MAX as usize);
-        if message.payload.len() > self.settings.message_bytes_max as usize {
-            return Err(EnqueueError::TooBig {
-                device,
-                bytes,
-                max: self.settings.message_bytes_max as usize,
-            });
-        }
+        // A caller that sets no limits for the classes sends every message in one frame.
+        let max =
+            if self.payload_limits.is_some() { usize::MAX } else { frame_capacity }.min(LENGTH_MAX as usize);
         if envelope.len() > ENVELOPE_BYTES_MAX || bytes > max {
             return Err(EnqueueError::TooBig { device, bytes, max });
         }

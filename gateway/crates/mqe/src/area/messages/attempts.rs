@@ -103,10 +103,20 @@ impl Messages {
         self.attempts.entry((number, id)).or_default().is_suspected = true;
     }
 
+    /// Forgets the deliveries of a message that its device did not settle because it was downloading it.
+    pub(super) fn clear_suspicion(&mut self, number: DeviceNumber, id: Id) {
+        let releases = self.releases(number, id);
+        self.attempts.entry((number, id)).and_modify(|attempts| attempts.is_suspected = false);
+        if let Some(InDoubtMessage { entry, .. }) = self.mailboxes[number].doubt_mut(id) {
+            *entry = entry.with_deliveries(entry.deliveries().min(releases.saturating_add(1)));
+        }
+    }
+
     /// Counts a delivery that the device received and did not settle, towards `limit`.
     pub(crate) fn count_failure(&mut self, number: DeviceNumber, id: Id, limit: u8, commit: &mut Commit) {
         let mailbox = &self.mailboxes[number];
-        if limit > 0 && (mailbox.is_unsettled(id) || mailbox.find(id).is_some()) {
+        let is_pending = mailbox.is_unsettled(id) || mailbox.find(id).is_some();
+        if limit > 0 && is_pending && !self.downloads.is_under_way(number, id) {
             let attempts = self.attempts_of(number, id);
             let failures = attempts.failures.saturating_add(1);
             let failures = if failures < limit { failures } else { EXHAUSTED };

@@ -69,6 +69,7 @@ impl Messages {
             self.mailboxes[number].except_passed(&entry, UNSENT_MAX);
         }
         entry.count_delivery();
+        self.downloads.on_delivery(number, entry.id);
         self.history.record(number, entry.id, TraceEventKind::HandedOut);
         let time_left = self.attempts.get_mut(&(number, entry.id)).and_then(DeliveryAttempts::on_sent);
         let deadline = self.in_doubt_age_max(to).map(|limit| now.instant + time_left.unwrap_or(limit));
@@ -93,6 +94,7 @@ impl Messages {
     ) -> Option<Entry> {
         let entry = self.count_delivery(number, id)?;
         self.restart_resend_timer(number, id, sent_at);
+        self.downloads.on_delivery(number, id);
         self.history.record(number, id, TraceEventKind::HandedOut);
         Some(entry)
     }
@@ -186,6 +188,7 @@ impl Messages {
         }
         self.count_release(device, id, true, tx, notices);
         if self.mailboxes[device.number].is_unsettled(id) {
+            self.downloads.on_released(device.number, id);
             // On a native connection, a resend may still be on its way.
             self.requeue(device, id, is_hosted, tx);
         }
@@ -204,16 +207,18 @@ impl Messages {
         let unsettled =
             in_doubt.filter(|doubt| doubt.reject_reason.is_none() && !is_in_flight(doubt.entry.id));
         let unsettled = Vec::from_iter(unsettled.copied());
+        let mut possibly_stored = Vec::new();
         for doubt in &unsettled {
             self.save_time_in_doubt(device.number, doubt, is_hosted);
-            if has_new_store {
+            if has_new_store && !self.downloads.is_incomplete(device.number, doubt.entry.id) {
                 self.tracking.on_possibly_delivered(doubt.entry.id);
+                possibly_stored.push(doubt.entry.id.to_string());
             }
             self.requeue(device, doubt.entry.id, is_hosted && !has_new_store, tx);
         }
-        if has_new_store && !unsettled.is_empty() {
-            self.count(device.number, Counter::PossiblyBoth, unsettled.len() as u64, tx);
-            let ids = Vec::from_iter(unsettled.iter().map(|doubt| doubt.entry.id.to_string())).join(" ");
+        if !possibly_stored.is_empty() {
+            self.count(device.number, Counter::PossiblyBoth, possibly_stored.len() as u64, tx);
+            let ids = possibly_stored.join(" ");
             let text = format!(
                 "it connected with a new store; the previous store may also have these messages: {ids}"
             );

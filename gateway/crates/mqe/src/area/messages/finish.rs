@@ -50,6 +50,7 @@ impl Messages {
             self.tracking.on_finished(number, id, state, is_offloaded, self.now.wall_ms);
         }
         self.remove_attempts(number, id, tx);
+        self.downloads.on_finished(number, id, outcome);
         if owner.is_parked() {
             self.parked.remove(number, id, tx);
         }

@@ -71,8 +71,7 @@ impl Messages {
 
     /// Returns whether the devices use so much of the gateway-wide limit that the longest message may not fit.
     pub(super) fn is_near_total_limit(&self) -> bool {
-        self.totals.used_bytes().saturating_add(self.settings.message_bytes_max.into())
-            > self.settings.total_bytes_max
+        self.totals.used_bytes().saturating_add(self.longest_payload().into()) > self.settings.total_bytes_max
     }
 
     /// Checks the limits that apply to a message. Returns `None` if those of its recipient do not.

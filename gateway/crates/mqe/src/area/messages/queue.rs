@@ -7,6 +7,9 @@ use std::ops::RangeInclusive;
 use bytes::{Buf, BufMut};
 use store::{Id, Location};
 
+use crate::frame::MessageHead;
+use crate::{Now, Uid};
+
 /// The maximum message length that an entry can represent in its 27 bits.
 pub(crate) const LENGTH_MAX: u32 = (1 << 27) - 1;
 const PERSISTENT: u32 = 1 << 27;
@@ -80,6 +83,16 @@ impl Entry {
         self.packed =
             self.packed & !(u32::MAX << DELIVERIES_SHIFT) | u32::from(deliveries) << DELIVERIES_SHIFT;
         self
+    }
+
+    /// Describes the latest delivery to a device that knows the message by `uid`.
+    pub(crate) fn head(&self, uid: Uid, now: Now) -> MessageHead {
+        MessageHead {
+            uid,
+            deliveries: self.deliveries(),
+            resent: self.deliveries() > 1,
+            remaining_ms: (self.expiry_ms != 0).then(|| self.expiry_ms.saturating_sub(now.wall_ms)),
+        }
     }
 
     pub(crate) fn is_expired(&self, wall_ms: u64) -> bool {

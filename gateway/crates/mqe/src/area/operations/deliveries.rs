@@ -108,7 +108,7 @@ impl Area {
         Ok(())
     }
 
-    /// Cancels a waiting message that has no record, unless it was sent before. The queue must be loaded.
+    /// Cancels a message that has no record, unless its device may have all of it. The queue must be loaded.
     #[doc(hidden)]
     pub fn cancel_untracked(&mut self, device: &DeviceName, id: Id, batch: &mut Batch) {
         if let Some(owner) = self.registry.find(device) {

@@ -4,7 +4,7 @@ use mq_wire::QMgrName;
 use store::Batch;
 
 use crate::area::Area;
-use crate::area::common::{AreaEffect, DeviceNumber, GroupError, NoticeKind};
+use crate::area::common::{AreaEffect, DeviceNumber, EnqueueError, GroupError, NoticeKind};
 use crate::area::messages::{Route, Transaction};
 use crate::area::moves::{Demand, RequestError};
 use crate::area::registry::{Role, export_has_password};
@@ -110,7 +110,12 @@ impl Area {
         let (_, first) = received.first().ok_or(RequestError::EmptyBatch)?;
         let route = self.moves.route_from(from, number);
         let name = self.registry[number].name;
-        let checked = self.messages.check_message(name, first).and_then(|envelope| {
+        let checked = match self.messages.check_message(name, first) {
+            // The peer has accepted the message, and waiting would not shorten it.
+            Err(EnqueueError::TooBig { .. }) => Ok(first.envelope()),
+            checked => checked,
+        };
+        let checked = checked.and_then(|envelope| {
             let to = (&self.registry, &self.registry[number]);
             // The devices of a slot would be locked out while it waited for the limits.
             if self.messages.is_sharded() {

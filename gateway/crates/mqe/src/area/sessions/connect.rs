@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 
 use store::Batch;
 
+use super::downloads::HTTP_DOWNLOAD_BYTES;
 use super::link::Link;
 use super::{Exchange, Protocol, Sessions};
 use crate::area::common::{AreaEffect, DeviceNumber, refuse, refuse_after_durable};
 use crate::area::messages::{Counter, Resumption, Transaction};
 use crate::area::registry::{Credential, Device, DisconnectReason, Role};
+use crate::frame::download::WHOLE_BYTES_MAX;
 use crate::frame::{ErrorCode, Frame, Hello, Refusal, RejectOutcome, Welcome};
 use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
 
@@ -119,6 +121,9 @@ impl Exchange<'_> {
             waiting_get: None,
             is_selective: false,
             waits_for_copy: false,
+            download_bytes: if protocol.is_some() { HTTP_DOWNLOAD_BYTES } else { WHOLE_BYTES_MAX },
+            downloads: Vec::new(),
+            waits_for_download: false,
             busy_sequence: None,
             puts_in_flight: 0,
             put_digests: BTreeMap::new(),

@@ -10,7 +10,7 @@ use super::Exchange;
 use super::link::{Link, WaitingGet};
 use crate::area::common::{AreaEffect, DeviceNumber};
 use crate::area::messages::{Entry, InDoubtMessage, Outcome, Picker, Transaction};
-use crate::frame::{Frame, MessageHead};
+use crate::frame::Frame;
 use crate::{ConnId, Now, RequestId, Uid};
 
 /// The maximum number of expired or obsolete messages that one GET removes while searching for deliverable ones.
@@ -213,12 +213,7 @@ impl Exchange<'_> {
         entry: Entry,
         now: Now,
     ) -> AreaEffect {
-        let head = MessageHead {
-            uid,
-            deliveries: entry.deliveries(),
-            resent: entry.deliveries() > 1,
-            remaining_ms: (entry.expiry_ms != 0).then(|| entry.expiry_ms.saturating_sub(now.wall_ms)),
-        };
+        let head = entry.head(uid, now);
         let needs = self.messages.mailbox(number).last_change();
         AreaEffect::Message {
             conn,
@@ -258,6 +253,8 @@ impl Exchange<'_> {
         let mut delivered = Vec::new();
         let outstanding = self.groups.outstanding(device, self.registry, self.messages);
         let mut waits_for_copy = false;
+        let download_priority = self.sessions.download_priority(number, self.messages);
+        let mut waits_for_download = false;
         let mut needs_check = false;
         let mut bytes = 0;
         let mut ended = 0;
@@ -273,6 +270,10 @@ impl Exchange<'_> {
             if self.messages.withdraw_if_obsolete(device, next.id, &mut tx) {
                 ended += 1;
                 continue;
+            }
+            waits_for_download = download_priority.is_some_and(|priority| next.priority <= priority);
+            if waits_for_download {
+                break;
             }
             bytes += u64::from(next.length());
             needs_check = self
@@ -298,15 +299,20 @@ impl Exchange<'_> {
                 _ => window.request,
             };
             delivered.push((request, entry));
+            let is_download = self.sessions.begin_download(number, request, &entry, self.messages);
             if self.messages.is_suspect(number, &entry, is_hosted) {
                 if let Some(link) = self.sessions.link_mut(number) {
                     link.suspected_poison = Some(entry.id);
                 }
                 break;
             }
+            if is_download {
+                break;
+            }
         }
         if let Some(link) = self.sessions.link_mut(number) {
             link.waits_for_copy = waits_for_copy;
+            link.waits_for_download = waits_for_download;
         }
         if is_hosted && !delivered.is_empty() {
             self.sessions.hosted.save(number, &mut tx);
@@ -326,8 +332,8 @@ impl Exchange<'_> {
         out: &mut Vec<AreaEffect>,
     ) {
         let Some(link) = self.sessions.link(number) else { return };
-        // A device would otherwise ask again at once, for as long as the copy cannot be made.
-        let is_stalled = given == 0 && link.waits_for_copy;
+        // A device would otherwise ask again at once, for as long as its next message waits.
+        let is_stalled = given == 0 && (link.waits_for_copy || self.waits_for_download(number));
         let waiting =
             if is_stalled { 0 } else { u32::try_from(self.ready_count(number)).unwrap_or(u32::MAX) };
         let in_doubt = u32::try_from(self.messages.mailbox(number).in_doubt_count()).unwrap_or(u32::MAX);

@@ -32,7 +32,7 @@ use crate::area::messages::{Outcome, Resumption, Transaction};
 use crate::frame::Put;
 use crate::{ConnId, DeviceId, Incarnation, Sequence, SessionId, Uid};
 pub use selection::{SelectionUpdate, UnmatchedMessages};
-use session::Session;
+pub(super) use session::Session;
 pub use session::{CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim};
 pub use steps::SessionAction;
 pub use subscriptions::{MqttSessionView, SESSION_ENTRY_TAG};
@@ -298,7 +298,7 @@ impl Exchange<'_> {
             }
             let is_completed = self.messages.mailbox(number).doubt(slot.id).is_none();
             // The device may still hold the packet id of a forcibly removed message. Only PUBREL frees it.
-            slot.received |= is_completed;
+            slot.received = !slot.is_notice() && (slot.received || is_completed);
             slot.sent = slot.received;
             slot.qos == 2 || !is_completed
         });

@@ -39,6 +39,12 @@ pub(crate) struct Link {
     pub(crate) is_selective: bool,
     /// Whether the next message waits for the copy of an earlier group message.
     pub(super) waits_for_copy: bool,
+    /// The length above which a message is a download. Over MQTT, the connection selects them instead.
+    pub(super) download_bytes: u32,
+    /// The downloads that only a message of a higher priority may overtake. Some may be settled.
+    pub(super) downloads: Vec<Id>,
+    /// Whether the next message was last found to wait for a download.
+    pub(super) waits_for_download: bool,
     /// The put that got a BUSY response and has not been repeated yet.
     pub(super) busy_sequence: Option<Sequence>,
     /// The number of admitted puts that have no response yet.

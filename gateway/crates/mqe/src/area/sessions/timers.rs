@@ -72,6 +72,9 @@ impl Exchange<'_> {
         for number in self.messages.end_delays(now.instant) {
             self.offer(number, now, batch, out);
         }
+        for number in self.messages.take_ended_downloads() {
+            self.offer(number, now, batch, out);
+        }
     }
 
     /// Sets the device's timer to its earliest deadline, or to the current time if its waiting GET can be
@@ -85,6 +88,7 @@ impl Exchange<'_> {
         let mut wait = link.and_then(|link| link.waiting_get).map(|get| get.deadline);
         if wait.is_some()
             && !self.waits_for_copy(number)
+            && !self.waits_for_download(number)
             && self.ready_count(number) > 0
             && self.in_doubt_capacity(number) > 0
         {

@@ -123,6 +123,11 @@ impl History {
         self.push_within(Allowance::Connections, event);
     }
 
+    /// Records that a download has advanced, which shows that the device's connections deliver something.
+    pub(crate) fn record_progress(&mut self, number: DeviceNumber) {
+        self.visits.on_delivered(number, self.now_ms);
+    }
+
     /// Records the end of a connection. Without a reason, a newer one has replaced it.
     pub(crate) fn record_disconnection(&mut self, number: DeviceNumber, reason: Option<DisconnectReason>) {
         let event = Event::new(self.now_ms, number, Happening::Disconnected(reason));

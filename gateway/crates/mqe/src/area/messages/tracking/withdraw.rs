@@ -26,6 +26,12 @@ impl Tracking {
         copy.is_some_and(|(_, copy)| matches!(copy.state, CopyState::Replaced | CopyState::Cancelled))
     }
 
+    /// Returns the state of a device's message, if it has a record.
+    pub(crate) fn state_of(&self, number: DeviceNumber, id: Id) -> Option<CopyState> {
+        let (_, copy) = self.records.copy(self.records.find(id)?)?;
+        (copy.number == number).then_some(copy.state)
+    }
+
     /// Deletes a message if it was withdrawn, and returns whether it was.
     pub(crate) fn collect(&mut self, entry: &Entry, tx: &mut Transaction) -> bool {
         let Some(at) = self.records.find(entry.id) else { return false };
@@ -39,9 +45,10 @@ impl Tracking {
 }
 
 impl Messages {
-    /// Cancels a waiting message that has no record, unless it was sent before.
+    /// Cancels a message that has no record, unless its device may have all of it.
     pub(crate) fn cancel_untracked(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) {
-        if self.mailboxes[to.number].queue.find(id).is_some_and(|entry| entry.deliveries() == 0)
+        let is_unsent = self.mailboxes[to.number].queue.find(id).is_some_and(|entry| entry.deliveries() == 0);
+        if (is_unsent || self.downloads.is_incomplete(to.number, id))
             && self.can_withdraw(to, id)
             && self.tracking.records.find(id).is_none()
         {
@@ -63,6 +70,7 @@ impl Messages {
         }
         let message = self
             .take_waiting(to, id)
+            .or_else(|| self.take_in_doubt(to, id))
             .or_else(|| self.take_uncommitted(to, id, tx.unit?))
             .or_else(|| self.take_offloaded(to, id, copy.length));
         match message {
@@ -75,13 +83,16 @@ impl Messages {
 
     /// Returns whether the device certainly lacks a pending message, and neither a move nor a purge has claimed it.
     pub(super) fn can_withdraw(&self, to: &Recipient, id: Id) -> bool {
+        let mailbox = &self.mailboxes[to.number];
+        let is_rejected = mailbox.doubt(id).is_some_and(|doubt| doubt.reject_reason.is_some());
+        let is_incomplete = self.downloads.is_incomplete(to.number, id) && !is_rejected;
         !to.is_held()
-            && !self.may_have_message(to.number, id)
-            && !self.mailboxes[to.number].is_being_purged(id)
+            && (is_incomplete || !self.may_have_message(to.number, id))
+            && !mailbox.is_being_purged(id)
     }
 
     /// Returns whether a message is in doubt, or was released while a resend may still be on its way.
-    pub(super) fn may_have_message(&self, number: DeviceNumber, id: Id) -> bool {
+    pub(crate) fn may_have_message(&self, number: DeviceNumber, id: Id) -> bool {
         let mailbox = &self.mailboxes[number];
         let has_resend = |entry: Entry| {
             let attempts = self.attempts_of(number, id);

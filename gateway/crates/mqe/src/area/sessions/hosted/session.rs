@@ -8,6 +8,7 @@ use store::{Commit, Id};
 use super::SessionParams;
 use super::subscriptions::subscriptions_in;
 use crate::area::common::{DeviceNumber, Protocol, keys};
+use crate::area::messages::Mailbox;
 use crate::area::registry::Registry;
 use crate::peer::{put_list, read_list};
 use crate::wire::Cursor;
@@ -26,16 +27,45 @@ pub type Filters = [Option<u8>; 3];
 pub struct InFlightSlot {
     /// The packet id, which is never 0.
     pub packet: u16,
-    /// The QoS level: 0, 1 or 2.
+    /// The QoS level: 0, 1 or 2. For a message that is sent as a notice, see `InFlightSlot::notice_qos`.
     pub qos: u8,
-    /// Whether the device has sent PUBREC.
+    /// Whether the device has sent PUBREC, or has acknowledged the notice.
     pub received: bool,
     pub(super) id: Id,
     /// Whether the slot counts against the window of the current connection. Not stored.
     pub(super) sent: bool,
 }
 
+/// The bit in a slot's QoS that marks a notice. A release that does not know it takes no acknowledgement for such a slot.
+const NOTICE: u8 = 4;
+
 impl InFlightSlot {
+    /// Returns the QoS with which a connection selects a message that it will send as a notice. The device downloads such a
+    /// message and settles it over HTTP, and the notice is repeated on each connection until then.
+    #[doc(hidden)]
+    pub fn notice_qos(granted: u8) -> u8 {
+        NOTICE | granted.min(1)
+    }
+
+    #[doc(hidden)]
+    pub fn is_notice(self) -> bool {
+        self.qos & NOTICE != 0
+    }
+
+    /// Returns the QoS of the PUBLISH packet.
+    #[doc(hidden)]
+    pub fn publish_qos(self) -> u8 {
+        self.qos & !NOTICE
+    }
+
+    pub(crate) fn is_notice_request(request: RequestId) -> bool {
+        (request.0 >> 16) as u8 & NOTICE != 0
+    }
+
+    fn is_acknowledged_notice(self) -> bool {
+        self.is_notice() && self.received
+    }
+
     /// Returns the slot of an [`AreaEffect::Message`](crate::area::AreaEffect::Message) for a hosted session,
     /// which carries it in place of a request id.
     pub fn of_message(request: RequestId, uid: Uid) -> Self {
@@ -119,7 +149,19 @@ impl Session {
     /// Returns the number of free slots in the receiver's window.
     pub(super) fn free_slots(&self) -> u32 {
         let window = if self.receiver == Some(Protocol::Http) { 1 } else { self.window };
-        window.saturating_sub(self.slots.iter().filter(|slot| slot.sent).count() as u32)
+        window.saturating_sub(
+            self.slots.iter().filter(|slot| slot.sent && !slot.is_acknowledged_notice()).count() as u32,
+        )
+    }
+
+    /// Returns the messages that were sent as notices.
+    pub(crate) fn notices(&self) -> impl Iterator<Item = Id> {
+        self.slots.iter().filter(|slot| slot.is_notice()).map(|slot| slot.id)
+    }
+
+    /// Frees the slots of acknowledged notices whose message has ended.
+    pub(super) fn drop_finished_notices(&mut self, mailbox: &Mailbox) {
+        self.slots.retain(|slot| !slot.is_acknowledged_notice() || mailbox.doubt(slot.id).is_some());
     }
 
     /// Returns whether the MQTT session has a finite, nonzero expiry interval, so that its disconnect time
@@ -135,7 +177,11 @@ impl Session {
     }
 
     pub(crate) fn has_slot(&self, id: Id) -> bool {
-        self.slots.iter().any(|slot| slot.id == id)
+        self.packet_of(id).is_some()
+    }
+
+    pub(crate) fn packet_of(&self, id: Id) -> Option<u16> {
+        self.slots.iter().find(|slot| slot.id == id).map(|slot| slot.packet)
     }
 
     /// Returns whether there is no MQTT session to resume. The device must have no other MQTT connection.
@@ -168,7 +214,9 @@ impl Session {
         let qos =
             if self.receiver == Some(Protocol::Mqtt) { selected_qos.or(self.qos).unwrap_or(1) } else { 1 };
         let slot = InFlightSlot { packet: self.last_packet, qos, received: false, id, sent: true };
-        self.slots.push(slot);
+        // A message that has overtaken an HTTP download is repeated before it.
+        let at = if self.receiver == Some(Protocol::Http) { 0 } else { self.slots.len() };
+        self.slots.insert(at, slot);
         slot.to_request()
     }
 

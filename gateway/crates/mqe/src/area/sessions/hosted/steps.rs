@@ -30,7 +30,7 @@ pub enum SessionAction {
         /// The refusal, or `None` to confirm the message.
         refusal: Option<Refusal>,
     },
-    /// PUBREC for the slot with this packet id.
+    /// PUBREC for the slot with this packet id, or the acknowledgement of its notice.
     Received(u16),
     /// PUBREL: the device's packet id is free again.
     Unclaim(u16),
@@ -62,6 +62,9 @@ pub enum SessionAction {
     /// Completes the connection's waiting request for messages, if any, without a message.
     #[doc(hidden)]
     CancelGet,
+    /// Limits the `Get` of an HTTP device, which follows, to messages that may overtake this download.
+    #[doc(hidden)]
+    Overtake(Uid),
 }
 
 /// The fields of [`SessionAction::Settle`].
@@ -87,11 +90,12 @@ impl Exchange<'_> {
         let will = WillId(number, link.session.0);
         let Some(mut session) = self.sessions.hosted.sessions.remove(&number) else { return };
         // Set aside the other protocol's in-flight messages, which this connection must not change.
-        let foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
+        let mut foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
         let mut tx = Transaction::for_device(number);
         let mut changed = false;
         let mut missing = Vec::new();
         let mut get = None;
+        let mut overtaken = None;
         for step in steps {
             changed |= !matches!(
                 step,
@@ -99,10 +103,22 @@ impl Exchange<'_> {
                     | SessionAction::Unclaim(_)
                     | SessionAction::Stopping
                     | SessionAction::CancelGet
+                    | SessionAction::Overtake(_)
                     | SessionAction::Disconnect { expiry_s: None, .. }
             );
             match *step {
                 SessionAction::Settle { uid, packet, refusal } => {
+                    if let (Some(slots), Some(Refusal::Released | Refusal::Deferred(_))) =
+                        (&mut foreign_slots, refusal)
+                    {
+                        // An MQTT device settles its notices over HTTP.
+                        let id = self.local_id(number, uid);
+                        session.slots.extend(slots.extract_if(.., |slot| {
+                            slot.is_notice()
+                                && Some(slot.id) == id
+                                && packet.is_none_or(|it| it == slot.packet)
+                        }));
+                    }
                     let settlement = Settlement { uid, packet, refusal };
                     if !self.settle_in_flight_message(number, &mut session, settlement, &mut tx, out) {
                         missing.push(uid);
@@ -134,6 +150,7 @@ impl Exchange<'_> {
                     let messages = if is_http { 1 } else { session.window };
                     get = Some((Window { request, messages, bytes }, wait));
                 }
+                SessionAction::Overtake(uid) => overtaken = self.local_id(number, uid),
                 SessionAction::Stopping => session.is_stopping = true,
                 SessionAction::CancelGet => {
                     if self.sessions.link(number).is_some_and(|link| link.conn == conn) {
@@ -143,6 +160,7 @@ impl Exchange<'_> {
             }
         }
         session.slots.extend(foreign_slots.into_iter().flatten());
+        session.drop_finished_notices(self.messages.mailbox(number));
         if changed {
             session.save(number, &mut tx);
         }
@@ -152,6 +170,9 @@ impl Exchange<'_> {
         let confirmed = (request.0 != 0).then_some(Frame::Confirmed { ended: 0 });
         rejected.chain(confirmed).for_each(|frame| self.respond(number, (conn, request), frame, out));
         if let Some((window, wait)) = get {
+            if let Some(link) = self.sessions.link_of_mut(conn).filter(|_| is_http) {
+                link.downloads = Vec::from_iter(overtaken);
+            }
             self.select_receiver(number, batch, out);
             if is_http && let Err(reason) = self.receive_over_http(number, batch) {
                 let frame = Frame::error(ErrorCode::FENCED, 0, reason.to_string());
@@ -211,6 +232,9 @@ impl Exchange<'_> {
         let Some(&Link { conn, protocol, suspected_poison, .. }) = self.sessions.link(number) else {
             return 0;
         };
+        let is_http = protocol == Some(Protocol::Http);
+        let overtaken_priority =
+            is_http.then(|| self.sessions.download_priority(number, self.messages)).flatten();
         let Some(session) =
             self.sessions.hosted.sessions.get_mut(&number).filter(|session| session.receiver == protocol)
         else {
@@ -221,12 +245,15 @@ impl Exchange<'_> {
         let awaiting_pubcomp = session
             .slots
             .iter()
-            .find(|slot| slot.received && mailbox.is_unsettled(slot.id))
+            .find(|slot| slot.received && !slot.is_notice() && mailbox.is_unsettled(slot.id))
             .map(|slot| slot.id);
         let free = session.free_slots() as usize;
         let mut repeats = Vec::new();
         for slot in session.slots.iter_mut().filter(|slot| !slot.sent) {
             let Some(doubt) = self.messages.mailbox(number).doubt(slot.id) else { continue };
+            if overtaken_priority.is_some_and(|priority| doubt.entry.priority <= priority) {
+                continue;
+            }
             if self.messages.is_suspect(number, &doubt.entry, true) {
                 // A client that crashes on this message would never complete the earlier one.
                 suspect = suspect.or(awaiting_pubcomp);

@@ -1,0 +1,346 @@
+//! The routes that send a message to an HTTP device, whole or as a download (large-messages.md#http).
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use mq_wire::QName;
+use mqe::frame::MessageHead;
+use mqe::{DeviceId, DeviceMessage, Uid};
+use serde::Deserialize;
+
+use super::Connection;
+use super::headers::{MediaType, TRACE_CONTEXT};
+use super::problem::Problem;
+use super::range::{RangeRequest, Selection};
+use super::routes::Device;
+use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests};
+use crate::core::{DownloadSource, MemoryPermit};
+use crate::device::download::{Chunk, Download, DownloadError, Opened, PayloadForm};
+use crate::device::metadata::Metadata;
+
+/// Returns the path of a message's body.
+pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
+    format!("/v1/devices/{}/messages/{uid}/body", device.as_str().replace('%', "%25"))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NextQuery {
+    #[serde(default)]
+    wait: u32,
+    overtake: Option<String>,
+}
+
+pub(super) async fn next(
+    device: Device,
+    Extension(connection): Extension<Connection>,
+    query: Result<Query<NextQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let Query(NextQuery { wait, overtake }) = query?;
+    let wait_ms = wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
+    let overtaken = overtake.as_deref().map(parse_uid).transpose()?;
+    let range = RangeRequest::parse(&headers)?;
+    check_concurrency(&device)?;
+    // A new request on a connection proves that the client has read the previous response.
+    let name = device.id.name();
+    let mut unsettled = connection
+        .replace_redelivered(None)
+        .filter(|(device_name, uid)| *device_name == name && Some(*uid) != overtaken)
+        .map(|(_, uid)| uid);
+    loop {
+        let poll = MessagePoll {
+            wait: Duration::from_millis(wait_ms.into()),
+            unsettled: unsettled.take(),
+            overtaken,
+        };
+        let Reply::Message(delivery) = device.call(Call::Next(poll)).await? else {
+            return Ok(StatusCode::NO_CONTENT.into_response());
+        };
+        let Delivery { packet, source, whole } = *delivery;
+        let head = source.head;
+        let (response, has_end) = match whole.filter(|_| range.is_none()) {
+            Some((message, permits)) => (whole_response(packet, &head, &message, permits), true),
+            None => match Streamer::new(&device, &connection, range.as_ref()).deliver(packet, source).await {
+                // The message has been withdrawn, so the one after it is next.
+                Err(DownloadError::Gone(_)) => continue,
+                outcome => outcome?,
+            },
+        };
+        // Do not count the first delivery, because that would cost a write for every message.
+        connection.replace_redelivered((head.resent && has_end).then_some((name, head.uid)));
+        return Ok(response);
+    }
+}
+
+/// Returns the body of a message that the device has been sent, in any protocol.
+pub(super) async fn body(
+    device: Device,
+    Extension(connection): Extension<Connection>,
+    method: Method,
+    query: Result<Query<NoQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    query?;
+    let range = RangeRequest::parse(&headers)?.filter(|_| method != Method::HEAD);
+    check_concurrency(&device)?;
+    connection.replace_redelivered(None);
+    let (source, packet) = device.link.find(parse_uid(&device.uid_or_queue)?).await?;
+    let head = source.head;
+    let mut opened = device.link.clone().open(source, PayloadForm::Converted).await?;
+    let tag = entity_tag(packet, &opened.download);
+    let streamer = Streamer::new(&device, &connection, range.as_ref());
+    let selection = streamer.select(&opened.download, &tag);
+    match selection.range(opened.download.length()) {
+        Some(range) if method == Method::HEAD => opened.download.repeat(range.end),
+        Some(range) => opened.download.request(range).await?,
+        None => {}
+    }
+    Ok(streamer.respond(&head, opened, &tag, selection))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoQuery {}
+
+pub(super) fn parse_uid(text: &str) -> Result<Uid, Problem> {
+    Uid::from_text(text).ok_or_else(|| Problem::malformed("expected the Mq-Uid of a message"))
+}
+
+/// Returns a tag whose packet id serves `If-Match`, and whose digest serves `If-Range`.
+fn entity_tag(packet: u16, download: &Download) -> String {
+    format!("{packet}-{}", hex::encode(download.payload().summary().sha256))
+}
+
+/// Limits a device's requests and downloads together, because each download holds a file and a chunk.
+fn check_concurrency(device: &Device) -> Result<(), Problem> {
+    if device.link.count() > 2 * REQUESTS_MAX { Err(too_many_requests().into()) } else { Ok(()) }
+}
+
+/// Responds to one request with a download.
+struct Streamer<'a> {
+    device: &'a Device,
+    connection: &'a Connection,
+    range: Option<&'a RangeRequest>,
+}
+
+impl<'a> Streamer<'a> {
+    fn new(device: &'a Device, connection: &'a Connection, range: Option<&'a RangeRequest>) -> Self {
+        Self { device, connection, range }
+    }
+
+    /// Returns the response for a delivery, and whether it leaves the device with the end of the payload.
+    async fn deliver(&self, packet: u16, source: DownloadSource) -> Result<(Response, bool), DownloadError> {
+        let head = source.head;
+        let mut opened = self.device.link.clone().open(source, PayloadForm::Converted).await?;
+        let download = &mut opened.download;
+        download.announce(!head.resent).await?;
+        let tag = entity_tag(packet, download);
+        if let Some(offset) = self.range.and_then(RangeRequest::unconditional_resumption)
+            && download.is_beyond_sent(offset).await?
+        {
+            let text = format!(
+                "the next message is {}, of which fewer than {offset} bytes were sent; discard what you have, and start again",
+                head.uid
+            );
+            return Ok((Problem::new(StatusCode::PRECONDITION_FAILED, text).into_response(), false));
+        }
+        let selection = self.select(download, &tag);
+        match &selection {
+            // A device that has stored a message may still poll for it, but it does not resume it.
+            Selection::Part(range) if range.start > 0 => download.request(range.clone()).await?,
+            Selection::Part(range) => download.repeat(range.end),
+            Selection::Whole => download.repeat(download.length()),
+            Selection::Unsatisfiable => {}
+        }
+        let has_end = selection.range(download.length()).is_none_or(|range| range.end == download.length());
+        Ok((self.respond(&head, opened, &tag, selection), has_end))
+    }
+
+    fn select(&self, download: &Download, tag: &str) -> Selection {
+        self.range.map_or(Selection::Whole, |range| range.select(download.length(), tag))
+    }
+
+    fn respond(&self, head: &MessageHead, opened: Opened, tag: &str, selection: Selection) -> Response {
+        let Opened { message, download, .. } = opened;
+        let summary = download.payload().summary();
+        let length = summary.length;
+        let metadata = Metadata::describe(&message, head, download.payload().is_text());
+        let mut headers = message_headers(message.queue, metadata, tag);
+        let content_range = match &selection {
+            Selection::Whole => None,
+            Selection::Part(range) => Some(format!("bytes {}-{}/{length}", range.start, range.end - 1)),
+            Selection::Unsatisfiable => Some(format!("bytes */{length}")),
+        };
+        let own = [
+            ("accept-ranges", Some("bytes".to_owned())),
+            ("content-location", Some(body_path(self.device.id, head.uid))),
+            ("content-range", content_range),
+            ("mq-sha256", Some(hex::encode(summary.sha256))),
+            ("repr-digest", Some(format!("sha-256=:{}:", BASE64_STANDARD.encode(summary.sha256)))),
+        ];
+        headers.extend(valid_headers(own.into_iter().filter_map(|(name, value)| Some((name, value?)))));
+        let status = match selection {
+            Selection::Whole => StatusCode::OK,
+            Selection::Part(_) => StatusCode::PARTIAL_CONTENT,
+            Selection::Unsatisfiable => {
+                headers.remove(header::CONTENT_TYPE);
+                let text = format!("the range starts after the body's {length} bytes");
+                return (headers, Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, text)).into_response();
+            }
+        };
+        self.connection.unsent.request();
+        (status, headers, Body::new(DownloadBody::new(download))).into_response()
+    }
+}
+
+/// Data that holds its memory permits until it has been written.
+struct DataWithPermits<P>(Bytes, P);
+
+impl<P> AsRef<[u8]> for DataWithPermits<P> {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+type NextChunk = Pin<Box<dyn Future<Output = (Download, Result<Chunk, DownloadError>)> + Send>>;
+
+/// The current range of a download. An error closes the connection, so that the client sees an incomplete response.
+struct DownloadBody {
+    remaining: u32,
+    next: Option<NextChunk>,
+}
+
+impl DownloadBody {
+    fn new(mut download: Download) -> Self {
+        let remaining = download.remaining();
+        let next = async move {
+            let chunk = download.next_chunk().await;
+            (download, chunk)
+        };
+        Self { remaining, next: (remaining > 0).then(|| Box::pin(next) as NextChunk) }
+    }
+}
+
+impl hyper::body::Body for DownloadBody {
+    type Data = Bytes;
+    type Error = DownloadError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, DownloadError>>> {
+        let Some(next) = &mut self.next else { return Poll::Ready(None) };
+        let (download, chunk) = ready!(next.as_mut().poll(cx));
+        *self = Self::new(download);
+        self.next.take_if(|_| chunk.is_err());
+        Poll::Ready(Some(
+            chunk.map(|chunk| Frame::data(Bytes::from_owner(DataWithPermits(chunk.data, chunk.permit)))),
+        ))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.remaining == 0
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.remaining.into())
+    }
+}
+
+fn whole_response(
+    packet: u16,
+    head: &MessageHead,
+    message: &DeviceMessage,
+    permits: Vec<MemoryPermit>,
+) -> Response {
+    let (metadata, payload) = Metadata::from_message(message, head);
+    let headers = message_headers(message.queue, metadata, &packet.to_string());
+    (headers, Body::from(Bytes::from_owner(DataWithPermits(payload, permits)))).into_response()
+}
+
+fn message_headers(queue: QName, metadata: Metadata<&'static str>, tag: &str) -> HeaderMap {
+    let content_type = match metadata.content_type {
+        // Text has been converted to UTF-8, whatever its sender declared.
+        Some(declared) => match MediaType::parse(&declared) {
+            MediaType { essence, charset: Some(_) } if metadata.is_text => {
+                format!("{essence}; charset=utf-8")
+            }
+            _ => declared,
+        },
+        None if metadata.is_text => "text/plain; charset=utf-8".to_owned(),
+        None => "application/octet-stream".to_owned(),
+    };
+    let properties = serde_urlencoded::to_string(&metadata.properties).ok();
+    let standard_headers = [
+        ("content-type", Some(content_type)),
+        ("etag", Some(format!("\"{tag}\""))),
+        ("mq-queue", Some(queue.to_string())),
+        ("mq-expiry", metadata.expiry_s.map(|seconds| seconds.to_string())),
+        ("mq-reply-to", metadata.reply_to.map(|address| address.to_string())),
+        ("mq-correlation-id", metadata.correl_id.map(|id| hex::encode(id.0))),
+        ("mq-properties", properties.filter(|text| !text.is_empty())),
+    ];
+    let standard_headers = standard_headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let trace_headers = TRACE_CONTEXT.into_iter().filter_map(|header| {
+        metadata.properties.iter().find(|(name, _)| name == header).map(|(_, value)| (header, value.clone()))
+    });
+    valid_headers(standard_headers.chain(metadata.fields).chain(trace_headers))
+}
+
+/// Skips values that are invalid in a header, because an application can write anything into a descriptor.
+fn valid_headers(all: impl Iterator<Item = (&'static str, String)>) -> HeaderMap {
+    all.filter_map(|(name, value)| Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+    use mq_wire::{Ccsid, Chars, MsgId, MsgType};
+    use mqe::fields::Value;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn response_has_all_metadata() {
+        let uid = Uid { store: mqe::StoreIdentity([0x0B; 16]), id: store::Id::from_u64(7) };
+        let head = MessageHead { uid, deliveries: 1, resent: false, remaining_ms: Some(1_500) };
+        let mut message = DeviceMessage::new("CMD".parse().unwrap(), Bytes::from_static(b"gr\xFCn"));
+        message.properties.set("colour", Value::Int(3)).unwrap();
+        let md = &mut message.descriptor;
+        (md.ccsid, md.priority, md.msg_type, md.msg_id) = (Ccsid(819), 7, MsgType::REQUEST, MsgId([1; 24]));
+        md.reply_to_q = "BACK".parse().unwrap();
+        let (store, id) = ("0b".repeat(16), "01".repeat(24));
+        let common = format!(
+            "etag=\"5\" mq-queue=CMD mq-expiry=2 mq-reply-to=BACK mq-correlation-id={id} mq-properties=colour=3 \
+             mq-uid={store}-{} mq-message-id={id} mq-priority=7 mq-type=1",
+            uid.id
+        );
+        for (format, content_type, extra, body) in [
+            ("MQSTR", "text/plain; charset=utf-8", "", "grün".as_bytes()),
+            ("OWN", "application/octet-stream", " mq-format=OWN mq-ccsid=819", b"gr\xFCn"),
+            ("A\nB", "application/octet-stream", " mq-ccsid=819", b"gr\xFCn"),
+        ] {
+            message.descriptor.format = Chars::truncated(format);
+            let (parts, found) = whole_response(5, &head, &message, Vec::new()).into_parts();
+            let headers =
+                parts.headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap()));
+            assert_eq!(
+                Vec::from_iter(headers).join(" "),
+                format!("content-type={content_type} {common}{extra}")
+            );
+            assert_eq!(found.collect().await.unwrap().to_bytes(), body);
+        }
+    }
+}
