@@ -135,6 +135,8 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::ResultLetter
         | Event::StoppedByExit
         | Event::Recounted
+        | Event::Resumed
+        | Event::DownloadStopped
         | Event::MoveRequested
         | Event::SlotsMoved
         | Event::RetriedByExit

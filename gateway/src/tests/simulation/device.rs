@@ -1,12 +1,14 @@
 //! The protocol-independent parts of a simulated device: the firmware's reaction to a message, its puts, and
 //! its link.
 
+mod downloads;
 mod http;
 mod mqtt;
 mod native;
 mod results;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,6 +46,8 @@ pub(super) struct Device {
     native_puts: RefCell<Vec<native::Put>>,
     mqtt: RefCell<mqtt::State>,
     http: RefCell<http::State>,
+    /// The bytes of each unfinished download, by its digest.
+    partial_payloads: RefCell<BTreeMap<[u8; 32], Vec<u8>>>,
 }
 
 /// A message as a device receives it. A field is `None` if the protocol does not carry it.
@@ -57,17 +61,18 @@ struct IncomingMessage<'a> {
 
 impl Device {
     pub(super) fn new(run: &Arc<Run>, index: usize) -> Rc<Self> {
-        let (native, native_puts, mqtt, http) = Default::default();
-        Rc::new(Self { run: Arc::clone(run), index, native, native_puts, mqtt, http })
+        let (native, native_puts, mqtt, http, partial_payloads) = Default::default();
+        Rc::new(Self { run: Arc::clone(run), index, native, native_puts, mqtt, http, partial_payloads })
     }
 
     /// Runs until the host crashes.
     pub(super) async fn run_forever(self: Rc<Self>) {
         let device = &*self;
+        let notices = &http::Notices::default();
         let main_protocol = async {
             match self.config().protocol {
                 Protocol::Native => native::run_forever(device).await,
-                Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client)).await,
+                Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client, notices)).await,
                 Protocol::Http => self.reconnect(|| http::receive(device)).await,
             }
         };
@@ -81,7 +86,12 @@ impl Device {
                 self.reconnect(|| http::report_results(device)).await;
             }
         };
-        tokio::join!(biased; main_protocol, second_receiver, results, self.reconnect(|| http::put(device)));
+        let fetches = async {
+            if self.run.scenario.has(Feature::Downloads) {
+                self.reconnect(|| http::follow_notices(device, notices)).await;
+            }
+        };
+        tokio::join!(biased; main_protocol, second_receiver, results, fetches, self.reconnect(|| http::put(device)));
     }
 
     fn name(&self) -> String {

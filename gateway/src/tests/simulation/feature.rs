@@ -25,7 +25,7 @@ features! {
         BlockedReplyQueue BlockedDeadLetterQueue ByteRate SlowLink Native Mqtt Http TwoProtocols PoisonMessages
         ExitRetries ExitSplits ExitPerCopy Reloads Presence Replacements Cancellations OperatorActions Crashes BrokenLinks
         Templates OperatorSends LetterRetries Backlog InvalidMessages Moves Blockers SetAside Sharding Resizing
-        Scheduling Results CurrentMessages Rollouts ExitState;
+        Scheduling Results CurrentMessages Rollouts ExitState Downloads;
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo FirmwareClass
         NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases

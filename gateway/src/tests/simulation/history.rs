@@ -122,6 +122,10 @@ pub(super) enum Event {
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
     ParkedReleased,
+    /// A device continued a download of which it had a part.
+    Resumed,
+    /// A device was told that the message that it was downloading is gone.
+    DownloadStopped,
     /// The operator purged the parked messages that kept returning.
     HopelessPurged,
     /// `status` named a message that blocks others.

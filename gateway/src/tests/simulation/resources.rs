@@ -69,7 +69,8 @@ fn bytes_by_segment(host: &Host, records: &[RecoveredMessage]) -> u64 {
     segments.map(|records| shared_bytes(host, records)).sum()
 }
 
-/// Returns the size of some records, in which the data of each message counts once.
+/// Returns the size of some records, in which the data of each message counts once. That of a kept message counts once in each
+/// segment, because its copies are made when they are due.
 fn shared_bytes(host: &Host, records: &[RecoveredMessage]) -> u64 {
     let history = host.run.history();
     let mut bodies = BTreeMap::new();
@@ -78,7 +79,8 @@ fn shared_bytes(host: &Host, records: &[RecoveredMessage]) -> u64 {
         let number = history.message_in(host.name, record.id);
         let data = number.map_or(0, |number| host.run.scenario.messages[number].data_bytes() as u64);
         let data = data.min(record.body_length.into());
-        bodies.insert((number, data), data);
+        let is_kept = number.is_some_and(|number| host.run.scenario.messages[number].is_kept());
+        bodies.insert((number, data, is_kept.then_some(record.place.segment)), data);
         heads += RECORD_OVERHEAD_BYTES + u64::from(record.envelope_length + record.body_length) - data;
     }
     heads + bodies.values().sum::<u64>()

@@ -36,6 +36,8 @@ pub(super) const RETRIES_MAX: u32 = 3;
 pub(super) const EXIT_TIME_LIMIT_MS: u64 = 400;
 /// The size of the outbox in a run with invalid messages. It is below that of a large message.
 pub(super) const OUTBOX_BYTES_MAX: usize = 16_000;
+/// The length above which a message is downloaded, in a run with downloads.
+pub(super) const DOWNLOAD_BYTES: u32 = 10_000;
 pub(super) const AGE_SECONDS_MAX: u64 = 8;
 
 /// The host and name of the hub and of each member.
@@ -166,7 +168,28 @@ impl Scenario {
                 .exit_settings
                 .insert_str(0, &format!("[[exit]]\nkind = 'tally'\nconcurrency = {concurrency}\n"));
         }
+        if scenario.messages.len() % 5 < 2 {
+            scenario.add_downloads();
+        }
         scenario
+    }
+
+    /// Lengthens a fifth of the messages for devices. A backlog has enough long ones.
+    fn add_downloads(&mut self) {
+        self.features.insert(Downloads);
+        let count = if self.has(Backlog) { 0 } else { self.messages.len() };
+        for message in self.messages[..count].iter_mut().step_by(5).filter(|it| it.sender().is_none()) {
+            message.filler_bytes = message.filler_bytes.max(11_000 + message.number * 997 % 25_000);
+        }
+    }
+
+    /// Returns whether a native or HTTP device downloads in ranges. Some have older firmware.
+    pub(super) fn downloads(&self, device: usize) -> bool {
+        self.has(Downloads) && device != MEMBERS
+    }
+
+    pub(super) fn is_download(&self, message: usize) -> bool {
+        self.has(Downloads) && self.messages[message].data_bytes() > DOWNLOAD_BYTES as usize
     }
 
     /// Sends the applications' messages for the unknown device to a wrong name, if they can be parked there.
@@ -258,10 +281,15 @@ impl Scenario {
             }
             false => "",
         };
+        let notices = if self.has(Downloads) {
+            format!("notice_above_bytes = {DOWNLOAD_BYTES}\n")
+        } else {
+            String::new()
+        };
         format!(
             "[devices]\nonboarding = 'listed'\nheartbeat_seconds = 5\nqos_min = 0\ndeliver = [{deliver}]\n\
              releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n\
-             total_messages_max = {}\ntotal_bytes_max = {}\n{devices}{last_resort}{firmware}",
+             total_messages_max = {}\ntotal_bytes_max = {}\n{devices}{last_resort}{firmware}{notices}",
             total_messages_max.unwrap_or(0),
             total_bytes_max.unwrap_or(0),
         )

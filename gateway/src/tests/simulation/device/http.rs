@@ -1,15 +1,21 @@
 //! A device that follows the HTTP guide's rules for exactly-once delivery.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqe::frame::download::PayloadSummary;
+use tokio::sync::Notify;
 
 use super::{Device, IncomingMessage, Link, REJECTED, destination_queue};
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::context::{chance, random_duration};
+use crate::tests::simulation::feature::Feature;
+use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::HTTP_PORT;
+use crate::tests::simulation::scenario::{DOWNLOAD_BYTES, PASSWORD};
 use crate::tests::simulation::workload::{Defect, Reaction};
 
 /// The time without input after which a request fails.
@@ -18,7 +24,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(super) struct State {
     last_stored_uid: Option<String>,
+    /// The uids of the long messages that an MQTT device has stored.
+    stored_downloads: BTreeSet<String>,
     incarnation: Option<String>,
+}
+
+impl State {
+    fn has_stored(&self, uid: &str) -> bool {
+        self.last_stored_uid.as_deref() == Some(uid) || self.stored_downloads.contains(uid)
+    }
 }
 
 #[derive(Debug)]
@@ -34,43 +48,122 @@ impl Response {
     }
 }
 
+/// The notices that an MQTT device has yet to follow. A crash loses them.
+#[derive(Debug, Default)]
+pub(super) struct Notices {
+    waiting: RefCell<VecDeque<(String, PayloadSummary)>>,
+    added: Notify,
+}
+
+impl Notices {
+    pub(super) fn add(&self, notice: &[u8]) {
+        let fields = &serde_json::from_slice::<serde_json::Value>(notice).unwrap()["mqe_download"];
+        let payload = summary(fields["length"].as_u64().unwrap() as u32, fields["sha256"].as_str().unwrap());
+        self.waiting.borrow_mut().push_front((fields["uid"].as_str().unwrap().to_owned(), payload));
+        self.added.notify_one();
+    }
+}
+
+fn summary(length: u32, sha256: &str) -> PayloadSummary {
+    PayloadSummary::new(length, hex::decode(sha256).unwrap().try_into().unwrap())
+}
+
 pub(super) async fn receive(device: &Device) -> io::Result<()> {
     let link = &mut Link::connect(device, HTTP_PORT).await?;
+    let uses_ranges = device.run.scenario.downloads(device.index);
+    let range =
+        if uses_ranges { format!("Range: bytes=0-{}\r\n", DOWNLOAD_BYTES - 1) } else { String::new() };
     loop {
-        let response =
-            request(device, link, "GET", "messages/next?wait=5", "", b"").await?.expect(&[200, 204])?;
-        let Some(uid) = response.headers.get("mq-uid") else { continue };
-        let mut action = ("DELETE", String::new());
-        if device.http.borrow().last_stored_uid.as_ref() != Some(uid) {
-            let property = response
-                .headers
-                .get("mq-properties")
-                .and_then(|all| all.split('&').find_map(|pair| pair.strip_prefix(PROPERTY)));
-            let (number, reaction) = device.handle_arrival(&IncomingMessage {
-                data: &response.body,
-                property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
-                has_expiry: Some(response.headers.contains_key("mq-expiry")),
-                ..IncomingMessage::default()
-            })?;
-            match reaction {
-                Reaction::Reject => action = ("POST", format!("/reject?reason={}", REJECTED.0)),
-                Reaction::Release(_) => action = ("POST", "/release".to_owned()),
-                _ => {
-                    device.http.borrow_mut().last_stored_uid = Some(uid.clone());
-                    device.record_stored(number);
+        let response = request(device, link, "GET", "messages/next?wait=5", &range, b"").await?;
+        let response = response.expect(&[200, 204, 206])?;
+        let Some(uid) = response.headers.get("mq-uid").cloned() else { continue };
+        let length = response.headers.get("content-range").map(|range| range.split_once('/').unwrap().1);
+        match length.map(|length| length.parse().unwrap()).filter(|length| *length > DOWNLOAD_BYTES) {
+            Some(length) => {
+                download(device, link, &uid, summary(length, &response.headers["mq-sha256"])).await?;
+            }
+            None => settle(device, link, &uid, Some(response)).await?,
+        }
+    }
+}
+
+pub(super) async fn follow_notices(device: &Device, notices: &Notices) -> io::Result<()> {
+    loop {
+        let Some((uid, payload)) = notices.waiting.borrow().front().cloned() else {
+            notices.added.notified().await;
+            continue;
+        };
+        let count = || notices.waiting.borrow().iter().filter(|(other, _)| *other == uid).count();
+        let followed = count();
+        download(device, &mut Link::connect(device, HTTP_PORT).await?, &uid, payload).await?;
+        // A notice that has arrived meanwhile may be for a new delivery, after a release.
+        let is_repeated = count() > followed;
+        notices.waiting.borrow_mut().retain(|(other, _)| *other != uid);
+        notices.waiting.borrow_mut().extend(is_repeated.then_some((uid, payload)));
+    }
+}
+
+/// Fetches the rest of a body in ranges, and settles its message.
+async fn download(device: &Device, link: &mut Link, uid: &str, payload: PayloadSummary) -> io::Result<()> {
+    let mut offset = device.resume_offset(payload);
+    let mut whole = None;
+    while whole.is_none() && !device.http.borrow().has_stored(uid) {
+        let last = offset + DOWNLOAD_BYTES.max(payload.length / 20) - 1;
+        let headers =
+            format!("Range: bytes={offset}-{last}\r\nIf-Range: \"{}\"\r\n", hex::encode(payload.sha256));
+        let response = request(device, link, "GET", &format!("messages/{uid}/body"), &headers, b"").await?;
+        let response = response.expect(&[206, 404, 410])?;
+        if response.status != 206 {
+            device.run.record_global(Event::DownloadStopped);
+            return Ok(());
+        }
+        let body = device.add_range(payload, offset, &response.body)?;
+        offset += response.body.len() as u32;
+        whole = body.map(|body| Response { body, ..response });
+    }
+    settle(device, link, uid, whole).await?;
+    device.discard_ranges(payload);
+    Ok(())
+}
+
+/// Handles a message, unless the device has stored it, and tells the gateway the outcome.
+async fn settle(device: &Device, link: &mut Link, uid: &str, message: Option<Response>) -> io::Result<()> {
+    let mut action = ("DELETE", String::new());
+    let condition = message.as_ref().map(|message| format!("If-Match: {}\r\n", message.headers["etag"]));
+    if let Some(response) = message.filter(|_| !device.http.borrow().has_stored(uid)) {
+        let property = response
+            .headers
+            .get("mq-properties")
+            .and_then(|all| all.split('&').find_map(|pair| pair.strip_prefix(PROPERTY)));
+        let (number, reaction) = device.handle_arrival(&IncomingMessage {
+            data: &response.body,
+            property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
+            has_expiry: Some(response.headers.contains_key("mq-expiry")),
+            ..IncomingMessage::default()
+        })?;
+        match reaction {
+            Reaction::Reject => action = ("POST", format!("/reject?reason={}", REJECTED.0)),
+            Reaction::Release(_) => action = ("POST", "/release".to_owned()),
+            _ => {
+                let mut state = device.http.borrow_mut();
+                if device.config().mqtt().is_some() && device.run.scenario.is_download(number) {
+                    state.stored_downloads.insert(uid.to_owned());
+                } else {
+                    state.last_stored_uid = Some(uid.to_owned());
                 }
+                device.record_stored(number);
             }
         }
-        let (path, condition) =
-            (format!("messages/{uid}{}", action.1), format!("If-Match: {}\r\n", response.headers["etag"]));
-        let mut response = request(device, link, action.0, &path, &condition, b"").await;
-        // The gateway closes an idle connection, even if a slow download is still in its buffers.
-        if response.is_err() {
-            *link = Link::connect(device, HTTP_PORT).await?;
-            response = request(device, link, action.0, &path, &condition, b"").await;
-        }
-        response?.expect(&[204])?;
     }
+    let path = format!("messages/{uid}{}", action.1);
+    let condition = condition.unwrap_or_default();
+    let mut response = request(device, link, action.0, &path, &condition, b"").await;
+    // The gateway closes an idle connection, even if a slow download is still in its buffers.
+    if response.is_err() {
+        *link = Link::connect(device, HTTP_PORT).await?;
+        response = request(device, link, action.0, &path, &condition, b"").await;
+    }
+    response?.expect(&[204]).map(drop)
 }
 
 /// Sends the next put that has no outcome yet.
@@ -128,8 +221,10 @@ async fn request(
     body: &[u8],
 ) -> io::Result<Response> {
     let (name, length) = (device.name(), body.len());
+    let has_password = device.config().mqtt().is_some() && device.run.scenario.has(Feature::Downloads);
+    let login = if has_password { format!("Authorization: Bearer {PASSWORD}\r\n") } else { String::new() };
     let head = format!(
-        "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{headers}\r\n"
+        "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{login}{headers}\r\n"
     );
     link.write(&[head.as_bytes(), body].concat()).await?;
     let head = loop {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::http::Notices;
 use super::{Device, IncomingMessage, Link, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
@@ -57,6 +58,7 @@ pub(super) struct State {
 struct Connection<'a> {
     device: &'a Device,
     client: MqttClient,
+    notices: &'a Notices,
     link: Link,
     output: Vec<u8>,
     is_accepted: bool,
@@ -64,11 +66,12 @@ struct Connection<'a> {
     leave_at: Option<Instant>,
 }
 
-pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<()> {
+pub(super) async fn connect(device: &Device, client: MqttClient, notices: &Notices) -> io::Result<()> {
     let link = Link::connect(device, MQTT_PORT).await?;
     let mut connection = Connection {
         device,
         client,
+        notices,
         link,
         output: Vec::new(),
         is_accepted: false,
@@ -287,6 +290,14 @@ impl<'a> Connection<'a> {
         if self.client.is_v5 {
             let length = variable_length(&mut body).unwrap();
             read_properties(body.split_to(length), &mut arrival);
+        }
+        if body.starts_with(b"{\"mqe_download\":") {
+            assert_eq!(qos, self.client.qos.min(1), "the QoS of a notice");
+            self.notices.add(&body);
+            if qos > 0 {
+                self.acknowledge(PUBACK, id, 0);
+            }
+            return Ok(());
         }
         self.check_topic(&topic, qos, &body);
         let mut code = 0;

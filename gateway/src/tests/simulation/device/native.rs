@@ -1,20 +1,25 @@
 //! A simulated device that uses the native protocol, with the state machine of the device library.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use mq_wire::{FormatName, MsgType, Persistence, QMgrName};
-use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings};
+use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings, DownloadEvent};
 use mqe::fields::Value;
-use mqe::frame::PutOutcome;
+use mqe::frame::download::PayloadSummary;
+use mqe::frame::{MessageHead, PutOutcome};
 use mqe::result::DeviceResult;
-use mqe::{DeviceMessage, DeviceName};
+use mqe::{DeviceMessage, DeviceName, Uid};
 
 use super::{CONNECT_TIMEOUT, Device, IncomingMessage, Link, REJECTED, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::context::{chance, pick, random_below, random_duration};
+use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::NATIVE_PORT;
+use crate::tests::simulation::scenario::DOWNLOAD_BYTES;
 use crate::tests::simulation::workload::{Defect, Reaction};
 
 const WRITE_MS_MAX: u64 = 3;
@@ -49,16 +54,24 @@ fn start(device: &Device) -> Machine {
         part_bytes: pick(&[0, 16 << 10, 64 << 10]),
         ..DeviceSettings::new(DeviceName::new(&device.name()).unwrap())
     };
-    let machine = Machine::new(now(), settings, device.native.borrow().clone());
+    let mut machine = Machine::new(now(), settings, device.native.borrow().clone());
+    if device.run.scenario.downloads(device.index) {
+        machine = machine.with_large_messages(DOWNLOAD_BYTES, chance(50));
+    }
     if chance(50) { machine.with_early_get() } else { machine }
 }
 
 async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut bool) -> io::Result<()> {
     let mut link = Link::connect(device, NATIVE_PORT).await?;
+    let mut offers = BTreeMap::new();
     machine.connected(now());
     loop {
         *is_consistent = false;
         let is_open = perform_actions(device, machine).await?;
+        if is_open && let Some(event) = machine.poll_download() {
+            handle_download(device, machine, &mut offers, event).await?;
+            continue;
+        }
         *is_consistent = true;
         if !is_open {
             return Ok(());
@@ -105,26 +118,7 @@ async fn perform_actions(device: &Device, machine: &mut Machine) -> io::Result<b
                 machine.persisted(now(), token);
             }
             Action::Deliver { head, envelope, payload } => {
-                let message = DeviceMessage::from_envelope(&envelope, payload.clone()).unwrap();
-                let (number, reaction) = device.handle_arrival(&IncomingMessage {
-                    data: &payload,
-                    property: Some(message.properties.get(PROPERTY).map(|value| match value {
-                        Value::Int(number) => number.to_string(),
-                        other => format!("{other:?}"),
-                    })),
-                    has_expiry: Some(head.remaining_ms.is_some()),
-                    group: Some(message.descriptor.group_id.0),
-                })?;
-                match reaction {
-                    Reaction::Reject => machine.reject(now(), head.uid, REJECTED),
-                    Reaction::Release(_) if chance(50) => machine.release(now(), head.uid),
-                    Reaction::Release(_) => machine.defer(now(), head.uid, Duration::from_secs(1)),
-                    _ => {
-                        write(device, &[DeviceRecord::Noted { uid: head.uid, envelope, payload }]).await;
-                        device.record_stored(number);
-                        machine.stored(now(), head.uid);
-                    }
-                }
+                decide(device, machine, head, envelope, payload).await?;
             }
             Action::PutDecided { sequence, outcome } => {
                 let is_taken = outcome == PutOutcome::Taken;
@@ -141,6 +135,72 @@ async fn perform_actions(device: &Device, machine: &mut Machine) -> io::Result<b
         }
     }
     Ok(true)
+}
+
+/// An offered message, and the offset of the next byte to arrive.
+struct Offer {
+    head: MessageHead,
+    envelope: Bytes,
+    payload: PayloadSummary,
+    offset: u32,
+}
+
+async fn handle_download(
+    device: &Device,
+    machine: &mut Machine,
+    offers: &mut BTreeMap<Uid, Offer>,
+    event: DownloadEvent,
+) -> io::Result<()> {
+    match event {
+        DownloadEvent::Offered { head, envelope, payload } => {
+            let offset = device.resume_offset(payload);
+            offers.insert(head.uid, Offer { head, envelope, payload, offset });
+            machine.download_from(now(), head.uid, offset);
+        }
+        DownloadEvent::Data { uid, data } => {
+            let offer = offers.get_mut(&uid).unwrap();
+            let whole = device.add_range(offer.payload, offer.offset, &data)?;
+            offer.offset += data.len() as u32;
+            if let Some(whole) = whole {
+                machine.end_download(now(), uid);
+                decide(device, machine, offer.head, offer.envelope.clone(), whole).await?;
+                device.discard_ranges(offer.payload);
+            }
+        }
+        _ => device.run.record_global(Event::DownloadStopped),
+    }
+    Ok(())
+}
+
+/// Stores, rejects or releases a message.
+async fn decide(
+    device: &Device,
+    machine: &mut Machine,
+    head: MessageHead,
+    envelope: Bytes,
+    payload: Bytes,
+) -> io::Result<()> {
+    let message = DeviceMessage::from_envelope(&envelope, payload.clone()).unwrap();
+    let (number, reaction) = device.handle_arrival(&IncomingMessage {
+        data: &payload,
+        property: Some(message.properties.get(PROPERTY).map(|value| match value {
+            Value::Int(number) => number.to_string(),
+            other => format!("{other:?}"),
+        })),
+        has_expiry: Some(head.remaining_ms.is_some()),
+        group: Some(message.descriptor.group_id.0),
+    })?;
+    match reaction {
+        Reaction::Reject => machine.reject(now(), head.uid, REJECTED),
+        Reaction::Release(_) if chance(50) => machine.release(now(), head.uid),
+        Reaction::Release(_) => machine.defer(now(), head.uid, Duration::from_secs(1)),
+        _ => {
+            write(device, &[DeviceRecord::Noted { uid: head.uid, envelope, payload }]).await;
+            device.record_stored(number);
+            machine.stored(now(), head.uid);
+        }
+    }
+    Ok(())
 }
 
 /// Writes to the device's disk. If the device crashes before the write completes, nothing is written.
