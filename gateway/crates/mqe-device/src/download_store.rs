@@ -48,6 +48,12 @@ impl DownloadStore {
         Self { directory: Some(directory), ..Self::default() }
     }
 
+    /// Returns the file that a record's envelope refers to, if any. The record's payload is then the real envelope.
+    #[doc(hidden)]
+    pub fn referenced_file(&self, envelope: &[u8]) -> Option<PathBuf> {
+        self.path(PayloadName::from_reference(envelope)?)
+    }
+
     pub(super) fn with_lock(self, lock: Arc<File>) -> Self {
         Self { lock: Some(lock), ..self }
     }

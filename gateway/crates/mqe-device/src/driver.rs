@@ -33,7 +33,7 @@ use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{
     Delivery, DeviceError, DeviceOptions, DownloadOptions, DownloadProgress, NewPut, ReceiveMode, Received,
-    Status,
+    Status, Traffic,
 };
 use downloads::Downloads;
 
@@ -123,10 +123,15 @@ pub(super) struct Driver<S> {
 }
 
 /// The means by which a device connects.
-pub(super) struct Transport {
-    pub(super) tls: Option<Connector>,
-    pub(super) relay: Option<Relay>,
-    pub(super) sockets: Option<SocketFactory>,
+#[doc(hidden)]
+#[derive(Default)]
+#[non_exhaustive]
+#[expect(missing_debug_implementations, reason = "a relay is a closure")]
+pub struct Transport {
+    pub tls: Option<Connector>,
+    pub relay: Option<Relay>,
+    pub sockets: Option<SocketFactory>,
+    pub traffic: Arc<Traffic>,
 }
 
 /// The driver's ends of the channels to the application.
@@ -241,13 +246,18 @@ impl<S: DeviceStore> Driver<S> {
                 }
                 self.peer = Some(address);
                 increment(&self.options.counts.connections, 1);
+                increment(&self.transport.traffic.connections, 1);
                 self.drained = false;
                 self.protocol.connected(now());
             }
             LinkEvent::Broken(error) => self.on_disconnect(error.to_string(), None),
             LinkEvent::Progress => {
                 let protocol = &mut self.protocol;
-                if let Err(error) = self.link.read(|bytes| protocol.handle_bytes(now(), bytes)) {
+                let read = self.link.read(|bytes| {
+                    increment(&self.transport.traffic.received_bytes, bytes.len());
+                    protocol.handle_bytes(now(), bytes);
+                });
+                if let Err(error) = read {
                     self.on_disconnect(error.to_string(), None);
                 }
             }

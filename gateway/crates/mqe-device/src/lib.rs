@@ -38,6 +38,8 @@ use tokio::time;
 
 pub use download::{Delivery, DownloadOptions, DownloadProgress};
 pub use download_store::DownloadStore;
+#[doc(hidden)]
+pub use driver::Transport;
 pub use file::{FileStore, decode_group, encode_group};
 #[doc(hidden)]
 pub use link::{Relay, RelayedSocket, SocketFactory};
@@ -46,10 +48,12 @@ pub use options::{DeviceOptions, ReceiveMode, Route, StateLocation};
 pub use poller::{PollFailurePolicy, Poller, Trigger};
 #[doc(hidden)]
 pub use released::*;
+#[doc(hidden)]
+pub use status::Traffic;
 pub use status::{Counts, Status};
 pub use storage::{DeviceStore, Entry, StateError, StoreContent, StoredMessage};
 
-use driver::{Command, Decision, Driver, Transport};
+use driver::{Command, Decision, Driver};
 
 /// A received message.
 #[derive(Debug, Clone, PartialEq)]
@@ -288,6 +292,19 @@ impl Device {
         sockets: Option<SocketFactory>,
         downloads: DownloadOptions,
     ) -> Self {
+        let transport = Transport { tls, relay, sockets, traffic: Arc::default() };
+        Self::open_with_transport(id, options, store, transport, downloads)
+    }
+
+    /// Like [`Device::open_with_relay_and_downloads`], and counts the device's traffic.
+    #[doc(hidden)]
+    pub fn open_with_transport(
+        id: DeviceId,
+        options: DeviceOptions,
+        store: impl DeviceStore,
+        transport: Transport,
+        downloads: DownloadOptions,
+    ) -> Self {
         let options = DeviceOptions { name: id.name(), ..options };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
@@ -299,7 +316,7 @@ impl Device {
             id,
             options,
             downloads,
-            Transport { tls, relay, sockets },
+            transport,
             store,
             driver::Channels {
                 commands: command_receiver,

@@ -69,6 +69,19 @@ counts! {
     put_refused;
 }
 
+/// Counters of the network use of one or more devices.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Traffic {
+    /// Connections that were made.
+    pub connections: AtomicU64,
+    /// Bytes from the gateway, after decryption.
+    pub received_bytes: AtomicU64,
+    /// The part of those bytes that was payload of downloads.
+    pub downloaded_bytes: AtomicU64,
+}
+
 /// Adds `by` to a counter.
 pub(super) fn increment(counter: &AtomicU64, by: usize) {
     counter.fetch_add(by as u64, Ordering::Relaxed);

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::{Driver, now};
 use crate::download_store::PayloadName;
+use crate::status::increment;
 use crate::{
     Delivery, DeviceStore, DownloadOptions, DownloadProgress, DownloadStore, Received, StateError,
     StoredMessage,
@@ -160,6 +161,7 @@ impl<S: DeviceStore> Driver<S> {
                 let active = &mut self.downloads.active[index];
                 let offset = active.received;
                 active.received += data.len() as u32;
+                increment(&self.transport.traffic.downloaded_bytes, data.len());
                 self.downloads.store.write(active.name, offset, data).await?;
                 self.finish_if_complete(index).await?;
             }
