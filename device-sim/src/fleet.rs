@@ -22,6 +22,7 @@ mod getter;
 mod html;
 mod inject;
 mod journal;
+mod kinds;
 mod ledger;
 mod leftovers;
 mod limits;
@@ -240,7 +241,9 @@ async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Ending> {
     let mut watcher = JoinSet::new();
     let watched = Arc::clone(shared);
     watcher.spawn(async move { watched.bottlenecks.watch_runtime().await });
-    let (mut last_steps, mut last_progress) = (shared.steps(), Instant::now());
+    let steps = || shared.steps() + shared.downloaded_bytes();
+    let mut last_steps = steps();
+    let mut last_progress = Instant::now();
     let paused_for = options.arrivals.max_delay(if options.holds_units { options.unit_messages } else { 1 });
     let stall_limit = options.give_up.saturating_add(paused_for + options.connect.max_delay(1));
     let (duration, mut abort) =
@@ -260,8 +263,9 @@ async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Ending> {
             () = time::sleep(pause) => shared.sample()?,
         }
         // A scenario may be quiet for any time before its end.
-        if shared.steps() != last_steps || duration.is_some_and(|duration| shared.elapsed() < duration) {
-            (last_steps, last_progress) = (shared.steps(), Instant::now());
+        if steps() != last_steps || duration.is_some_and(|duration| shared.elapsed() < duration) {
+            last_steps = steps();
+            last_progress = Instant::now();
         } else if last_progress.elapsed() >= stall_limit {
             let resolved = || shared.progress.total() + shared.run_state().ledger.ended();
             let before_probe = resolved();

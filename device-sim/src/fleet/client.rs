@@ -4,12 +4,19 @@
 //! A native device uses the device library. MQTT and HTTP devices keep their inbox, outbox and protocol state
 //! in the same kind of store, so crashes and lost stores test them in the same way.
 
+mod download;
 mod http;
 mod mqtt;
+mod notices;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -19,24 +26,37 @@ use mq_wire::{CorrelId, MsgId, MsgType, Reason, ReportOptions};
 use mqe::device_end::{DeviceRecord, DeviceState, OutboxPut};
 use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_device::{
-    Connector, Device, DeviceError, DeviceOptions, DeviceStore, Entry, NewPut, PutOutcome, Received, Relay,
-    Route, SocketFactory, StateError, Status,
+    Connector, Device, DeviceError, DeviceOptions, DeviceStore, DownloadOptions, Entry, NewPut, PutOutcome,
+    Received, Relay, Route, SocketFactory, StateError, Status, Traffic,
 };
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time;
 
+pub(super) use self::download::PartialBody;
+use self::notices::Notices;
 use super::content::{device_properties, property_text};
-use super::disk::Store;
+use super::disk::{Disk, Store};
 use super::link::Link;
 use super::ports::socket_factory;
 use super::protocols::DeviceProtocol;
 use super::shared::{Shared, lock};
 use crate::proxy::nth_address;
 
+/// The means by which a device reaches the gateway.
+#[derive(Default)]
+pub(super) struct Network {
+    pub(super) tls: Option<Connector>,
+    pub(super) link: Option<Link>,
+    /// The route to the HTTP listeners, for an MQTT device's downloads.
+    pub(super) http: Option<Route>,
+    pub(super) traffic: Arc<Traffic>,
+}
+
 pub(super) enum Client {
-    Native(Device),
+    Native(Device, Disk),
     Standard { endpoint: Arc<Endpoint>, inbox: mpsc::UnboundedReceiver<Box<Received>>, task: JoinSet<()> },
 }
 
@@ -47,14 +67,24 @@ impl Client {
         id: DeviceId,
         options: DeviceOptions,
         store: Store,
-        tls: Option<Connector>,
+        network: Network,
         shared: &Shared,
-        link: Option<Link>,
     ) -> anyhow::Result<Self> {
         let (timeout, sockets) = (shared.protocols.timeout, socket_factory(&shared.plan));
+        let disk = store.disk.clone();
         if protocol == DeviceProtocol::Native {
-            let relay = link.map(|link| Box::new(move |socket| link.clone().relay(socket)) as Relay);
-            return Ok(Self::Native(Device::open_with_relay(id, options, store, tls, relay, sockets)));
+            let mut transport = mqe_device::Transport::default();
+            transport.tls = network.tls;
+            transport.relay =
+                network.link.map(|link| Box::new(move |socket| link.clone().relay(socket)) as Relay);
+            transport.sockets = sockets;
+            transport.traffic = network.traffic;
+            let mut downloads = DownloadOptions::default();
+            downloads.as_files = true;
+            return Ok(Self::Native(
+                Device::open_with_transport(id, options, store, transport, downloads),
+                disk,
+            ));
         }
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
         for stored in store.content().unused() {
@@ -73,11 +103,17 @@ impl Client {
         let endpoint = Arc::new(Endpoint {
             id,
             options,
-            tls,
+            network,
             store,
+            disk,
+            notices: Notices::default(),
+            http_listeners: if protocol == DeviceProtocol::Http {
+                String::new()
+            } else {
+                shared.protocols.http.clone()
+            },
             inbox_sender,
             outcomes: std::sync::Mutex::default(),
-            link,
             sockets,
             status,
             outbox_notify,
@@ -88,9 +124,10 @@ impl Client {
         let (mut task, running) = (JoinSet::new(), Arc::clone(&endpoint));
         task.spawn(async move {
             let error = match protocol {
-                DeviceProtocol::Mqtt(qos) => {
-                    running.run_with_reconnect(|| Box::pin(mqtt::run(&running, qos))).await
-                }
+                DeviceProtocol::Mqtt(qos) => tokio::select! {
+                    error = running.run_with_reconnect(|| Box::pin(mqtt::run(&running, qos))) => error,
+                    error = running.run_with_reconnect(|| notices::run(&running)) => error,
+                },
                 _ => tokio::select! {
                     error = running.run_with_reconnect(|| Box::pin(http::receive(&running))) => error,
                     error = running.run_with_reconnect(|| Box::pin(http::send(&running))) => error,
@@ -104,9 +141,9 @@ impl Client {
     /// Waits for the next message. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Received, DeviceError> {
         match self {
-            Self::Native(device) => loop {
+            Self::Native(device, disk) => loop {
                 if let Some(received) = device.next(Duration::from_secs(30)).await? {
-                    return Ok(received);
+                    return Ok(with_abridged_payload(received, disk));
                 }
             },
             Self::Standard { inbox, .. } => {
@@ -117,14 +154,27 @@ impl Client {
 
     pub(super) fn try_next(&mut self) -> Option<Received> {
         match self {
-            Self::Native(device) => device.try_next(),
+            Self::Native(device, disk) => {
+                device.try_next().map(|received| with_abridged_payload(received, disk))
+            }
             Self::Standard { inbox, .. } => inbox.try_recv().ok().map(|received| *received),
+        }
+    }
+
+    /// Returns whether a download has been offered and is not complete.
+    pub(super) fn is_downloading(&self) -> bool {
+        match self {
+            Self::Native(device, _) => device.watch_download().borrow().is_some(),
+            Self::Standard { endpoint, .. } => {
+                !endpoint.notices.is_empty()
+                    || endpoint.disk.memory().partial.as_ref().is_some_and(|it| !it.is_idle)
+            }
         }
     }
 
     pub(super) fn try_outcome(&mut self) -> Option<(Sequence, PutOutcome)> {
         match self {
-            Self::Native(device) => device.try_outcome(),
+            Self::Native(device, _) => device.try_outcome(),
             Self::Standard { endpoint, .. } => lock(&endpoint.outcomes).pop_front(),
         }
     }
@@ -132,7 +182,7 @@ impl Client {
     /// See [`Device::answer`].
     pub(super) async fn answer(&self, used: &[Uid], puts: Vec<NewPut>) -> Result<(), DeviceError> {
         let endpoint = match self {
-            Self::Native(device) => return device.answer(used, puts).await.map(drop),
+            Self::Native(device, _) => return device.answer(used, puts).await.map(drop),
             Self::Standard { endpoint, .. } => endpoint,
         };
         let count = puts.len();
@@ -151,7 +201,7 @@ impl Client {
 
     pub(super) fn watch(&self) -> watch::Receiver<Status> {
         match self {
-            Self::Native(device) => device.watch(),
+            Self::Native(device, _) => device.watch(),
             Self::Standard { endpoint, .. } => endpoint.status.subscribe(),
         }
     }
@@ -159,9 +209,18 @@ impl Client {
     /// Stops immediately, without notifying the gateway.
     pub(super) async fn crash(self) {
         match self {
-            Self::Native(device) => device.crash().await,
+            Self::Native(device, _) => device.crash().await,
             Self::Standard { mut task, .. } => task.shutdown().await,
         }
+    }
+}
+
+/// Completes a message that the device library delivered as a file, with what the store found in that file.
+fn with_abridged_payload(received: Received, disk: &Disk) -> Received {
+    let abridged = &mut disk.memory().abridged;
+    match abridged.iter().position(|(uid, _)| *uid == received.uid) {
+        Some(index) => Received { message: abridged.swap_remove(index).1, ..received },
+        None => received,
     }
 }
 
@@ -169,14 +228,17 @@ impl Client {
 pub(super) struct Endpoint {
     id: DeviceId,
     options: DeviceOptions,
-    tls: Option<Connector>,
+    network: Network,
     store: Mutex<Store>,
+    disk: Disk,
+    notices: Notices,
+    /// For an MQTT device, the addresses to which [`Network::http`] leads.
+    http_listeners: String,
     inbox_sender: mpsc::UnboundedSender<Box<Received>>,
     outcomes: std::sync::Mutex<VecDeque<(Sequence, PutOutcome)>>,
-    link: Option<Link>,
     sockets: Option<SocketFactory>,
     status: watch::Sender<Status>,
-    /// Notified when a put is added to the outbox.
+    /// Notified when a put is added to the outbox, or a notice has been dealt with.
     outbox_notify: Notify,
     connections: AtomicU64,
     /// The index into the list of addresses. It advances when a connection fails.
@@ -220,15 +282,21 @@ impl Endpoint {
     }
 
     async fn dial(&self) -> anyhow::Result<Box<dyn Transport>> {
-        let list = match &self.options.route {
+        self.dial_route(&self.options.route, self.network.tls.as_ref()).await
+    }
+
+    async fn dial_route(&self, route: &Route, tls: Option<&Connector>) -> anyhow::Result<Box<dyn Transport>> {
+        let list = match route {
             Route::To(address) => address.clone(),
             Route::Each(choose) => choose(self.connections.fetch_add(1, Ordering::Relaxed)),
         };
         let address = nth_address(&list, self.node.load(Ordering::Relaxed));
-        let socket =
-            Box::pin(connect(address, self.tls.as_ref(), self.sockets, self.options.connect_timeout)).await?;
+        let socket = Box::pin(connect(address, tls, self.sockets, self.options.connect_timeout)).await?;
         add(&self.options.counts.connections, 1);
-        Ok(if let Some(link) = self.link.clone() { Box::new(link.relay(socket)) } else { socket })
+        add(&self.network.traffic.connections, 1);
+        let socket =
+            if let Some(link) = self.network.link.clone() { Box::new(link.relay(socket)) } else { socket };
+        Ok(Box::new(Metered { socket, traffic: Arc::clone(&self.network.traffic) }))
     }
 
     /// Fails if `step` takes longer than `wait` plus the timeout.
@@ -287,7 +355,8 @@ impl Endpoint {
     async fn update_settled(&self) {
         let store = self.store.lock().await;
         let state = &store.content().state;
-        self.status.send_modify(|status| status.settled = state.outbox.is_empty() && state.noted.is_empty());
+        let is_settled = state.outbox.is_empty() && state.noted.is_empty() && self.notices.is_empty();
+        self.status.send_modify(|status| status.settled = is_settled);
     }
 
     /// Marks the device as connected until the returned guard is dropped.
@@ -306,7 +375,7 @@ pub(super) async fn connect(
 ) -> anyhow::Result<Box<dyn Transport>> {
     let connecting = async {
         let Some(create) = sockets else { return TcpStream::connect(address).await };
-        let mut outcome = Err(std::io::ErrorKind::AddrNotAvailable.into());
+        let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
         for peer in tokio::net::lookup_host(address).await? {
             if outcome.is_err() {
                 outcome = async { create(peer)?.connect(peer).await }.await;
@@ -319,6 +388,44 @@ pub(super) async fn connect(
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
     let (host, _) = address.rsplit_once(':').context("the address has no port")?;
     Ok(Box::new(tls.connect(socket, host.trim_matches(['[', ']']), limit).await?))
+}
+
+/// A connection that counts the bytes that it receives.
+#[derive(Debug)]
+struct Metered {
+    socket: Box<dyn Transport>,
+    traffic: Arc<Traffic>,
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut task::Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.socket).poll_read(context, buffer);
+        add(&self.traffic.received_bytes, buffer.filled().len() - before);
+        read
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut task::Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
 }
 
 struct SessionGuard<'a>(&'a Endpoint);

@@ -12,10 +12,12 @@ use mqe::DeviceMessage;
 use mqe::fields::{Fields, Value};
 
 use super::online::fraction;
-use super::payload::{Label, LabelError};
+use super::payload::{Label, LabelError, PayloadScan, shortest_payload};
 
 const LABEL_PROPERTY: &str = "sim_label";
 const CHECKSUM_PROPERTY: &str = "sim_checksum";
+/// Up to this length, native devices download into memory, which spares the simulator the syncs of files.
+const MEMORY_PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// A mix of payloads, each with its weight. It is never empty.
 #[derive(Debug, Clone)]
@@ -30,6 +32,14 @@ pub(super) enum Body {
 impl Content {
     pub(super) fn generated(size: usize) -> Self {
         Self(vec![(Body::Generated(size), 1.0)])
+    }
+
+    /// Returns whether any payload is too long for each device to hold one in memory.
+    pub(super) fn is_long(&self) -> bool {
+        self.0.iter().any(|(body, _)| match body {
+            Body::Generated(size) => *size > MEMORY_PAYLOAD_BYTES_MAX,
+            Body::File { data, .. } => data.len() > MEMORY_PAYLOAD_BYTES_MAX,
+        })
     }
 
     /// Fills a persistent message that a device puts.
@@ -61,7 +71,7 @@ impl Content {
         let label_text = || String::from_utf8_lossy(&label.payload(0)).replace(' ', "_");
         let properties = [
             (may_change || !has_label).then(|| (LABEL_PROPERTY, label_text())),
-            (!may_change && !has_label).then(|| (CHECKSUM_PROPERTY, checksum(&data))),
+            (!may_change && !has_label).then(|| (CHECKSUM_PROPERTY, PayloadScan::of(&data).checksum())),
         ];
         (data, properties.into_iter().flatten().collect())
     }
@@ -110,24 +120,29 @@ pub(super) fn property_text(properties: &Fields, name: &str) -> Option<String> {
 pub(super) fn read_label(md: &Mqmd, data: &Bytes) -> Result<Label, LabelError> {
     let description = DataDescription::from_md(md);
     let properties = parse_properties(description, data);
-    verify(&without_properties(description, data).1, |name| properties.get(name).map(ToString::to_string))
+    let body = PayloadScan::of(&without_properties(description, data).1);
+    verify(&body, |name| properties.get(name).map(ToString::to_string))
 }
 
 /// Verifies a message on a device and returns its label.
 pub(super) fn read_device_label(message: &DeviceMessage) -> Result<Label, LabelError> {
-    verify(&message.payload, |name| property_text(&message.properties, name))
+    verify(&PayloadScan::of(&message.payload), |name| property_text(&message.properties, name))
 }
 
-fn verify(body: &[u8], property: impl Fn(&str) -> Option<String>) -> Result<Label, LabelError> {
+/// Gives a downloaded message a short payload for which [`read_device_label`] has the same result as for `body`, so
+/// that no device holds a long payload in memory.
+pub(super) fn abridge(message: &mut DeviceMessage, body: &PayloadScan) {
+    message.payload = shortest_payload(verify(body, |name| property_text(&message.properties, name)));
+    message.properties.remove(LABEL_PROPERTY);
+    message.properties.remove(CHECKSUM_PROPERTY);
+}
+
+fn verify(body: &PayloadScan, property: impl Fn(&str) -> Option<String>) -> Result<Label, LabelError> {
     match (property(LABEL_PROPERTY), property(CHECKSUM_PROPERTY)) {
-        (_, Some(expected)) if expected != checksum(body) => Err(LabelError::Damaged),
+        (_, Some(expected)) if expected != body.checksum() => Err(LabelError::Damaged),
         (Some(label), _) => Label::read(label.replace('_', " ").as_bytes()),
-        (None, _) => Label::read(body),
+        (None, _) => body.label(),
     }
-}
-
-fn checksum(data: &[u8]) -> String {
-    format!("{:08x}", crc32fast::hash(data))
 }
 
 #[cfg(test)]
@@ -153,6 +168,29 @@ mod tests {
                 let data = content.build(label(1), may_change, true, &mut md);
                 assert_eq!(read_label(&md, &data), Ok(label(1)));
                 assert_eq!(read_label(&md, &[&data[..], b"!"].concat().into()), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn abridged_message_has_the_same_verdict() {
+        let file = Content(vec![(Body::File { data: vec![0xFF; 500].into(), is_text: false }, 1.0)]);
+        for content in [file, Content::generated(500)] {
+            for may_change in [false, true] {
+                for changed in [None, Some(0), Some(30), Some(499)] {
+                    let mut message = DeviceMessage::new(mq_wire::QName::BLANK, Bytes::new());
+                    content.fill(label(1), may_change, &mut message);
+                    let mut payload = message.payload.to_vec();
+                    changed.into_iter().for_each(|offset| payload[offset] ^= 1);
+                    let mut body = PayloadScan::default();
+                    payload.chunks(7).for_each(|piece| body.update(piece));
+                    message.payload = payload.into();
+                    let expected = read_device_label(&message);
+                    assert_eq!(expected.is_ok(), may_change || changed.is_none());
+                    abridge(&mut message, &body);
+                    assert_eq!(read_device_label(&message), expected);
+                    assert!(message.payload.len() < 100);
+                }
             }
         }
     }

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
 use super::application::Application;
-use super::client::Client;
+use super::client::{Client, Network};
 use super::disk::Disk;
 use super::leftovers;
 use super::link::Link;
@@ -265,16 +265,18 @@ impl SimulatedDevice {
         let stored_count = store.content().unused().len();
         self.connecting_since = Instant::now();
         let link = self.shared.plan.kind(self.number).link.filter(|_| matches!(phase, Phase::Window(_)));
-        let link = link.map(|shape| Link::new(shape, Arc::clone(&self.shared.link_packets)));
-        let mut device = Client::open(
-            self.protocol,
-            self.id,
-            self.options(phase),
-            store,
-            self.connector.clone(),
-            &self.shared,
-            link.clone(),
-        )?;
+        let link = link.map(|shape| {
+            let seed = if shape.cut_after.is_some() { self.random.random() } else { 0 };
+            Link::new(shape, seed, Arc::clone(&self.shared.link_counts))
+        });
+        let network = Network {
+            tls: self.connector.clone(),
+            link: link.clone(),
+            http: matches!(self.protocol, DeviceProtocol::Mqtt(_)).then(|| self.route(DeviceProtocol::Http)),
+            traffic: self.shared.traffic(self.number),
+        };
+        let mut device =
+            Client::open(self.protocol, self.id, self.options(phase), store, network, &self.shared)?;
         let stop_reason = self.exchange_messages(&mut device, stored_count, phase, link).await;
         self.application.record_outcomes(&mut device)?;
         device.crash().await;
@@ -313,6 +315,7 @@ impl SimulatedDevice {
         let duration = shared.plan.duration().unwrap_or(0.0);
         let yields_when_idle = *phase == Phase::CatchUp
             || *phase == Phase::Transfer && options.connections < shared.plan.devices().len();
+        let crashes_in_downloads = options.faults.crash > 0.0 && shared.may_have_long_messages;
         // The device leaves at `off_at` if it has finished its exchange, and `linger` later in any case.
         let (mut off_at, linger) = match phase {
             Phase::Window(Window { period, is_cut }) if period.end < duration => {
@@ -370,6 +373,7 @@ impl SimulatedDevice {
                 .filter(|at| *at > now)
                 .min();
             let may_put = put_at.is_some_and(|at| at <= now) && status.open_puts < OPEN_PUTS_MAX;
+            let may_yield = yields_when_idle && status.ready && status.settled;
             let transferred = tokio::select! {
                 biased;
                 messages = next_batch(device, first) => {
@@ -386,7 +390,14 @@ impl SimulatedDevice {
                 _ = watch.changed() => 0,
                 () = sleep_until(wake_at) => 0,
                 () = shared.device(self.number).outcome_reported.notified() => 0,
-                () = time::sleep(IDLE_TIMEOUT), if yields_when_idle && status.ready && status.settled => return Ok(StopReason::Offline),
+                () = time::sleep(IDLE_TIMEOUT), if may_yield || crashes_in_downloads => {
+                    let is_downloading = device.is_downloading();
+                    if may_yield && !is_downloading {
+                        return Ok(StopReason::Offline);
+                    }
+                    // Each such period of a download can trigger a crash, like a message.
+                    u64::from(is_downloading)
+                }
             };
             if crash_at.is_none() && (0..transferred).any(|_| self.random.random_bool(options.faults.crash)) {
                 crash_at = Some(
@@ -405,7 +416,7 @@ impl SimulatedDevice {
     }
 
     fn options(&mut self, phase: &Phase) -> DeviceOptions {
-        let route = self.route();
+        let route = self.route(self.protocol);
         let (fleet, timeout) = (&self.shared.options, self.shared.protocols.timeout);
         let defaults = DeviceOptions::new(fleet.gateway.clone(), self.id.name());
         // Keep HTTP polls no longer than the timeout, because a long poll would hide an unresponsive gateway.
@@ -422,9 +433,9 @@ impl SimulatedDevice {
     }
 
     /// Returns a route that sends a fraction of the connections through the fault-injection proxy.
-    fn route(&mut self) -> Route {
+    fn route(&mut self, protocol: DeviceProtocol) -> Route {
         let (Shared { protocols, options, proxies, .. }, listener) =
-            (&*self.shared, self.protocol.listener_index());
+            (&*self.shared, protocol.listener_index());
         let gateway = protocols.listeners(&options.gateway)[listener].to_owned();
         let Some(proxy) = proxies.get(listener) else { return Route::To(gateway) };
         let (faulty, fraction) =

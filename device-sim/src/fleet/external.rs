@@ -123,13 +123,19 @@ impl ExternalLedger {
         self.devices.get(&device).map_or(0, |record| record.delivered)
     }
 
-    /// Returns the findings, with gaps as `lost`, and the number of repeats that QoS 1 allowed. Each device must
-    /// have `expected` messages.
-    pub(super) fn summarize(&self, plan: &Plan, expected: u64) -> (DeliverySummary, u64) {
-        let mut summary = DeliverySummary { delivered: self.delivered, ..DeliverySummary::default() };
+    /// Returns the findings, with gaps as `lost`, and the number of repeats that QoS 1 allowed. Each of `devices`
+    /// must have `expected` messages.
+    pub(super) fn summarize(
+        &self,
+        plan: &Plan,
+        devices: impl Iterator<Item = u32>,
+        expected: u64,
+    ) -> (DeliverySummary, u64) {
+        let mut summary = DeliverySummary::default();
         let (mut allowed_repeats, empty) = (0, DeviceRecord::default());
-        for (device, id) in plan.devices().filter_map(|device| Some((device, plan.device_id(device).ok()?))) {
+        for (device, id) in devices.filter_map(|device| Some((device, plan.device_id(device).ok()?))) {
             let record = self.devices.get(&device).unwrap_or(&empty);
+            summary.delivered += record.delivered;
             let name = |rest: &str| format!("down/{id}/{rest}");
             if plan.protocol(device).may_repeat() {
                 allowed_repeats += record.repeated.len() as u64;

@@ -38,6 +38,7 @@ impl Results {
             "findings": self.findings(),
             "messages": self.message_rows(),
             "latencies": self.latency_rows(),
+            "kinds": self.kind_tables(),
             "faults": self.fault_rows(),
             "figures": self.figures()?,
             "events": events,

@@ -10,6 +10,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::plan::Plan;
 use super::run_state::RunState;
 
 const FILE_NAME: &str = "fleet.jsonl";
@@ -40,7 +41,11 @@ impl Journal {
     }
 
     /// Resumes the unfinished run in `directory`, or starts the run `new` if there is none.
-    pub(super) fn open(directory: &Path, new: Header) -> anyhow::Result<(Self, Header, RunState)> {
+    pub(super) fn open(
+        directory: &Path,
+        new: Header,
+        plan: &Plan,
+    ) -> anyhow::Result<(Self, Header, RunState)> {
         let path = directory.join(FILE_NAME);
         fs::create_dir_all(directory)?;
         let file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
@@ -50,9 +55,9 @@ impl Journal {
             }
             locked => locked.map_err(io::Error::from)?,
         }
-        let replayed = replay(&file)?;
+        let replayed = replay(&file, plan)?;
         let is_new = replayed.is_none();
-        let (header, mut state) = replayed.unwrap_or_else(|| (new.clone(), RunState::new(new.run)));
+        let (header, mut state) = replayed.unwrap_or_else(|| (new.clone(), RunState::new(new.run, plan)));
         anyhow::ensure!(
             header.shape == new.shape,
             "it holds an unfinished run with different options, {}; repeat its command to resume it, or use another --state",
@@ -84,7 +89,7 @@ impl Journal {
 }
 
 /// Replays all complete lines, and truncates a final line that was torn by a kill.
-fn replay(file: &File) -> anyhow::Result<Option<(Header, RunState)>> {
+fn replay(file: &File, plan: &Plan) -> anyhow::Result<Option<(Header, RunState)>> {
     let (mut reader, mut line) = (BufReader::new(file), Vec::new());
     let (mut replayed, mut length): (Option<(Header, RunState)>, u64) = (None, 0);
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
@@ -93,7 +98,7 @@ fn replay(file: &File) -> anyhow::Result<Option<(Header, RunState)>> {
             state.apply(serde_json::from_slice(&line).with_context(damaged)?);
         } else {
             let header: Header = serde_json::from_slice(&line).with_context(damaged)?;
-            let state = RunState::new(header.run);
+            let state = RunState::new(header.run, plan);
             replayed = Some((header, state));
         }
         length += line.len() as u64;
@@ -113,7 +118,11 @@ mod tests {
     fn resumes_only_matching_unfinished_run() {
         let directory = tempfile::tempdir().unwrap();
         let open = |run, shape: u32| {
-            Journal::open(directory.path(), Header { run, seed: 0, begun_us: 0, shape: shape.into() })
+            Journal::open(
+                directory.path(),
+                Header { run, seed: 0, begun_us: 0, shape: shape.into() },
+                &Plan::default(),
+            )
         };
         let (mut journal, ..) = open(1, 7).unwrap();
         journal

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use super::client::{Client, connect};
+use super::client::{Client, Network, connect};
 use super::disk::{Disk, MessageFilter};
 use super::getter::inquire;
 use super::payload::LabelError;
@@ -122,7 +122,7 @@ async fn has_messages(shared: &Shared, device: u32, id: DeviceId) -> anyhow::Res
                 )
                 .await;
             }
-            let (mut store, offered) = (Disk::Memory(Arc::default()).open()?, Arc::new(Notify::new()));
+            let (mut store, offered) = (Disk::default().open()?, Arc::new(Notify::new()));
             let notifier = Arc::clone(&offered);
             store.filter = Some(Box::new(move |_, _| {
                 notifier.notify_one();
@@ -130,12 +130,16 @@ async fn has_messages(shared: &Shared, device: u32, id: DeviceId) -> anyhow::Res
             }));
             let options =
                 DeviceOptions { token, get_wait: Duration::ZERO, ..DeviceOptions::new(address, id.name()) };
-            let client = Client::open(protocol, id, options, store, tls.clone(), shared, None)?;
+            let network = Network { tls: tls.clone(), ..Network::default() };
+            let client = Client::open(protocol, id, options, store, network, shared)?;
             let mut watch = client.watch();
             let status = tokio::select! {
                 () = offered.notified() => return Ok(true),
-                status = watch.wait_for(|it| it.empty > 0 || it.error.is_some() || it.trouble.is_some()) => status?.clone(),
+                status = watch.wait_for(|it| it.empty > 0 || it.error.is_some() || it.trouble.is_some() || client.is_downloading()) => status?.clone(),
             };
+            if client.is_downloading() {
+                return Ok(true);
+            }
             status.error.map_or(Ok(()), Err)?;
             status.trouble.map_or(Ok(false), |trouble| Err(anyhow::Error::msg(trouble)))
         };

@@ -14,9 +14,14 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 pub(super) fn fit_open_file_limit(options: &mut FleetOptions, plan: &Plan) -> Option<String> {
     let devices = plan.devices().len().max(1);
     options.connections = options.connections.min(devices);
-    // An HTTP device uses a second socket while it puts.
-    let http_devices = plan.devices().filter(|device| plan.protocol(*device) == DeviceProtocol::Http).count();
-    let sockets = 1.0 + http_devices as f64 / devices as f64;
+    // An HTTP device uses a second socket while it puts. So does an MQTT device while it downloads.
+    let downloads = plan.may_have_long_messages();
+    let with_two = plan.devices().filter(|device| match plan.protocol(*device) {
+        DeviceProtocol::Native => false,
+        DeviceProtocol::Mqtt(_) => downloads,
+        DeviceProtocol::Http => true,
+    });
+    let sockets = 1.0 + with_two.count() as f64 / devices as f64;
     // A proxied connection uses two more sockets in this process, and they may outlive the connection.
     let per_device = sockets * (1.0 + 4.0 * options.faults.faulty_link_fraction());
     let reserved = RESERVED_DESCRIPTORS + 2 * u64::from(options.mq_connections);

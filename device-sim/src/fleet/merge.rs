@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use hdrhistogram::Histogram;
 use serde_json::Value;
 
+use super::kinds::KindResults;
 use super::ledger::MessageIdList;
 use super::plan::Shard;
 use super::report::latency;
@@ -77,9 +79,7 @@ pub(crate) fn merge(paths: &[PathBuf], extra: Vec<Threshold>) -> Result<Results,
         merged.interrupted |= shard.interrupted;
         merged.seconds = merged.seconds.max(offset(shard) + shard.seconds);
         merged.add(shard);
-        for (sum, counts) in histograms.iter_mut().zip(&shard.histograms) {
-            counts.iter().for_each(|(value, count)| sum.saturating_record_n(*value, *count));
-        }
+        add_histograms(&mut histograms, &shard.histograms);
         for result in &shard.thresholds {
             if !thresholds.contains(&&result.threshold) {
                 thresholds.push(&result.threshold);
@@ -95,11 +95,32 @@ pub(crate) fn merge(paths: &[PathBuf], extra: Vec<Threshold>) -> Result<Results,
         shards.iter().map(|(_, it)| (&it.up, it.timeline.last().map_or(0, |last| last.up.due))),
     );
     merged.latencies().into_iter().zip(&histograms).for_each(|(summary, times)| *summary = latency(times));
+    merged.kinds = (0..).map_while(|index| merge_kind(&shards, index)).collect();
     merged.timeline =
         merge_timelines(&Vec::from_iter(shards.iter().map(|(_, it)| (offset(it), &it.timeline[..]))));
     let thresholds = thresholds.iter().map(|text| text.parse()).chain(extra.into_iter().map(Ok));
     merged.judge(&thresholds.collect::<Result<Vec<_>, _>>()?);
     Ok(merged)
+}
+
+/// Adds the statistics of one kind of device. Returns `None` unless every shard has them.
+fn merge_kind(shards: &[(Shard, Results)], index: usize) -> Option<KindResults> {
+    let mut merged = KindResults::default();
+    let mut histograms = [histogram(), histogram()];
+    for (_, shard) in shards {
+        let kind = shard.kinds.get(index)?;
+        merged.name.clone_from(&kind.name);
+        merged.add(kind);
+        add_histograms(&mut histograms, &kind.histograms);
+    }
+    [merged.put_to_delivery, merged.latency] = histograms.each_ref().map(latency);
+    Some(merged)
+}
+
+fn add_histograms(sums: &mut [Histogram<u64>], shard: &[BTreeMap<u64, u64>]) {
+    for (sum, counts) in sums.iter_mut().zip(shard) {
+        counts.iter().for_each(|(value, count)| sum.saturating_record_n(*value, *count));
+    }
 }
 
 fn read(path: &Path) -> Result<(Shard, Results), MergeError> {
@@ -236,6 +257,7 @@ additive!(MessageIdList: count ids);
 additive!(super::DeliverySummary: sent delivered lost duplicated reordered phantom delivered_to_both gone_with_store);
 additive!(DirectionResults: expected stored confirmed expired expired_unexpectedly rejected account replaced
     dead_lettered refused waiting);
+additive!(KindResults: devices received missing received_bytes connections);
 additive!(Results: down up damaged foreign unnumbered results astray hardships devices);
 
 #[cfg(test)]
@@ -249,6 +271,8 @@ mod tests {
             let (shard, histograms) =
                 (Some(Shard { number, count: 2 }), vec![BTreeMap::from([(latency_us, messages)]); 5]);
             let mut results = Results { shard, histograms, ..Results::default() };
+            let histograms = results.histograms[..2].to_vec();
+            results.kinds = vec![KindResults { received: messages, histograms, ..KindResults::default() }];
             results.up.account.lost.count = lost;
             (results.up.account.delivered, results.up.messages_per_second) = (messages, 19.0);
             results.timeline = vec![Point { connected: 3, ..Point::default() }];
@@ -261,6 +285,8 @@ mod tests {
         assert_eq!(merged.up.messages_per_second, 20.0);
         let latency = &merged.down.latency;
         assert_eq!((latency.count, latency.p90_ms, latency.p99_ms), (100, 1.0, 2.0));
+        let kind = &merged.kinds[0];
+        assert_eq!((kind.received, kind.latency.p90_ms, kind.put_to_delivery.max_ms), (100, 1.0, 2.0));
         assert_eq!((merged.peak_connected(), merged.exact, merged.passed), (6, true, false));
         assert!(!merge(&[fast.clone(), write(2, 1, 1, 1)], Vec::new()).unwrap().exact);
         for (copies, expected) in [(1, "shard 2/2 is missing"), (2, "shard 1/2 is given more than once")] {

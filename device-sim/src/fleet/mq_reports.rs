@@ -9,6 +9,7 @@ use mq_wire::{Feedback, Mqmd, Mqpmo, MsgId, Persistence, PutOptions, QMgrName};
 use mqe::DeviceName;
 use tokio::time;
 
+use super::content::Content;
 use super::ledger::{Observation, Outcome};
 use super::payload::{Label, MessageDirection, Stream};
 use super::putter::address;
@@ -80,7 +81,9 @@ pub(super) async fn probe(shared: &Shared) {
                 made_us: 0,
             };
             let mut md = Mqmd { priority: 0, expiry: PROBE_TIME.as_secs() as i32 * 10, ..Mqmd::default() };
-            let data = flow.content.build(label, shared.plan.payloads_may_change, false, &mut md);
+            // A long probe would not arrive in time.
+            let content = if flow.content.is_long() { &Content::generated(0) } else { &flow.content };
+            let data = content.build(label, shared.plan.payloads_may_change, false, &mut md);
             md.persistence = Persistence::NOT_PERSISTENT;
             let pmo =
                 Mqpmo { options: PutOptions::NO_SYNCPOINT | PutOptions::NEW_MSG_ID, ..Mqpmo::default() };

@@ -1,8 +1,9 @@
 //! The payload of a fleet message: a human-readable label that identifies it, followed by filler.
 
-use std::fmt;
+use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use crc32fast::Hasher;
 use serde::{Deserialize, Serialize};
 
 /// The direction of a message.
@@ -63,6 +64,71 @@ pub enum LabelError {
 /// The payload's prefix. It is followed by the checksum of the remaining bytes.
 const PREFIX: &[u8] = b"MQFLEET ";
 const CHECKSUM_BYTES: usize = 8;
+/// No label is longer than this.
+const LABEL_BYTES_MAX: usize = 128;
+
+/// Verifies a payload that is written to it in pieces, without keeping it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PayloadScan {
+    start: Vec<u8>,
+    /// The checksum of the bytes after `start`.
+    rest: Hasher,
+}
+
+impl PayloadScan {
+    pub(super) fn of(payload: &[u8]) -> Self {
+        let mut scan = Self::default();
+        scan.update(payload);
+        scan
+    }
+
+    pub(super) fn update(&mut self, bytes: &[u8]) {
+        let (start, rest) = bytes.split_at(bytes.len().min(LABEL_BYTES_MAX - self.start.len()));
+        self.start.extend_from_slice(start);
+        self.rest.update(rest);
+    }
+
+    /// Returns the checksum of the whole payload.
+    pub(super) fn checksum(&self) -> String {
+        self.checksum_after(&self.start)
+    }
+
+    pub(super) fn label(&self) -> Result<Label, LabelError> {
+        let rest = self.start.strip_prefix(PREFIX).ok_or(LabelError::Foreign)?;
+        let (checksum, rest) = rest.split_at_checked(CHECKSUM_BYTES).ok_or(LabelError::Damaged)?;
+        if self.checksum_after(rest).as_bytes() != checksum {
+            return Err(LabelError::Damaged);
+        }
+        Label::parse(rest).ok_or(LabelError::Damaged)
+    }
+
+    fn checksum_after(&self, start: &[u8]) -> String {
+        let mut hasher = Hasher::new();
+        hasher.update(start);
+        hasher.combine(&self.rest);
+        format!("{:08x}", hasher.finalize())
+    }
+}
+
+impl io::Write for PayloadScan {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the shortest payload for which [`Label::read`] has this result.
+pub(super) fn shortest_payload(label: Result<Label, LabelError>) -> Bytes {
+    match label {
+        Ok(label) => label.payload(0),
+        Err(LabelError::Damaged) => Bytes::from_static(PREFIX),
+        Err(LabelError::Foreign) => Bytes::new(),
+    }
+}
 
 impl Label {
     /// Returns the message's id.
@@ -75,7 +141,7 @@ impl Label {
         let Self { run, stream: Stream { way, device, queue }, sequence, made_us } = self;
         let way = if *way == MessageDirection::Down { 'd' } else { 'u' };
         let text = format!(" {run:016x} {way} {device} {queue} {sequence} {made_us} ");
-        let mut out = BytesMut::with_capacity(size.max(128));
+        let mut out = BytesMut::with_capacity(size.max(LABEL_BYTES_MAX));
         out.put_slice(PREFIX);
         out.put_bytes(0, CHECKSUM_BYTES);
         out.put_slice(text.as_bytes());
@@ -95,12 +161,7 @@ impl Label {
 
     /// Verifies a payload's checksum and parses its label.
     pub fn read(payload: &[u8]) -> Result<Self, LabelError> {
-        let rest = payload.strip_prefix(PREFIX).ok_or(LabelError::Foreign)?;
-        let (checksum, rest) = rest.split_at_checked(CHECKSUM_BYTES).ok_or(LabelError::Damaged)?;
-        if format!("{:08x}", crc32fast::hash(rest)).as_bytes() != checksum {
-            return Err(LabelError::Damaged);
-        }
-        Self::parse(rest).ok_or(LabelError::Damaged)
+        PayloadScan::of(payload).label()
     }
 
     fn parse(text: &[u8]) -> Option<Self> {

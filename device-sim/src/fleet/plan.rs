@@ -256,7 +256,11 @@ impl Plan {
 
     /// Returns the kind of a device. An unknown number, as in a forged label, gets the last kind.
     pub(super) fn kind(&self, device: u32) -> &Kind {
-        &self.kinds[self.kinds.partition_point(|kind| kind.numbers.end <= device).min(self.kinds.len() - 1)]
+        &self.kinds[self.kind_index(device)]
+    }
+
+    pub(super) fn kind_index(&self, device: u32) -> usize {
+        self.kinds.partition_point(|kind| kind.numbers.end <= device).min(self.kinds.len() - 1)
     }
 
     pub(super) fn device_id(&self, device: u32) -> Result<DeviceId, mqe::InvalidDeviceId> {
@@ -287,6 +291,12 @@ impl Plan {
     /// Returns the flow to devices that has this number.
     pub(super) fn down_flow(&self, number: u32) -> Option<&Flow> {
         self.flows(MessageDirection::Down).get((number as usize).checked_sub(1)?)
+    }
+
+    /// Returns whether devices may receive payloads that are too long to keep in memory.
+    pub(super) fn may_have_long_messages(&self) -> bool {
+        self.external.is_some()
+            || self.flows(MessageDirection::Down).iter().any(|flow| flow.content.is_long())
     }
 
     pub(super) fn has_groups(&self) -> bool {

@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::external::ExternalChecks;
 use super::inject;
+use super::kinds::KindResults;
 use super::ledger::{DeliverySummary, MessageIdList, Outcome};
 use super::pattern::Pattern;
 use super::payload::{MessageDirection, Stream};
 use super::plan::Shard;
 use super::report::{Latency, latency};
-use super::run_state::RunState;
+use super::run_state::{RunState, value_counts};
 use super::shared::{Shared, lock};
 use super::thresholds::{Threshold, ThresholdResult};
 
@@ -49,6 +49,9 @@ pub(crate) struct Results {
     pub(super) seconds: f64,
     pub(super) down: DirectionResults,
     pub(super) up: DirectionResults,
+    /// The statistics of each kind of device in a scenario.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) kinds: Vec<KindResults>,
     pub(super) connect_latency: Latency,
     pub(super) damaged: u64,
     pub(super) foreign: u64,
@@ -192,6 +195,7 @@ impl Results {
             seconds,
             down: DirectionResults::collect(shared, &state, MessageDirection::Down, ending),
             up: DirectionResults::collect(shared, &state, MessageDirection::Up, ending),
+            kinds: KindResults::collect(plan, &state),
             damaged: state.ledger.damaged(),
             foreign: state.ledger.foreign(),
             astray: state.ledger.astray(),
@@ -205,8 +209,11 @@ impl Results {
         let mut repeats = state.ledger.allowed_repeats();
         if let Some(checks) = &plan.external {
             let expected = checks.messages_per_device.unwrap_or(0);
-            (results.down.account, repeats) =
-                state.external.summarize(plan, if results.gave_up.is_none() { expected } else { 0 });
+            (results.down.account, repeats) = state.external.summarize(
+                plan,
+                plan.devices(),
+                if results.gave_up.is_none() { expected } else { 0 },
+            );
             results.down.expected = expected * plan.devices().len() as u64;
             results.unnumbered = checks.sequence_property.as_ref().map_or(0, |_| state.external.unnumbered);
             results.results.clone_from(&state.external.results);
@@ -227,10 +234,7 @@ impl Results {
             .zip(histograms)
             .for_each(|(summary, times)| *summary = latency(times));
         if results.shard.is_some() {
-            let counts = |times: &Histogram<u64>| {
-                times.iter_recorded().map(|it| (it.value_iterated_to(), it.count_at_value())).collect()
-            };
-            results.histograms = histograms.map(counts).into();
+            results.histograms = histograms.map(value_counts).into();
         }
         if plan.has_groups()
             && plan.devices().any(|device| shared.device(device).has_probe.load(Ordering::Relaxed))

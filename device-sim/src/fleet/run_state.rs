@@ -7,6 +7,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use super::external::{ExternalLedger, ExternalMessage};
+use super::kinds::KindTimings;
 use super::ledger::{Arrival, Ledger, Observation};
 use super::payload::{Id, MessageDirection};
 use super::plan::Plan;
@@ -96,10 +97,7 @@ impl Timings {
         }
     }
 
-    fn record_delivery(&mut self, at_us: u64, latency_us: Option<(u64, u64)>) {
-        self.last_delivery_us = at_us;
-        let Some((total, offline)) = latency_us else { return };
-        let (total, online) = (total.max(1), total.saturating_sub(offline).max(1));
+    fn record(&mut self, total: u64, online: u64) {
         self.put_to_delivery.saturating_record(total);
         self.recent_put_to_delivery.saturating_record(total);
         self.once_online.saturating_record(online);
@@ -115,6 +113,7 @@ pub(super) struct RunState {
     pub(super) applications: HashMap<String, MqAppState>,
     /// Indexed by [`MessageDirection`].
     pub(super) timings: [Timings; 2],
+    pub(super) kind_timings: KindTimings,
     pub(super) timeline: Vec<Point>,
     pub(super) counters: BTreeMap<String, u64>,
     pub(super) wipes: u64,
@@ -122,13 +121,14 @@ pub(super) struct RunState {
 }
 
 impl RunState {
-    pub(super) fn new(run: u64) -> Self {
+    pub(super) fn new(run: u64, plan: &Plan) -> Self {
         Self {
             ledger: Ledger::new(run),
             devices: HashMap::new(),
             applications: HashMap::new(),
             external: ExternalLedger::default(),
             timings: [Timings::new(), Timings::new()],
+            kind_timings: KindTimings::new(plan),
             timeline: Vec::new(),
             counters: BTreeMap::new(),
             wipes: 0,
@@ -149,7 +149,7 @@ impl RunState {
             Event::Used { device } => self.device(device).redeliverable = Vec::new(),
             Event::TookExternal { device, message, latency_us, at_us } => {
                 if self.external.record(device, message) {
-                    self.timings[MessageDirection::Down as usize].record_delivery(at_us, latency_us);
+                    self.record_delivery(MessageDirection::Down, device, at_us, latency_us);
                 }
             }
             Event::Decided { got, at_us } => self.record_arrivals(got, at_us),
@@ -240,8 +240,27 @@ impl RunState {
                 (observation, self.ledger.record(observation))
             {
                 let latency_us = at_us.checked_sub(due_us).map(|total| (total, offline_us));
-                self.timings[stream.way as usize].record_delivery(at_us, latency_us);
+                self.record_delivery(stream.way, stream.device, at_us, latency_us);
             }
+        }
+    }
+
+    /// Records the times of a message's first arrival. `latency_us` is the total, and the part offline.
+    fn record_delivery(
+        &mut self,
+        way: MessageDirection,
+        device: u32,
+        at_us: u64,
+        latency_us: Option<(u64, u64)>,
+    ) {
+        let timings = &mut self.timings[way as usize];
+        timings.last_delivery_us = at_us;
+        let Some((total, offline)) = latency_us else { return };
+        let online = total.saturating_sub(offline).max(1);
+        let total = total.max(1);
+        timings.record(total, online);
+        if way == MessageDirection::Down {
+            self.kind_timings.record(device, total, online);
         }
     }
 }
@@ -250,4 +269,9 @@ impl RunState {
 #[expect(clippy::expect_used, reason = "the bounds are valid constants")]
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are fixed")
+}
+
+/// Returns the number of times that each value occurred, from which the histograms of shards can be added.
+pub(super) fn value_counts(times: &Histogram<u64>) -> BTreeMap<u64, u64> {
+    times.iter_recorded().map(|it| (it.value_iterated_to(), it.count_at_value())).collect()
 }

@@ -210,6 +210,7 @@ impl<'a> Builder<'a> {
                 delay: std::time::Duration::from_secs_f64(
                     optional(&link.delay, Field::seconds)?.unwrap_or(0.0),
                 ),
+                cut_after: optional(&link.cut_after, Field::cut_distance)?,
             })
         });
         self.plan.kinds.push(Kind {

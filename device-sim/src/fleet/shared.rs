@@ -9,6 +9,8 @@ use anyhow::Context;
 use hdrhistogram::Histogram;
 use mq_wire::CorrelId;
 use mqe::{DeviceMessage, DeviceName};
+use mqe_device::Traffic;
+use tempfile::TempDir;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -16,7 +18,9 @@ use super::bottleneck::Bottlenecks;
 use super::content::read_device_label;
 use super::disk::Disk;
 use super::journal::{Header, Journal};
+use super::kinds;
 use super::ledger::Observation;
+use super::link::LinkCounts;
 use super::online::OfflineHistory;
 use super::options::FleetOptions;
 use super::payload::{Label, LabelError, MessageDirection, Stream};
@@ -115,8 +119,13 @@ pub(super) struct Shared {
     pub(super) drained_getters: AtomicU64,
     /// The reason why the run must stop now.
     pub(super) abort: watch::Sender<Option<String>>,
-    /// The number of packets that slow links have carried.
-    pub(super) link_packets: Arc<AtomicU64>,
+    pub(super) link_counts: Arc<LinkCounts>,
+    /// The traffic of each kind of device in this process.
+    traffic: Vec<Arc<Traffic>>,
+    /// See [`Plan::may_have_long_messages`].
+    pub(super) may_have_long_messages: bool,
+    /// The directory for long downloads, if the run has no state directory.
+    scratch: Option<TempDir>,
     pub(super) bottlenecks: Bottlenecks,
     pub(super) warnings: Mutex<Vec<String>>,
 }
@@ -137,9 +146,9 @@ impl Shared {
             shape: plan.resume_key(&options, &protocols),
         };
         let (mut state, header, journal) = match &options.state {
-            None => (RunState::new(new.run), new, None),
+            None => (RunState::new(new.run, &plan), new, None),
             Some(directory) => {
-                let (journal, header, state) = Journal::open(directory, new)
+                let (journal, header, state) = Journal::open(directory, new, &plan)
                     .with_context(|| format!("cannot use {} for the fleet's state", directory.display()))?;
                 (state, header, Some(journal))
             }
@@ -163,6 +172,11 @@ impl Shared {
         for device in plan.devices().filter(|device| plan.protocol(*device).may_repeat()) {
             state.ledger.allow_repeats(device);
         }
+        let may_have_long_messages = plan.may_have_long_messages();
+        let scratch = (may_have_long_messages && journal.is_none())
+            .then(|| TempDir::with_prefix("device-sim-"))
+            .transpose()
+            .context("cannot create a directory for downloads; set TMPDIR, or pass --state")?;
         Ok(Self {
             run: header.run,
             group_run: if plan.shard.count > 1 { header.begun_us } else { header.run },
@@ -183,7 +197,10 @@ impl Shared {
             devices_done: watch::Sender::new(false),
             drained_getters: AtomicU64::new(0),
             abort: watch::Sender::new(None),
-            link_packets: Arc::default(),
+            link_counts: Arc::default(),
+            traffic: plan.kinds.iter().map(|_| Arc::default()).collect(),
+            may_have_long_messages,
+            scratch,
             bottlenecks: Bottlenecks::default(),
             warnings: Mutex::default(),
             devices: plan.devices().map(|_| DeviceSlot::default()).collect(),
@@ -233,9 +250,14 @@ impl Shared {
     /// Adds a point to the timeline.
     pub(super) fn sample(&self) -> anyhow::Result<()> {
         let counters = self.fault_counts().into_iter().chain(self.options.counts.list());
-        let counters = counters
-            .map(|(name, count)| (name.to_owned(), count + self.earlier_counters.get(name).unwrap_or(&0)));
-        self.record(Event::Sampled { sample: self.snapshot(), counters: counters.collect() })
+        let mut counters = BTreeMap::from_iter(counters.map(|(name, count)| (name.to_owned(), count)));
+        for (kind, traffic) in self.traffic.iter().enumerate() {
+            counters.extend(kinds::traffic_counters(kind, traffic));
+        }
+        for (name, count) in &mut counters {
+            *count += self.earlier_counters.get(name).unwrap_or(&0);
+        }
+        self.record(Event::Sampled { sample: self.snapshot(), counters })
     }
 
     pub(super) fn snapshot(&self) -> Point {
@@ -245,11 +267,23 @@ impl Shared {
 
     /// Returns a number that increases whenever the run makes progress.
     pub(super) fn steps(&self) -> u64 {
-        self.progress.total() + self.run_state().ledger.ended() + self.link_packets.load(Ordering::Relaxed)
+        self.progress.total()
+            + self.run_state().ledger.ended()
+            + self.link_counts.packets.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of payload bytes that downloads have fetched in this process.
+    pub(super) fn downloaded_bytes(&self) -> u64 {
+        self.traffic.iter().map(|traffic| traffic.downloaded_bytes.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns the traffic counters of a device's kind.
+    pub(super) fn traffic(&self, device: u32) -> Arc<Traffic> {
+        Arc::clone(&self.traffic[self.plan.kind_index(device)])
     }
 
     /// Returns the counts of the faults that occurred in this process, with their names in the report.
-    pub(super) fn fault_counts(&self) -> [(&'static str, u64); 8] {
+    pub(super) fn fault_counts(&self) -> [(&'static str, u64); 9] {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let links = |counter: fn(&InjectedFaults) -> &AtomicU64| {
             self.proxies.iter().map(|proxy| count(counter(&proxy.injected_faults()))).sum()
@@ -259,6 +293,7 @@ impl Shared {
             ("connections_stalled", links(|counts| &counts.stalls)),
             ("connections_slow", links(|counts| &counts.slow)),
             ("confirms_repeated", links(|counts| &counts.confirms)),
+            ("links_cut", count(&self.link_counts.cuts)),
             ("device_crashes", count(&self.fault_counts.crashes)),
             ("mq_connections_lost", count(&self.fault_counts.mq_disconnects)),
             ("units_in_doubt_committed", count(&self.fault_counts.in_doubt_committed)),
@@ -275,12 +310,15 @@ impl Shared {
 
     /// Returns a device's first disk, or the replacement for a wiped one.
     pub(super) fn disk(&self, device: DeviceName, is_second: bool) -> Disk {
-        match &*lock(&self.journal) {
-            Some(journal) => {
-                Disk::File(journal.stores.join(format!("{device}-{}.log", 1 + u8::from(is_second))))
-            }
-            None => Disk::Memory(Arc::default()),
-        }
+        let name = format!("{device}-{}", 1 + u8::from(is_second));
+        let journal = lock(&self.journal);
+        let stores = journal.as_ref().map(|journal| journal.stores.as_path());
+        let downloads =
+            stores.or(self.scratch.as_ref().map(TempDir::path)).filter(|_| self.may_have_long_messages);
+        Disk::new(
+            stores.map(|stores| stores.join(format!("{name}.log"))),
+            downloads.map(|parent| parent.join(format!("{name}.downloads"))),
+        )
     }
 
     pub(super) fn elapsed(&self) -> Duration {

@@ -34,6 +34,14 @@ pub(super) fn time_text(ms: f64) -> String {
     }
 }
 
+fn bytes_text(bytes: u64) -> String {
+    let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
+        Some((unit, shift)) => format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift)),
+        None => format!("{bytes} B"),
+    }
+}
+
 impl Results {
     /// Returns the table of counts and rates, with its heading first.
     pub(super) fn message_rows(&self) -> Vec<Vec<String>> {
@@ -104,6 +112,31 @@ impl Results {
         }
         add(format!("connects ({})", count_text(self.connect_latency.count)), &self.connect_latency);
         rows
+    }
+
+    /// Returns the tables of counts and of latencies for each kind of device, each with its heading first.
+    pub(super) fn kind_tables(&self) -> [Vec<Vec<String>>; 2] {
+        let heading = |cells: &[&str]| vec![Vec::from_iter(cells.iter().copied().map(str::to_owned))];
+        let mut counts = heading(&["Kind", "devices", "received", "missing", "bytes in", "connections"]);
+        let mut latencies = heading(&["MQ to kind: once online", "p50", "p90", "p99", "max"]);
+        for kind in &self.kinds {
+            let name = user_input::escape(&kind.name).to_string();
+            counts.push(vec![
+                name.clone(),
+                count_text(kind.devices),
+                count_text(kind.received),
+                count_text(kind.missing),
+                bytes_text(kind.received_bytes),
+                count_text(kind.connections),
+            ]);
+            let Latency { count, p50_ms, p90_ms, p99_ms, max_ms, .. } = kind.latency;
+            if count > 0 {
+                latencies.push(
+                    [name].into_iter().chain([p50_ms, p90_ms, p99_ms, max_ms].map(time_text)).collect(),
+                );
+            }
+        }
+        [counts, latencies]
     }
 
     /// Returns a sentence for each kind of message that did not arrive as it should.
@@ -220,7 +253,8 @@ impl Results {
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for mut rows in [self.message_rows(), self.latency_rows()].into_iter().filter(|rows| rows.len() > 1) {
+        let tables = [self.message_rows(), self.latency_rows()].into_iter().chain(self.kind_tables());
+        for mut rows in tables.filter(|rows| rows.len() > 1) {
             let mut table = Table::new();
             table.load_style(UTF8_FULL_CONDENSED).set_header(rows.remove(0)).add_rows(rows);
             table

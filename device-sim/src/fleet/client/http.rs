@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use mq_client::Transport;
 use mq_wire::{CorrelId, Reason};
 use mqe::device_end::DeviceRecord;
 use mqe::result::is_result_queue;
@@ -16,6 +18,7 @@ use mqe::{Incarnation, SessionId, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use tokio::task::JoinSet;
 
+use super::download::{self, resume_headers};
 use super::{ConnectionResult, Endpoint, OutgoingPut, add, build_message};
 
 const READ_BYTES: usize = 2048;
@@ -26,20 +29,22 @@ pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
     let (mut connection, mut session) = (Connection::open(endpoint).await?, None);
     loop {
         while let Some(uid) = endpoint.read(|state| state.noted.first().copied()).await {
-            connection.request(Method::DELETE, &format!("messages/{uid}"), &[], Bytes::new()).await?;
-            endpoint.record(DeviceRecord::Forgotten(vec![uid])).await?;
-            add(&endpoint.options.counts.confirmed, 1);
+            connection.confirm(uid).await?;
         }
         endpoint.update_settled().await;
         // The first poll does not wait, so that the device quickly detects that it is connected.
         let wait = if session.is_some() { endpoint.options.get_wait.as_secs().max(1) } else { 0 };
-        let response =
-            connection.request(Method::GET, &format!("messages/next?wait={wait}"), &[], Bytes::new()).await?;
+        let path = format!("messages/next?wait={wait}");
+        let response = connection.begin(Method::GET, &path, &resume_headers(endpoint), Bytes::new()).await?;
+        if !response.status().is_success() {
+            return Err(connection.failure(response).await);
+        }
         endpoint.status.send_if_modified(|status| {
             response.status() != StatusCode::NO_CONTENT && std::mem::take(&mut status.settled)
         });
         session.get_or_insert_with(|| endpoint.session());
         if response.status() == StatusCode::NO_CONTENT {
+            endpoint.disk.memory().partial = None;
             endpoint.status.send_modify(|status| status.empty += 1);
             continue;
         }
@@ -50,16 +55,15 @@ pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
             serde_urlencoded::from_str(header(&response, "mq-properties").unwrap_or_default())?;
         properties
             .extend(header(&response, "mq-message-id").map(|id| ("mq-message-id".to_owned(), id.to_owned())));
-        let message = build_message(
-            queue,
-            header(&response, "mq-reply-to"),
-            correl_id,
-            properties,
-            Bytes::copy_from_slice(response.body()),
-        )?;
-        // The response shares the connection's read buffer, which can then be reused.
-        drop(response);
-        Box::pin(endpoint.store_and_deliver(uid, message)).await?;
+        let mut message =
+            build_message(queue, header(&response, "mq-reply-to"), correl_id, properties, Bytes::new())?;
+        if let Some(sha256) = header(&response, "mq-sha256").map(str::to_owned) {
+            Box::pin(download::receive(&mut connection, response, &sha256, uid, message)).await?;
+        } else {
+            // The response shares the connection's read buffer, which can be reused after this copy.
+            message.payload = Bytes::copy_from_slice(connection.collect(response).await?.body());
+            Box::pin(endpoint.store_and_deliver(uid, message)).await?;
+        }
     }
 }
 
@@ -96,43 +100,80 @@ pub(super) async fn send(endpoint: &Endpoint) -> ConnectionResult {
                 false => format!("queues/{}", address.replace('%', "%25")),
             };
             let response = connection.request(Method::POST, &path, &headers, payload).await?;
-            let refusal = (!response.status().is_success()).then(|| {
-                let problem: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
-                Reason(problem["reason"].as_i64().unwrap_or(0) as i32)
-            });
+            let refusal = (!response.status().is_success())
+                .then(|| Reason(problem(&response)["reason"].as_i64().unwrap_or(0) as i32));
             endpoint.record_put_outcome(sequence, refusal).await?;
         }
         endpoint.update_settled().await;
     }
 }
 
-struct Connection<'a> {
-    endpoint: &'a Endpoint,
+pub(super) struct Connection<'a> {
+    pub(super) endpoint: &'a Endpoint,
     sender: SendRequest<Full<Bytes>>,
+    host: String,
+    /// The start of each request's path, which identifies the device.
+    base_path: String,
     /// The connection's task. Dropping it closes the socket.
     _task: JoinSet<hyper::Result<()>>,
 }
 
 impl<'a> Connection<'a> {
     async fn open(endpoint: &'a Endpoint) -> anyhow::Result<Self> {
-        let socket = TokioIo::new(endpoint.dial().await?);
-        let (sender, connection) =
-            Box::pin(http1::Builder::new().read_buf_exact_size(Some(READ_BYTES)).handshake(socket)).await?;
-        Ok(Self { endpoint, sender, _task: JoinSet::from_iter([connection]) })
+        let base_path = format!("/v1/devices/{}", endpoint.id.as_str().replace('%', "%25"));
+        Self::over(endpoint, endpoint.dial().await?, "gateway".to_owned(), base_path).await
+    }
+
+    pub(super) async fn over(
+        endpoint: &'a Endpoint,
+        socket: Box<dyn Transport>,
+        host: String,
+        base_path: String,
+    ) -> anyhow::Result<Self> {
+        let mut builder = http1::Builder::new();
+        builder.read_buf_exact_size(Some(READ_BYTES));
+        let (sender, connection) = Box::pin(builder.handshake(TokioIo::new(socket))).await?;
+        Ok(Self { endpoint, sender, host, base_path, _task: JoinSet::from_iter([connection]) })
+    }
+
+    /// Confirms a stored message, and then removes its uid from the store.
+    pub(super) async fn confirm(&mut self, uid: Uid) -> anyhow::Result<()> {
+        self.request(Method::DELETE, &format!("messages/{uid}"), &[], Bytes::new()).await?;
+        self.endpoint.record(DeviceRecord::Forgotten(vec![uid])).await?;
+        add(&self.endpoint.options.counts.confirmed, 1);
+        Ok(())
     }
 
     /// Sends a request. Returns the response if it is a success or MQ's refusal of a put, and an error
     /// otherwise.
-    async fn request(
+    pub(super) async fn request(
         &mut self,
         method: Method,
         path: &str,
         headers: &[(&str, String)],
         body: Bytes,
     ) -> anyhow::Result<Response<Bytes>> {
-        let Endpoint { id, options, .. } = self.endpoint;
-        let uri = format!("/v1/devices/{}/{path}", id.as_str().replace('%', "%25"));
-        let mut request = Request::builder().method(method).uri(uri).header("host", "gateway");
+        let response = self.begin(method, path, headers, body).await?;
+        let response = self.collect(response).await?;
+        let is_decided = match response.status() {
+            status if status.is_success() => true,
+            StatusCode::NOT_FOUND | StatusCode::CONFLICT if path.starts_with("results/") => true,
+            _ => problem(&response).get("reason").is_some(),
+        };
+        if is_decided { Ok(response) } else { Err(to_error(&response)) }
+    }
+
+    /// Sends a request, and returns the response without reading its body.
+    pub(super) async fn begin(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, String)],
+        body: Bytes,
+    ) -> anyhow::Result<Response<Incoming>> {
+        let options = &self.endpoint.options;
+        let uri = format!("{}/{path}", self.base_path);
+        let mut request = Request::builder().method(method).uri(uri).header("host", &self.host);
         if !options.token.is_empty() {
             request = request.header("authorization", [b"Bearer ", &options.token[..]].concat());
         }
@@ -143,28 +184,37 @@ impl<'a> Connection<'a> {
         let wait = if path.starts_with("messages/next") { options.get_wait } else { Duration::ZERO };
         let exchange = async {
             self.sender.ready().await?;
-            let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
-            anyhow::Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
+            anyhow::Ok(self.sender.send_request(request.body(Full::new(body))?).await?)
         };
-        let response = self.endpoint.with_timeout(wait, exchange).await??;
-        if response.status().is_success() {
-            return Ok(response);
-        }
-        let problem: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let text = problem["error"].as_str().unwrap_or_default().to_owned();
-        let code = match response.status() {
-            _ if problem.get("reason").is_some() => return Ok(response),
-            StatusCode::NOT_FOUND | StatusCode::CONFLICT if path.starts_with("results/") => {
-                return Ok(response);
-            }
-            StatusCode::UNAUTHORIZED => ErrorCode::NOT_AUTHENTICATED,
-            StatusCode::FORBIDDEN => ErrorCode::UNKNOWN_DEVICE,
-            status => bail!("{status}: {text}"),
-        };
-        Err(DeviceError::Refused { code, text }.into())
+        self.endpoint.with_timeout(wait, exchange).await?
+    }
+
+    /// Returns the error that an unexpected response stands for.
+    pub(super) async fn failure(&mut self, response: Response<Incoming>) -> anyhow::Error {
+        self.collect(response).await.map_or_else(|error| error, |response| to_error(&response))
+    }
+
+    async fn collect(&mut self, response: Response<Incoming>) -> anyhow::Result<Response<Bytes>> {
+        let (head, body) = response.into_parts();
+        let body = self.endpoint.with_timeout(Duration::ZERO, body.collect()).await??;
+        Ok(Response::from_parts(head, body.to_bytes()))
     }
 }
 
-fn header<'a>(response: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+pub(super) fn header<'a, T>(response: &'a Response<T>, name: &str) -> Option<&'a str> {
     response.headers().get(name)?.to_str().ok()
+}
+
+fn problem(response: &Response<Bytes>) -> serde_json::Value {
+    serde_json::from_slice(response.body()).unwrap_or_default()
+}
+
+fn to_error(response: &Response<Bytes>) -> anyhow::Error {
+    let text = problem(response)["error"].as_str().unwrap_or_default().to_owned();
+    let code = match response.status() {
+        StatusCode::UNAUTHORIZED => ErrorCode::NOT_AUTHENTICATED,
+        StatusCode::FORBIDDEN => ErrorCode::UNKNOWN_DEVICE,
+        status => return anyhow!("{status}: {text}"),
+    };
+    DeviceError::Refused { code, text }.into()
 }

@@ -1,9 +1,9 @@
 //! An MQTT 5 device that uses rumqttc's packet codec, with a session that survives crashes.
 //!
 //! rumqttc's own event loop forgets the packet ids of received messages when it reconnects, so it cannot
-//! guarantee QoS 2. This client keeps them in the store: each uid in the `noted` set encodes a packet id, and
-//! a put's packet id is derived from its sequence number. Duplicates are detected by packet id alone, so that
-//! the ledger tests the gateway's QoS 2.
+//! guarantee QoS 2. This client keeps them in the store: a published message's uid in the `noted` set encodes
+//! its packet id, and a put's packet id is derived from its sequence number. Duplicates are detected by packet id
+//! alone, so that the ledger tests the gateway's QoS 2.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use mq_client::Transport;
 use mq_wire::{CorrelId, Reason};
 use mqe::device_end::DeviceRecord;
 use mqe::result::is_result_queue;
-use mqe::{Incarnation, Sequence, SessionId, StoreIdentity, Uid};
+use mqe::{DeviceMessage, Incarnation, Sequence, SessionId, StoreIdentity, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use rumqttc::v5::mqttbytes::v5::{
     Connect, ConnectProperties, ConnectReturnCode, Filter, Login, Packet, PingReq, PubAck, PubAckReason,
@@ -24,7 +24,7 @@ use rumqttc::v5::mqttbytes::{Error, QoS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{self, Instant};
 
-use super::{ConnectionResult, Endpoint, OutgoingPut, add, build_message};
+use super::{ConnectionResult, Endpoint, OutgoingPut, add, build_message, notices};
 
 /// The maximum number of puts in flight, including those that await PUBCOMP.
 const WINDOW: u64 = 16;
@@ -171,29 +171,18 @@ impl Connection<'_> {
         Ok(())
     }
 
-    async fn receive(
-        &mut self,
-        Publish { topic, pkid, payload, properties, .. }: Publish,
-    ) -> anyhow::Result<()> {
+    async fn receive(&mut self, publish: Publish) -> anyhow::Result<()> {
+        let pkid = publish.pkid;
+        if publish.payload.starts_with(notices::PREFIX) {
+            let is_acknowledged = publish.qos != QoS::AtMostOnce;
+            notices::accept(self.endpoint, read_message(publish)?.1).await?;
+            return if is_acknowledged { self.send(Packet::PubAck(PubAck::new(pkid, None))) } else { Ok(()) };
+        }
         if self.uid_for_packet(pkid).await.is_some() {
             add(&self.endpoint.options.counts.resent, 1);
         } else {
-            let properties = properties.unwrap_or_default();
-            let property = properties.user_properties.iter().find(|(name, _)| name == "mq-uid");
-            let uid = property.and_then(|(_, uid)| Uid::from_text(uid)).context("a message has no mq-uid")?;
-            let uid = Uid { store: packet_id_identity(pkid), ..uid };
-            let last_level = |topic: &str| topic.rsplit('/').next().unwrap_or_default().replace('~', "/");
-            let reply_to = properties.response_topic.as_deref().map(last_level);
-            let correl_id =
-                properties.correlation_data.and_then(|data| data[..].try_into().ok()).map(CorrelId);
-            let message = build_message(
-                &last_level(str::from_utf8(&topic)?),
-                reply_to.as_deref(),
-                correl_id,
-                properties.user_properties,
-                payload,
-            )?;
-            self.endpoint.store_and_deliver(uid, message).await?;
+            let (uid, message) = read_message(publish)?;
+            self.endpoint.store_and_deliver(Uid { store: packet_id_identity(pkid), ..uid }, message).await?;
         }
         if self.qos == QoS::ExactlyOnce {
             return self.send(Packet::PubRec(PubRec::new(pkid, None)));
@@ -285,6 +274,22 @@ impl Connection<'_> {
         );
         Ok(())
     }
+}
+
+/// Returns whether a uid in the store encodes a packet id. Otherwise it is that of a downloaded message.
+pub(super) fn has_packet_id(uid: Uid) -> bool {
+    u16::try_from(u128::from_be_bytes(uid.store.0)).is_ok()
+}
+
+fn read_message(Publish { topic, payload, properties, .. }: Publish) -> anyhow::Result<(Uid, DeviceMessage)> {
+    let properties = properties.unwrap_or_default();
+    let property = properties.user_properties.iter().find(|(name, _)| name == "mq-uid");
+    let uid = property.and_then(|(_, uid)| Uid::from_text(uid)).context("a message has no mq-uid")?;
+    let last_level = |topic: &str| topic.rsplit('/').next().unwrap_or_default().replace('~', "/");
+    let reply_to = properties.response_topic.as_deref().map(last_level);
+    let correl_id = properties.correlation_data.and_then(|data| data[..].try_into().ok()).map(CorrelId);
+    let queue = last_level(str::from_utf8(&topic)?);
+    Ok((uid, build_message(&queue, reply_to.as_deref(), correl_id, properties.user_properties, payload)?))
 }
 
 fn packet_id(sequence: Sequence) -> u16 {

@@ -57,9 +57,10 @@ section!(OnlineSection, "a table with from, to, spread, on or off", {
     on: Option<Field>,
     off: Option<Field>,
 });
-section!(LinkSection, "a table with speed or delay", {
+section!(LinkSection, "a table with speed, delay or cut_after", {
     speed: Option<Field>,
     delay: Option<Field>,
+    cut_after: Option<Field>,
 });
 section!(FlowSection, "a [[devices.receive]] or [[devices.send]] section", {
     queue: Option<Field>,
@@ -207,13 +208,22 @@ impl Field {
     }
 
     pub(super) fn size(&self) -> Checked<usize> {
-        let size = match self.value() {
-            Value::Integer(bytes) => u64::try_from(*bytes).ok(),
-            other => other.as_str().and_then(user_input::value::size),
-        };
         let remedy =
             "expected a size up to 100 MiB, such as \"2KiB\", or a file as { file = \"order.json\" }";
-        size.filter(|size| *size <= 100 << 20).map(|size| size as usize).ok_or_else(|| self.mistake(remedy))
+        self.bytes().filter(|size| *size <= 100 << 20).ok_or_else(|| self.mistake(remedy))
+    }
+
+    /// Reads the number of bytes between a link's cuts. With very few, a device could never log in.
+    pub(super) fn cut_distance(&self) -> Checked<usize> {
+        let remedy = "expected a size of at least 4KiB, such as \"2MiB\"";
+        self.bytes().filter(|size| *size >= 4 << 10).ok_or_else(|| self.mistake(remedy))
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        match self.value() {
+            Value::Integer(bytes) => usize::try_from(*bytes).ok(),
+            other => user_input::value::size(other.as_str()?)?.try_into().ok(),
+        }
     }
 
     /// Reads a speed such as `512kbit/s` as bytes per second.

@@ -20,6 +20,13 @@ fn times_of_day_repeat_and_are_compressed() {
 }
 
 #[test]
+fn shipped_update_has_long_messages_and_links_that_break() {
+    let plan = plan(include_str!("../../../scenarios/shop-update.toml")).unwrap();
+    assert!(plan.may_have_long_messages());
+    assert_eq!(plan.kinds.last().unwrap().link.unwrap().cut_after, Some(2 << 20));
+}
+
+#[test]
 fn last_stage_lasts_until_the_end() {
     let text = "duration = '30s'\n[[stage]]\nduration = '10s'\nload = 2\nramp = true\n\
         [[devices]]\ncount = 7\n[[devices.send]]\nrate = 100\n";
@@ -35,6 +42,8 @@ fn mistakes_give_line_column_and_remedy() {
         ("online = { from = '07:00' }", "4:19: a time of day needs start"),
         ("online = { from = '9s', to = '5s' }", "4:19: no part of the run"),
         ("link = { speed = '2MB' }", "4:18: expected a speed"),
+        ("link = { cut_after = '1KiB' }", "4:22: expected a size of at least"),
+        ("[[devices.send]]\nrate = 1\npayload = '101MiB'", "6:11: expected a size up to"),
         ("[devices.send]\nrate = 1", "4:1: write this section with double brackets"),
         ("[[devices.send]]\nevery = 5", "5:9: expected a time with a unit"),
         ("[[devices.send]]\nrate = nan", "5:8: expected a number"),
