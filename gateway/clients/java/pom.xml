@@ -4,7 +4,7 @@
 
   <groupId>mqe</groupId>
   <artifactId>mqe-device</artifactId>
-  <version>0.1.13</version>
+  <version>0.1.14</version>
   <name>mqe-device</name>
   <description>Exactly-once messaging over HTTP for devices of mqe-gateway</description>
   <licenses>
