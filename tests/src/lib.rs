@@ -10,6 +10,7 @@
 
 pub mod broker;
 pub mod console;
+pub mod cutting;
 pub mod delay;
 pub mod device;
 pub mod disk;

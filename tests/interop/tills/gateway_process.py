@@ -27,6 +27,7 @@ listen = "127.0.0.1:0"
 require_token = true
 # To the gateway, a proxy that drops a response looks like a device that crashes on the message.
 deliveries_max = 0
+message_bytes_max = 10000000
 
 [admin]
 listen = "127.0.0.1:0"

@@ -7,6 +7,7 @@ import itertools
 import random
 import select
 import socket
+import sys
 import threading
 from collections import Counter
 from collections.abc import Callable
@@ -22,13 +23,18 @@ class Fault(enum.Enum):
 
 
 class Proxy:
-    """`target` returns the gateway's port, or None while it is down. Faults need a `seed`."""
+    """`target` returns the gateway's port, or None while it is down. Faults need a `seed`.
+
+    A connection breaks once it has carried `cut_bytes` to the till.
+    """
 
     def __init__(self, target: Callable[[], int | None], seed: int | None = None) -> None:
         self.faults: Counter[Fault] = Counter()
         self.chunks = 0
         self.responses = 0
         self.closed_connections = 0
+        self.response_bytes = 0
+        self.cut_bytes = sys.maxsize
         self._target = target
         self._random = random.Random(seed)
         self._kinds = itertools.cycle(Fault)
@@ -77,13 +83,15 @@ class Proxy:
     def _relay(self, till: socket.socket, gateway: socket.socket) -> None:
         for end in (till, gateway):
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while True:
+        left = self.cut_bytes
+        while left > 0:
             for source in select.select([till, gateway], [], [])[0]:
                 data = source.recv(65_536)
                 if not data:
                     return
                 length = self._length_to_forward(len(data), is_response=source is gateway)
                 (till if source is gateway else gateway).sendall(data[:length])
+                left -= length if source is gateway else 0
                 if length < len(data):
                     return
 
@@ -91,6 +99,7 @@ class Proxy:
         with self._traffic:
             self.chunks += 1
             self.responses += is_response
+            self.response_bytes += length if is_response else 0
             self._traffic.notify_all()
             fault = self._next_fault
             if fault is None or self.chunks < self._next_fault_at:

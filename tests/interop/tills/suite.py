@@ -14,6 +14,7 @@ import tempfile
 from pathlib import Path
 
 import crashes
+import downloads
 import http_cases
 import packages
 from gateway_process import Gateway
@@ -60,6 +61,8 @@ def run_scenarios(arguments: argparse.Namespace, folder: Path) -> None:
     counts = crashes.FULL if arguments.full else crashes.SHORT
     with Gateway(gateway_program, folder / "plain") as gateway:
         print("ok:", crashes.survives_crashes(program, gateway, counts, arguments.seed), flush=True)
+        downloads.long_message_resumes(program, gateway)
+        print("ok: long_message_resumes", flush=True)
         if not program.is_http:
             return
         for case in (

@@ -105,7 +105,7 @@ class Till:
 
     def ledger(self) -> list[tuple[str, ...]]:
         if not self._program.is_http:
-            lines = (self._state / "ledger").read_text(encoding="utf-8").splitlines()
+            lines = (self._state / "ledger").read_text(encoding="utf-8").split("\n")[:-1]
             return [tuple(map(json.loads, line.split("\t")[1:])) for line in lines]
         with self._database() as db:
             return db.execute("SELECT body, shop FROM ledger ORDER BY rowid").fetchall()

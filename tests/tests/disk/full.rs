@@ -263,3 +263,25 @@ fn kills_on_full_disk_lose_nothing() {
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
+
+#[test]
+fn long_message_that_fills_the_disk_midway_is_refused_and_leaves_nothing() {
+    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
+    let config = format!("{CONFIG}[devices]\nlisted = ['SHOP1']\nmessage_bytes_max = 104857600\n");
+    let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(&config);
+    service.restart();
+    let send = |length: usize| {
+        fs::write(service.folder().join("update"), vec![0xFF; length]).unwrap();
+        let data = service.data().display().to_string();
+        crate::checks::run_cli(
+            &["send", "SHOP1", "UPDATES", "--file", "update", "--data", &data],
+            service.folder(),
+        )
+    };
+    disk.fill(24 << 20);
+    let refused = send(25 << 20);
+    assert!(!refused.status.success() && refused.stderr.contains("No space left"), "{}", refused.stderr);
+    assert_eq!(fs::read_dir(service.data().join("bodies")).unwrap().count(), 0);
+    wait::until("a message that fits", TIMEOUT, || send(5 << 20).status.success().then_some(()));
+    assert_eq!(service.status()["area"]["messages"], 1);
+}

@@ -3,6 +3,7 @@
 mod price_lists;
 mod rollout;
 mod spring;
+mod update;
 
 use std::path::Path;
 use std::sync::OnceLock;

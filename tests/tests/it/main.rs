@@ -54,6 +54,7 @@ mod identity;
 mod inputs;
 mod interop;
 mod jms;
+mod large_messages;
 mod listeners;
 mod local_admin;
 mod main_job;

@@ -107,6 +107,12 @@ fn fleet_messaging_examples_run() {
 }
 
 #[test]
+fn large_message_example_runs() {
+    let Some(_) = tools::program("curl") else { return };
+    assert_in_order(&run(&examples("gateway/docs/guide/large-messages.md")), &["download", "download: OK"]);
+}
+
+#[test]
 fn rollout_example_runs() {
     let Some(_) = tools::program("curl") else { return };
     let outcomes =

@@ -131,6 +131,26 @@ fn logistics_shift_is_exact_across_kills() {
 }
 
 #[test]
+fn shop_update_report_shows_the_bad_links() {
+    let read = |name| fs::read_to_string(format!("{SCENARIOS}/{name}")).unwrap();
+    let config =
+        read("large-gateway.toml").replace("large-gateway.mqsc", &format!("{SCENARIOS}/large-gateway.mqsc"));
+    let service = start(&format!("{config}notice_above_bytes = {}\n", tools::count(4 << 20, 100_000)));
+    let mut scenario = read("shop-update.toml");
+    if !tools::is_full_run() {
+        scenario = scenario.replace("\"10MiB", "\"1MiB").replace("\"2MiB", "\"400KiB").replace("30s", "3s");
+    }
+    let report = Simulator::run(DEVICE_SIM, &service, &scenario, "--seed 1").report(0);
+    assert!(report["exact"] == true && report["hardships"]["links_cut"].as_u64() >= Some(3), "{report:#}");
+    let kinds = report["kinds"].as_array().unwrap();
+    let devices = Vec::from_iter(
+        kinds.iter().map(|kind| (kind["name"].as_str().unwrap(), kind["devices"].as_u64().unwrap())),
+    );
+    assert_eq!(devices, [("fibre", 21), ("dsl", 6), ("rural", 3)]);
+    assert_eq!(ended(&service, "delivered"), 30);
+}
+
+#[test]
 fn java_application_feeds_devices_through_rewriting_exit() {
     let Some(java) = crate::interop::java() else { return };
     let (service, (devices, messages)) = (start(UNPACKING), tools::count((500, 5), (9, 3)));

@@ -1,0 +1,31 @@
+"""A long message reaches a till over a link that breaks, through kills of both ends."""
+
+from __future__ import annotations
+
+from gateway_process import Gateway
+from packages import Program
+from support import check
+from till_process import Till
+
+LENGTH = 6_000_000
+
+
+def long_message_resumes(program: Program, gateway: Gateway) -> None:
+    text = "".join(f"{number:.<1000}" for number in range(LENGTH // 1000))
+    (gateway.folder / "update").write_text(text)
+    with Till(program, gateway, "UPDATED") as till:
+        gateway.command("send", till.name, "UPDATES", "--file", "update", "--property", "shop=1")
+        till.proxy.cut_bytes = LENGTH // 5
+        till.start()
+        till.wait_until("the start of the download", lambda: till.proxy.response_bytes > LENGTH // 4)
+        till.kill()
+        gateway.kill()
+        gateway.start()
+        till.start()
+        till.wait_until("the confirmation", lambda: gateway.waiting(till.name) == 0)
+        till.wait_until("the ledger", lambda: till.ledger())
+        till.kill()
+        check(till.ledger() == [(text, "1")], "the ledger does not have the message once")
+        sent = till.proxy.response_bytes
+        # The kill loses what the till has not yet read of one connection.
+        check(sent < 1.5 * LENGTH, f"{sent} bytes were sent for a message of {LENGTH}")
