@@ -17,6 +17,7 @@
 //! | `interleaved` | 100 messages to 16,000 devices and 10,000 direct ones, interleaved against separately |
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `rollouts` | Current messages for 10,000 new devices, and five waves to 100,000, against plain group messages |
+//! | `large` | 100 MB: bytes written for 1,500 devices, 200 downloads against nginx, and another device's confirms meanwhile |
 //! | `presence` | The cost of presence events in a reconnect storm |
 //! | `history` | The cost of recording the connections of that storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
@@ -33,6 +34,7 @@ mod chart;
 mod exits;
 mod fleet;
 mod jms;
+mod large;
 mod operators;
 mod rates;
 mod rollouts;
@@ -46,7 +48,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 17] = [
+const PARTS: [&str; 18] = [
     "mqtt",
     "templates",
     "native",
@@ -59,6 +61,7 @@ const PARTS: [&str; 17] = [
     "interleaved",
     "withdrawal",
     "rollouts",
+    "large",
     "presence",
     "history",
     "exits",
@@ -90,6 +93,7 @@ fn main() {
                 "interleaved" => fleet::interleaved(&mut table).await,
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "rollouts" => rollouts::run(&mut table).await,
+                "large" => large::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
                 "history" => fleet::history(&mut table).await,
                 "state" => exits::deduplicate(&mut table).await,
