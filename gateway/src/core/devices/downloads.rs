@@ -3,7 +3,7 @@
 use mqe::area::{DownloadRefusal, DownloadStep};
 use mqe::frame::MessageHead;
 use mqe::{ConnId, DeviceName, Uid};
-use store::{BodyRef, Position};
+use store::{BodyRef, Id, Position};
 use tokio::sync::oneshot;
 
 use crate::core::event_loop::{Core, Turn, reply};
@@ -69,6 +69,10 @@ impl Core {
                 }
             }
         }
+    }
+
+    pub(crate) fn is_downloading(&self, device: &DeviceName, id: Id) -> bool {
+        self.area.downloads(device).0.iter().any(|download| download.id == id)
     }
 
     /// Sends a connection the limits of its device's class, unless they equal the `known` ones.

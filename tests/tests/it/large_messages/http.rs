@@ -107,6 +107,16 @@ fn withdrawn_download_stops_and_the_device_is_told() {
 }
 
 #[test]
+fn download_without_a_delivery_record_can_be_cancelled_until_its_last_byte() {
+    let gateway = gateway("");
+    for (range, outcome) in [("0-9", "is cancelled"), ("0-", "too late")] {
+        let id = put(&gateway, "DEV_1", &text(LONG), &[]);
+        assert_eq!(next(&gateway, &[&format!("Range: bytes={range}")]).status, 206);
+        succeeds(&gateway, &format!("deliveries cancel {id} --yes"), outcome);
+    }
+}
+
+#[test]
 fn only_a_device_that_asks_gets_an_urgent_message_during_a_download() {
     let gateway = gateway("");
     put(&gateway, "DEV_1", &text(LONG), &[Priority(4)]);

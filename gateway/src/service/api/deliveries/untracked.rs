@@ -93,6 +93,12 @@ impl Untracked {
     pub(super) async fn cancel(&self, core: &CoreHandle) -> Result<(), Problem> {
         for (&id, (device, state)) in &self.copies {
             let Some(device) = device.filter(|_| state.is_pending()) else { continue };
+            // After a restart, only the history knows that a waiting message was sent before.
+            if *state != CopyState::Waiting
+                && !core.query(move |core| core.is_downloading(&device, id)).await?
+            {
+                continue;
+            }
             let cancel = |owner| {
                 messages::inspect_entries(core, owner, move |responder| MessageOperation::Cancel {
                     id,
