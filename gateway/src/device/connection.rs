@@ -94,6 +94,7 @@ pub(super) async fn serve(
             parts: PartialMessage::default(),
             fetches: None,
             withheld: 0,
+            undeliverable: Vec::new(),
         };
         let outcome = tokio::select! {
             biased;
@@ -183,6 +184,8 @@ struct Connection<'a> {
     fetches: Option<Box<Fetches>>,
     /// The number of messages in the current window that were not sent after all.
     withheld: u32,
+    /// The messages that the connection has rejected for a device that cannot download. The device must not get the responses.
+    undeliverable: Vec<Uid>,
 }
 
 impl<'a> Connection<'a> {
@@ -485,6 +488,11 @@ impl<'a> Connection<'a> {
         let mut bytes_buffered = 0;
         while let Some(response) = next {
             match *response {
+                DeviceOutput::Frame { frame: Frame::Rejected(uid, _), .. }
+                    if self.undeliverable.contains(&uid) =>
+                {
+                    self.undeliverable.retain(|other| *other != uid);
+                }
                 DeviceOutput::Frame { after_durable, request, mut frame } => {
                     self.core_conn.wait_durable(after_durable).await?;
                     self.on_outgoing_frame(&mut frame);

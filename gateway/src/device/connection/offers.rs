@@ -40,6 +40,7 @@ impl Connection<'_> {
             );
             let refused = SessionCommand::Refused { device, action: RefusedAction::Delivery, detail };
             self.core_conn.send_session_command(refused).await?;
+            self.undeliverable.push(head.uid);
             let frame = Frame::Reject { uid: head.uid, reason: Reason::MSG_TOO_BIG_FOR_Q };
             let reject = DeviceCommand::Request { conn: self.core_conn.conn, request: RequestId(0), frame };
             self.core_conn.core.send(Lane::Completion, Command::Device(reject)).await?;

@@ -31,6 +31,9 @@ fn older_device_gets_the_messages_behind_one_that_it_cannot_receive() {
     });
     assert!(payload == text(4 << 20));
     wait_for_dead_letter(&gateway, Reason::MSG_TOO_BIG_FOR_Q);
+    // Nothing tells the device of a message that it never had.
+    device.send(&Frame::Get { messages: 1, bytes: u32::MAX, wait_ms: 0 });
+    (0..2).for_each(|_| assert!(matches!(device.receive(), Frame::End { .. })));
 }
 
 #[test]
