@@ -71,7 +71,7 @@ pub(crate) struct DeviceServer {
     pub(crate) bodies: BodyBudget,
     /// The budget for messages that MQTT connections have checked and not yet sent. No task waits for it.
     pub(crate) read_ahead: BodyBudget,
-    /// What the downloads know about their payloads.
+    /// The cached digests and block checksums of downloaded payloads.
     pub(crate) layouts: Arc<Layouts>,
     /// Where MQTT devices fetch long messages.
     pub(crate) notice_address: NoticeAddress,

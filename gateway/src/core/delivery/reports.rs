@@ -93,7 +93,7 @@ async fn read_for(
     }
     let permit = bodies.acquire_for(&body).await;
     let mut read = read_shareable(body).await;
-    // Copies can share a body in the journal only within a segment, which a long one fills by itself.
+    // A long body needs a file, because copies in different journal segments cannot share it.
     if let Ok(ShareableRecord { record, .. }) = &mut read
         && pending == PendingReport::Copies
         && record.file.is_none()

@@ -22,7 +22,7 @@ const LAYOUTS_MAX: usize = 256;
 /// The number of payloads that are scanned at a time.
 const SCANS_MAX: usize = 2;
 
-/// What a pass over a payload has found.
+/// The digest, block checksums and text conversion of a payload.
 #[derive(Debug)]
 struct Layout {
     summary: PayloadSummary,
