@@ -25,7 +25,7 @@ class Fault(enum.Enum):
 class Proxy:
     """`target` returns the gateway's port, or None while it is down. Faults need a `seed`.
 
-    A connection breaks once it has carried `cut_bytes` to the till.
+    A connection breaks once it has carried `cut_bytes` to the till, or all have carried `total_bytes_max`.
     """
 
     def __init__(self, target: Callable[[], int | None], seed: int | None = None) -> None:
@@ -35,6 +35,7 @@ class Proxy:
         self.closed_connections = 0
         self.response_bytes = 0
         self.cut_bytes = sys.maxsize
+        self.total_bytes_max = sys.maxsize
         self._target = target
         self._random = random.Random(seed)
         self._kinds = itertools.cycle(Fault)
@@ -83,7 +84,7 @@ class Proxy:
     def _relay(self, till: socket.socket, gateway: socket.socket) -> None:
         for end in (till, gateway):
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        left = self.cut_bytes
+        left = min(self.cut_bytes, self.total_bytes_max - self.response_bytes)
         while left > 0:
             for source in select.select([till, gateway], [], [])[0]:
                 data = source.recv(65_536)

@@ -68,6 +68,9 @@ class Till:
             self._process.kill()
             self._process.wait()
 
+    def downloaded_bytes(self) -> int:
+        return sum(file.stat().st_size for file in self._folder.glob("**/*downloads/*"))
+
     def check_running(self) -> None:
         if self._exit_status() is not None:
             raise Failure(f"{self.name} exited with {self._exit_status()}:\n{self._output()}")
