@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::files::File;
 use crate::journal::SegmentFile;
+use crate::read_buffer::ReadBuffer;
 use crate::{Record, StoreError};
 
 /// The unit in which a range is read and verified.
@@ -129,14 +130,14 @@ impl BodyReader {
         let wanted = range.start.saturating_sub(split)..range.end - split;
         let first_block = wanted.start / BLOCK_BYTES;
         let start = first_block * BLOCK_BYTES;
-        let mut buffer = vec![0; wanted.end.next_multiple_of(BLOCK_BYTES).min(tail.place.length) - start];
-        fill(tail, &mut buffer, start)?;
+        let end = wanted.end.next_multiple_of(BLOCK_BYTES).min(tail.place.length);
+        let buffer = Bytes::from_owner(ReadBuffer::filled(end - start, |buffer| fill(tail, buffer, start))?);
         for (index, block) in (first_block..).zip(buffer.chunks(BLOCK_BYTES)) {
             if blocks.is_some_and(|blocks| blocks.0.get(index) != Some(&crc32fast::hash(block))) {
                 return Err(tail.damage(index * BLOCK_BYTES).into());
             }
         }
-        let rest = Bytes::from(buffer).slice(wanted.start - start..wanted.end - start);
+        let rest = buffer.slice(wanted.start - start..wanted.end - start);
         Ok(if front.is_empty() { rest } else { [front, rest].concat().into() })
     }
 }
@@ -193,6 +194,17 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn reused_buffer_shows_nothing_of_another_body() {
+        let readers = [1, 2].map(|byte| reader_of(0, &[byte; BLOCK_BYTES]));
+        let read = |index: usize| readers[index].read_unverified(0..BLOCK_BYTES);
+        let held = read(0).unwrap();
+        assert_eq!(read(1).unwrap(), [2; BLOCK_BYTES][..]);
+        assert_eq!(held, [1; BLOCK_BYTES][..]);
+        readers[0].tail.as_ref().unwrap().file.set_length(9).unwrap();
+        assert!(matches!(read(0), Err(StoreError::Damaged { offset: 9, .. })));
     }
 
     #[test]

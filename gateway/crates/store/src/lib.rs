@@ -31,6 +31,7 @@ pub mod mem;
 pub mod mirror;
 mod packing;
 mod planted;
+mod read_buffer;
 mod recent_bodies;
 mod released;
 mod sharing;
