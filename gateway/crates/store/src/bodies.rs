@@ -7,6 +7,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use crate::body_reader::{TailInFile, TailPlace};
 use crate::files::{Files, map_io_error};
@@ -19,7 +20,11 @@ pub const BODY_FILE_BYTES: usize = 1 << 20;
 /// The longest body that is written at once. A longer one is synced in steps, because the journal's syncs would wait for
 /// all of it, at the disk and at a mirror.
 const SINGLE_WRITE_BYTES_MAX: usize = 4 << 20;
-const STEP_BYTES: usize = 256 << 10;
+/// A short step delays the journal less, but takes more syncs. A write that has fallen behind the rate continues in long
+/// steps, so that its sender does not time out.
+const SHORT_STEP_BYTES: usize = 64 << 10;
+const LONG_STEP_BYTES: usize = 256 << 10;
+const BYTES_PER_SECOND_MIN: f64 = 8e6;
 
 /// The subdirectory for body files.
 pub(crate) const DIRECTORY: &str = "bodies";
@@ -196,9 +201,12 @@ impl BodyFiles {
         let file = files.create(&path, reference.length).map_err(map_io_error(files, "create", &path))?;
         // Create the handle first, so that any failure below removes the file.
         let body = self.handle(reference);
-        let step = if bytes.len() > SINGLE_WRITE_BYTES_MAX { STEP_BYTES } else { SINGLE_WRITE_BYTES_MAX };
-        for (offset, piece) in (0..).step_by(step).zip(bytes.chunks(step)) {
-            file.write_at(piece, offset).map_err(map_io_error(files, "write", &path))?;
+        let started = Instant::now();
+        let mut offset = 0;
+        while offset < bytes.len() {
+            let end = step_end(bytes.len(), offset, started.elapsed());
+            file.write_at(&bytes[offset..end], offset as u64).map_err(map_io_error(files, "write", &path))?;
+            offset = end;
             if is_injected(Bug::BodyNotSynced) {
                 return Ok(body);
             }
@@ -220,5 +228,38 @@ impl BodyFiles {
                 is_released: AtomicBool::new(false),
             }),
         }
+    }
+}
+
+/// Returns the end of the next step of a write that has taken `elapsed` to reach `offset`.
+fn step_end(length: usize, offset: usize, elapsed: Duration) -> usize {
+    if length <= SINGLE_WRITE_BYTES_MAX {
+        return length;
+    }
+    let is_behind = elapsed.as_secs_f64() > 1.0 + offset as f64 / BYTES_PER_SECOND_MIN;
+    length.min(offset + if is_behind { LONG_STEP_BYTES } else { SHORT_STEP_BYTES })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of syncs of a body on a disk that takes `sync_ms` for each.
+    fn syncs(length: usize, sync_ms: u64) -> u64 {
+        let mut offset = 0;
+        let mut count = 0;
+        while offset < length {
+            offset = step_end(length, offset, Duration::from_millis(count * sync_ms));
+            count += 1;
+        }
+        assert_eq!(offset, length);
+        count
+    }
+
+    #[test]
+    fn steps_are_short_only_while_the_disk_keeps_up() {
+        assert_eq!(syncs(4 << 20, 1), 1);
+        assert_eq!(syncs((100 << 20) - 1, 1), 1_600);
+        assert!((400..420).contains(&syncs(100 << 20, 50)));
     }
 }
