@@ -30,7 +30,7 @@ use store::{Batch, Recovered};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use download::Layouts;
+pub(crate) use download::{Layouts, Turns as DownloadTurns};
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use mqtt::{NoticeAddress, describe_mqtt};
 pub(crate) use parts::MultipartPuts;
@@ -73,6 +73,7 @@ pub(crate) struct DeviceServer {
     pub(crate) read_ahead: BodyBudget,
     /// The cached digests and block checksums of downloaded payloads.
     pub(crate) layouts: Arc<Layouts>,
+    pub(crate) download_turns: DownloadTurns,
     /// Where MQTT devices fetch long messages.
     pub(crate) notice_address: NoticeAddress,
     /// The exit chain that puts run through.

@@ -432,6 +432,7 @@ impl Service {
             certificates: Arc::clone(&certificates),
             read_ahead: BodyBudget::new(device::READ_AHEAD_BYTES_MAX),
             layouts: Arc::default(),
+            download_turns: device::DownloadTurns::new(),
             notice_address: device::NoticeAddress::from_config(config),
             handshake_timeout: handshake,
             ack_timeout: Duration::from_secs(config.mqtt.ack_seconds_max.into()),

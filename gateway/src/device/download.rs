@@ -4,6 +4,7 @@
 //! whose message is gone.
 
 mod payload;
+mod turns;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use store::{OpenRecord, Position};
 
 pub(crate) use payload::Layouts;
 use payload::Payload;
+pub(crate) use turns::Turns;
 
 use super::DeviceServer;
 use super::core_connection::{Failure, Refusal, report_damaged};
@@ -69,6 +71,7 @@ pub(super) struct DownloadLink {
     rates: ByteRates,
     bodies: BodyBudget,
     layouts: Arc<Layouts>,
+    turns: Turns,
 }
 
 impl DownloadLink {
@@ -85,6 +88,7 @@ impl DownloadLink {
             rates,
             bodies: server.bodies.clone(),
             layouts: Arc::clone(&server.layouts),
+            turns: server.download_turns.clone(),
         }
     }
 
@@ -244,6 +248,7 @@ impl Download {
         if range.end == self.length() || self.next_report_at.is_none_or(|at| at <= now + delay) {
             self.report(DownloadStep::Sending { end: range.end }).await?;
         }
+        self.link.turns.wait().await;
         let data = match self.payload.read(range.clone()).await {
             Ok(data) => data,
             Err(error) => {
