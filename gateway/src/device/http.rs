@@ -11,6 +11,8 @@ mod range;
 mod routes;
 mod session;
 
+use std::error::Error;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::Router;
@@ -125,9 +127,18 @@ pub(super) async fn serve(
             connection.on_response_read(&server).await;
         }
         if let Err(error) = outcome {
-            tracing::debug!(%error, "connection closed");
+            log_failure(&error);
         }
     }
     .instrument(span)
     .await;
+}
+
+/// Clients break off all the time, so only a timeout is of interest to an operator.
+fn log_failure(error: &hyper::Error) {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    match cause.filter(|cause| cause.kind() == io::ErrorKind::TimedOut) {
+        Some(why) => tracing::info!(%why, "connection closed"),
+        None => tracing::debug!(%error, "connection closed"),
+    }
 }

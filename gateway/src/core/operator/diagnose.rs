@@ -108,7 +108,7 @@ impl Core {
             _ if view.session.is_some() && !found.downloads.is_empty() => {
                 found.note(
                     "downloading",
-                    "it has not finished a download; messages of the same or a lower priority wait for that",
+                    "it has not confirmed a download; messages of the same or a lower priority wait for that",
                 );
             }
             _ if self.area.waits_for_http(name) => {

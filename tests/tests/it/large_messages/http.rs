@@ -164,6 +164,16 @@ fn stalled_downloads_block_no_other_device() {
 }
 
 #[test]
+fn stalled_download_is_closed_with_a_log_line_and_resumes() {
+    let gateway = gateway("[limits]\nwrite_stall_seconds_max = 1\n");
+    put(&gateway, "DEV_1", &text(8_000_000), &[]);
+    let _stalled = begin_download(&gateway, "GET messages/next?wait=60");
+    gateway.wait_until_logged("the remote end read nothing for 1 s");
+    let rest = next(&gateway, &["Range: bytes=-1000"]);
+    assert!(rest.status == 206 && text(8_000_000).ends_with(&rest.body));
+}
+
+#[test]
 fn class_rate_limits_its_devices_until_a_reload() {
     let class = "[[class]]\nname = 'slow'\npattern = 'DEV-1'\nbytes_per_second_max";
     let gateway = gateway(&format!("{class} = 20000\n"));
