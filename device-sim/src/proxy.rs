@@ -103,8 +103,14 @@ impl DisconnectPoint {
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    injected_faults: Arc<InjectedFaults>,
+    counters: Arc<Counters>,
     task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    faults: Arc<InjectedFaults>,
+    full_slow_reads: AtomicU64,
 }
 
 impl Proxy {
@@ -118,15 +124,20 @@ impl Proxy {
         socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let listener = socket.listen(BACKLOG)?;
         let address = listener.local_addr()?;
-        let counts = Arc::default();
+        let counters = Arc::default();
         let task =
-            tokio::spawn(accept(listener, gateway, move |number| plan(number).into(), Arc::clone(&counts)));
-        Ok(Self { address, injected_faults: counts, task })
+            tokio::spawn(accept(listener, gateway, move |number| plan(number).into(), Arc::clone(&counters)));
+        Ok(Self { address, counters, task })
     }
 
     /// Returns the counters of injected faults.
     pub fn injected_faults(&self) -> Arc<InjectedFaults> {
-        Arc::clone(&self.injected_faults)
+        Arc::clone(&self.counters.faults)
+    }
+
+    /// Returns the number of slow reads that filled their buffer. They show that a long message advances, which heartbeats do not.
+    pub(crate) fn full_slow_reads(&self) -> u64 {
+        self.counters.full_slow_reads.load(Ordering::Relaxed)
     }
 
     /// Returns the address that devices connect to.
@@ -136,7 +147,7 @@ impl Proxy {
 
     /// Returns the number of connections that the proxy closed.
     pub fn cuts(&self) -> u64 {
-        self.injected_faults.cuts.load(Ordering::Relaxed)
+        self.counters.faults.cuts.load(Ordering::Relaxed)
     }
 }
 
@@ -155,7 +166,7 @@ async fn accept(
     listener: TcpListener,
     gateway: String,
     plan: impl Fn(u64) -> Fault,
-    counts: Arc<InjectedFaults>,
+    counters: Arc<Counters>,
 ) {
     let mut connections = JoinSet::new();
     let mut number = 0;
@@ -168,13 +179,15 @@ async fn accept(
                     time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 };
-                let (fault, gateway, counts) = (plan(number), nth_address(&gateway, number as usize).to_owned(), Arc::clone(&counts));
+                let fault = plan(number);
+                let gateway = nth_address(&gateway, number as usize).to_owned();
+                let counters = Arc::clone(&counters);
                 number += 1;
                 connections.spawn(async move {
                     if let Ok(gateway) = TcpStream::connect(&gateway).await
-                        && forward(device, gateway, fault, &counts).await.is_ok_and(|was_cut| was_cut)
+                        && forward(device, gateway, fault, &counters).await.is_ok_and(|was_cut| was_cut)
                     {
-                        counts.cuts.fetch_add(1, Ordering::Relaxed);
+                        counters.faults.cuts.fetch_add(1, Ordering::Relaxed);
                     }
                 });
             }
@@ -189,7 +202,7 @@ async fn forward(
     mut device: TcpStream,
     mut gateway: TcpStream,
     mut fault: Fault,
-    counts: &InjectedFaults,
+    Counters { faults: counts, full_slow_reads }: &Counters,
 ) -> io::Result<bool> {
     let cut = if let Fault::Cut(cut) = fault { cut } else { DisconnectPoint::Never };
     let mut repeater = (fault == Fault::Reconfirm).then(ConfirmRepeater::new);
@@ -249,6 +262,7 @@ async fn forward(
                     device.write_all(&down[..length]).await?;
                     down_bytes += length as u64;
                     if fault == Fault::Slow {
+                        full_slow_reads.fetch_add((length / SLOW_BYTES) as u64, Ordering::Relaxed);
                         time::sleep(SLOW_PAUSE).await;
                     }
                 }
@@ -351,6 +365,19 @@ mod tests {
             assert_eq!(exchange(Fault::Stall { at, time: Duration::ZERO }).await, (10, 10), "{at}");
         }
         assert_eq!(exchange(Fault::Slow).await, (10, 10));
+    }
+
+    #[tokio::test]
+    async fn slow_reads_show_progress_only_for_long_output() {
+        for (length, has_progress) in [(SLOW_BYTES - 1, false), (4 * SLOW_BYTES, true)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let proxy =
+                Proxy::start(listener.local_addr().unwrap().to_string(), |_| Fault::Slow).await.unwrap();
+            let mut device = TcpStream::connect(proxy.address()).await.unwrap();
+            listener.accept().await.unwrap().0.write_all(&vec![0; length]).await.unwrap();
+            assert_eq!(device.read_to_end(&mut Vec::new()).await.unwrap(), length);
+            assert_eq!(proxy.full_slow_reads() > 0, has_progress);
+        }
     }
 
     #[test]

@@ -270,6 +270,7 @@ impl Shared {
         self.progress.total()
             + self.run_state().ledger.ended()
             + self.link_counts.packets.load(Ordering::Relaxed)
+            + self.proxies.iter().map(Proxy::full_slow_reads).sum::<u64>()
     }
 
     /// Returns the number of payload bytes that downloads have fetched in this process.
