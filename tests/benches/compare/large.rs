@@ -31,6 +31,9 @@ const PROBE_BACKLOG: usize = 10_000;
 const ROUND_TIME: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// A server, and the path that each device requests from it.
+type Target = (SocketAddr, fn(usize) -> String);
+
 fn config(bytes_per_second: u64) -> String {
     format!(
         "[devices]\nnewest_only = ['UPDATES']\n[[class]]\nname = 'shops'\npattern = 'DEV0*'\n\
@@ -127,14 +130,18 @@ async fn against_nginx(table: &mut Table, service: &mut Service, file: &Path) ->
     let folder = process::folder();
     let address = free_address();
     let nginx = start_nginx(address, file, folder.path())?;
-    let mut sides =
-        [("mqe-gateway", true), ("nginx with sendfile", false)].map(|(name, state)| Side { name, state });
+    let targets: [(_, Target); 3] = [
+        ("mqe-gateway", (service.http(), next_message)),
+        ("nginx with sendfile", (address, |_| "/update".to_owned())),
+        ("nginx without it", (address, |_| "/copied/update".to_owned())),
+    ];
+    let mut sides = targets.map(|(name, state)| Side { name, state });
+    // Memory that storing the message has left with the allocator would hide what the downloads add.
+    service.kill();
+    service.restart();
     let at_rest = service.resident_kib();
-    let round = async |is_gateway: &mut bool| {
-        let downloads = match is_gateway {
-            true => Downloads::start(service.http(), next_message),
-            false => Downloads::start(address, |_| "/update".to_owned()),
-        };
+    let round = async |&mut (server, path): &mut Target| {
+        let downloads = Downloads::start(server, path);
         let started = Instant::now();
         let before = downloads.bytes.load(Ordering::Relaxed);
         let mut peak = at_rest;
@@ -144,7 +151,7 @@ async fn against_nginx(table: &mut Table, service: &mut Service, file: &Path) ->
         }
         let rate =
             (downloads.bytes.load(Ordering::Relaxed) - before) as f64 / started.elapsed().as_secs_f64();
-        let memory = is_gateway.then_some((peak - at_rest) as f64 / 1024.0);
+        let memory = (server != address).then_some((peak - at_rest) as f64 / 1024.0);
         Vec::from_iter([rate / 1e6].into_iter().chain(memory).map(Sample::from))
     };
     let title = format!("{} downloads at once", scaled(DOWNLOADS));
@@ -160,11 +167,12 @@ fn start_nginx(address: SocketAddr, file: &Path, folder: &Path) -> Option<Proces
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path tmp;"))
         .concat();
+    let root = file.parent()?.display();
     let config = format!(
         "{user} daemon off; pid nginx.pid; error_log stderr; worker_processes auto; events {{}}\n\
          http {{ access_log off; sendfile on; tcp_nopush on; {temporary}\n\
-         server {{ listen {address} reuseport; root {}; }} }}",
-        file.parent()?.display()
+         server {{ listen {address} reuseport; root {root};\n\
+         location /copied/ {{ alias {root}/; sendfile off; output_buffers 1 256k; }} }} }}"
     );
     std::fs::write(folder.join("nginx.conf"), config).unwrap();
     let mut command = Command::new(tools::program("nginx")?);
