@@ -32,6 +32,7 @@ impl Turns {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Waker};
 
     use super::*;
 
@@ -60,8 +61,7 @@ mod tests {
     async fn download_that_is_not_polled_delays_no_other() {
         let turns = Turns::new();
         let mut stalled = Box::pin(turns.wait());
-        std::future::poll_fn(|cx| std::task::Poll::Ready(assert!(stalled.as_mut().poll(cx).is_pending())))
-            .await;
+        assert!(stalled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         tokio::time::timeout(std::time::Duration::from_secs(60), turns.wait()).await.unwrap();
     }
 }
