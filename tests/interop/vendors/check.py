@@ -1,4 +1,4 @@
-"""Runs the classes of the MQTT migration guide, as printed, against the vendors' own libraries.
+"""Runs the classes in mqtt-firmware.md, as printed, against the vendors' own libraries.
 
 usage: check.py PATH/TO/mqe-gateway [CLIENT...]     `.ci/vendors` installs the libraries and runs this.
 
@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-GUIDE = HERE.parents[2] / "gateway/docs/guide/mqtt-migration.md"
+MANUAL = HERE.parents[2] / "gateway/docs/reference/mqtt-firmware.md"
 DEADLINE_SECONDS = 30
 # A Sparkplug B payload with the boolean metric "on".
 METRIC = "\x12\x08\x0a\x02on\x20\x0b\x70\x01"
@@ -117,7 +117,7 @@ class Gateway:
         self.run("amqsput", "--persistent", "--file", "payload", *properties, f"{command.queue}%{device.replace('-', '_')}", "GATE1")
 
     def take_topics(self) -> Iterator[str]:
-        """Drains the queues of the guide's routes, and yields the topic of each publication."""
+        """Drains the queues of the manual's routes, and yields the topic of each publication."""
         for queue in ["STATUS", "OTHER"]:
             for line in self.run("amqsget", queue, "--wait", "0", "--json").splitlines():
                 yield json.loads(line)["properties"]["_mqtt_topic"]
@@ -129,7 +129,7 @@ def free_port() -> int:
 
 
 def configuration(mq_port: int) -> str:
-    classes = re.findall(r"```toml\n(.*?)```", GUIDE.read_text().split("## Firmware settings")[1], re.DOTALL)
+    classes = re.findall(r"```toml\n(.*?)```", MANUAL.read_text().split("## Firmware settings")[1], re.DOTALL)
     return f"""
         [queue_manager]
         listen = "127.0.0.1:{mq_port}"

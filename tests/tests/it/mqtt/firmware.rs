@@ -1,4 +1,4 @@
-//! The classes of the migration guide, with mosquitto's clients acting as each firmware at its own QoS.
+//! The classes in mqtt-firmware.md, with mosquitto's clients acting as each firmware at its own QoS.
 //!
 //! `.ci/vendors` runs the classes with the vendors' libraries.
 
@@ -11,7 +11,7 @@ use super::clients::{run, spawn};
 use super::{TIMEOUT, command, start};
 use crate::run_tool;
 
-const GUIDE: &str = include_str!("../../../../gateway/docs/guide/mqtt-migration.md");
+const MANUAL: &str = include_str!("../../../../gateway/docs/reference/mqtt-firmware.md");
 
 struct Firmware {
     id: &'static str,
@@ -128,12 +128,12 @@ const FIRMWARE: [Firmware; 11] = [
 ];
 
 #[test]
-fn guide_settings_serve_each_firmware() {
+fn documented_settings_serve_each_firmware() {
     if !["mosquitto_sub", "mosquitto_passwd"].iter().all(|name| tools::program(name).is_some()) {
         return;
     }
     let (pki, secure) = (Pki::default(), free_address());
-    let settings = GUIDE.split_once("## Firmware settings").unwrap().1;
+    let settings = MANUAL.split_once("## Firmware settings").unwrap().1;
     let classes: String = settings.split("```").filter_map(|block| block.strip_prefix("toml")).collect();
     let service = start(&format!(
         "{}[devices]\nrequire_token = true\n{classes}\
