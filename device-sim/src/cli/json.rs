@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mq_wire::MessageFlags;
 use mqe::DeviceName;
 use mqe::fields::{Fields, Value as Field};
 use serde::Serialize;
@@ -30,11 +31,21 @@ pub(crate) struct JsonMessage {
     ccsid: i32,
     properties: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
+    message_group: Option<MessageGroup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_file: Option<String>,
+}
+
+/// A message's position in an MQ message group.
+#[derive(Debug, Serialize)]
+struct MessageGroup {
+    id: Option<String>,
+    sequence: i32,
+    last: bool,
 }
 
 /// Converts a message that `device` received to its JSON form. `file` takes the place of the payload.
@@ -47,6 +58,12 @@ pub(crate) fn to_json(device: DeviceName, received: &Received, file: Option<&Pat
         (false, false) => Some(format!("{}@{}", md.reply_to_q, md.reply_to_q_mgr)),
     };
     let payload = if file.is_none() { String::from_utf8(message.payload.to_vec()).ok() } else { None };
+    let is_member = md.msg_flags.intersects(MessageFlags::MSG_IN_GROUP | MessageFlags::LAST_MSG_IN_GROUP);
+    let message_group = is_member.then(|| MessageGroup {
+        id: hex(&md.group_id.0),
+        sequence: md.msg_seq_number,
+        last: md.msg_flags.contains(MessageFlags::LAST_MSG_IN_GROUP),
+    });
     JsonMessage {
         device: device.to_string(),
         queue: message.queue.to_string(),
@@ -63,6 +80,7 @@ pub(crate) fn to_json(device: DeviceName, received: &Received, file: Option<&Pat
         encoding: md.encoding.0,
         ccsid: md.ccsid.0,
         properties: fields(&message.properties),
+        message_group,
         payload_base64: (payload.is_none() && file.is_none()).then(|| base64(&message.payload)),
         payload,
         payload_file: file.map(|file| file.display().to_string()),

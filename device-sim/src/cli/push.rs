@@ -10,6 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use mq_wire::{MsgType, Persistence, QMgrName, QName};
 use mqe::DeviceMessage;
+use mqe::fields::Value;
 use mqe::frame::PutOutcome;
 use user_input::Kind;
 
@@ -40,6 +41,9 @@ pub(super) struct PushArgs {
     /// Put messages that do not survive a restart of the queue manager
     #[arg(long)]
     non_persistent: bool,
+    /// Set a string message property; can be repeated
+    #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
+    properties: Vec<(String, String)>,
 }
 
 /// A queue name and its queue manager, which may be blank.
@@ -128,7 +132,7 @@ async fn put_lines(args: &PushArgs, device: &mut Device) -> anyhow::Result<u64> 
 
 /// Puts a payload as often as `--repeat` specifies, and returns that number.
 async fn put_repeatedly(args: &PushArgs, device: &Device, payload: Bytes) -> anyhow::Result<u64> {
-    let put = build_put(args, payload);
+    let put = build_put(args, payload)?;
     for _ in 0..args.repeat {
         device.put(put.clone()).await?;
     }
@@ -165,7 +169,7 @@ impl PutCounts {
     }
 }
 
-fn build_put(args: &PushArgs, payload: Bytes) -> NewPut {
+fn build_put(args: &PushArgs, payload: Bytes) -> anyhow::Result<NewPut> {
     let Target { queue, queue_manager } = args.to;
     let is_text = std::str::from_utf8(&payload).is_ok();
     let mut message = if is_text { text_message(queue, payload) } else { DeviceMessage::new(queue, payload) };
@@ -175,7 +179,18 @@ fn build_put(args: &PushArgs, payload: Bytes) -> NewPut {
         (md.reply_to_q, md.reply_to_q_mgr) = (reply_to.queue, reply_to.queue_manager);
         md.msg_type = MsgType::REQUEST;
     }
-    NewPut { queue, queue_manager, message }
+    for (name, value) in &args.properties {
+        let value = Value::Unicode(value.clone());
+        message.properties.set(name, value).with_context(|| format!("invalid --property {name}"))?;
+    }
+    Ok(NewPut { queue, queue_manager, message })
+}
+
+/// Parses `NAME=VALUE`.
+fn property(text: &str) -> anyhow::Result<(String, String)> {
+    let (name, value) = text.split_once('=').context("expected NAME=VALUE")?;
+    mq_wire::check_property_name(name)?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Parses `QUEUE[@QMGR]`.

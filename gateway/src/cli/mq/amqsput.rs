@@ -8,8 +8,8 @@ use bytes::Bytes;
 use clap::Args;
 use mq_client::{ClientError, Connection};
 use mq_wire::{
-    Ccsid, Chars, CloseOptions, DataDescription, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions, Persistence,
-    Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, prepend_properties,
+    Ccsid, Chars, CloseOptions, DataDescription, MessageFlags, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions,
+    Persistence, Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, prepend_properties,
 };
 use serde_json::json;
 use user_input::Kind;
@@ -45,6 +45,9 @@ pub(in crate::cli) struct PutArgs {
     /// Set a string message property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
+    /// Put the lines of standard input as the members of one MQ message group
+    #[arg(long, conflicts_with_all = ["file", "repeat"])]
+    message_group: bool,
     /// Print a JSON object for each message that was put
     #[arg(long)]
     json: bool,
@@ -68,14 +71,23 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
         .with_context(|| format!("cannot open {}", args.target()))?;
     let mut putter = Putter { args, properties, connection, handle, put_count: 0 };
     match file {
-        Some(data) => putter.put(data.into()).await?,
+        Some(data) => putter.put(data.into(), MessageFlags::empty()).await?,
         None => {
             let mut lines = user_input::stdin_lines(Kind::MESSAGE)?;
+            // A member of a group is held back until it is known whether it is the last.
+            let mut held = None;
             while let Some(line) = lines.recv().await {
                 let line = line.with_context(|| {
                     format!("{}, then reading a line of the input failed", putter.summary())
                 })?;
-                putter.put(line.into()).await?;
+                if !args.message_group {
+                    putter.put(line.into(), MessageFlags::empty()).await?;
+                } else if let Some(previous) = held.replace(line) {
+                    putter.put(previous.into(), MessageFlags::MSG_IN_GROUP).await?;
+                }
+            }
+            if let Some(last) = held {
+                putter.put(last.into(), MessageFlags::LAST_MSG_IN_GROUP).await?;
             }
         }
     }
@@ -99,14 +111,19 @@ struct Putter<'a> {
 }
 
 impl Putter<'_> {
-    async fn put(&mut self, data: Bytes) -> anyhow::Result<()> {
-        let md = self.args.descriptor(&data);
+    async fn put(&mut self, data: Bytes, flags: MessageFlags) -> anyhow::Result<()> {
+        let mut md = self.args.descriptor(&data);
+        // Put outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
+        let mut options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
+        if self.args.message_group {
+            md.version = 2;
+            md.msg_flags = flags;
+            options |= PutOptions::LOGICAL_ORDER;
+        }
         let (DataDescription { format, encoding, ccsid }, data) =
             prepend_properties(&self.properties, DataDescription::from_md(&md), &data);
         for _ in 0..self.args.repeat {
             let md = Mqmd { format, encoding, ccsid, ..md.clone() };
-            // Put outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
-            let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
             let pmo = Mqpmo { options, ..Mqpmo::default() };
             let put = self.connection.put(self.handle, md, pmo, data.clone()).await.with_context(|| {
                 let before = self.put_count;
