@@ -1,23 +1,16 @@
 # shellcheck shell=bash disable=SC2034 # The demos use the variables.
-# What the demos share: it finds the programs, enters a temporary directory, and stops everything at the end.
+# What the demos share: it finds PostgreSQL, enters a temporary directory, and stops everything at the end.
 
 fail() {
   echo "demo: $*" >&2
   exit 1
 }
 
-# program NAME: finds it in this repository's build, or else on the PATH.
-program() {
-  local target
-  target=$(realpath -m "$(dirname "${BASH_SOURCE[0]}")/../../target")
-  PATH=$target/release:$target/debug:$PATH command -v "$1" || fail "cannot find $1; run cargo build --release -p mqe-gateway -p device-sim"
-}
-
-gateway=${MQE_GATEWAY:-$(program mqe-gateway)}
-device_sim=${DEVICE_SIM:-$(program device-sim)}
+# shellcheck source=gateway/examples/programs.bash
+source "$(dirname "${BASH_SOURCE[0]}")/programs.bash"
 pg_bin=${PG_BIN:-$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)}
 [ -x "$pg_bin/initdb" ] || fail 'cannot find PostgreSQL; install it (apt-get install postgresql) or set PG_BIN'
-unset MQE_DATA MQSERVER MQE_ADMIN_TOKEN MQE_DEVICE_TOKEN "${!PG@}"
+unset "${!PG@}"
 
 work=$(mktemp -d)
 database=$work/database

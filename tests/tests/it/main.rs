@@ -43,6 +43,7 @@ mod escalation;
 mod exits;
 mod failover;
 mod first_contact;
+mod first_contact_script;
 mod first_device;
 mod graceful_stop;
 mod groups;
