@@ -12,6 +12,7 @@ mod history;
 mod job;
 mod list;
 mod login;
+mod manual;
 mod pages;
 mod session;
 mod view;
@@ -113,6 +114,7 @@ pub(super) fn router(
         .route("/console/{page}", get(show).post(submit))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .layer(map_response(add_security_headers))
+        .merge(manual::router())
         .with_state(Arc::new(console))
 }
 
@@ -131,6 +133,7 @@ pub(super) fn standby_router<S: Clone + Send + Sync + 'static>(
         .route("/console/", get(page.clone()))
         .route("/console/{page}", axum::routing::any(page))
         .layer(map_response(add_security_headers))
+        .merge(manual::router())
 }
 
 async fn add_security_headers(mut response: Response) -> Response {

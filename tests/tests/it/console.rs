@@ -417,3 +417,34 @@ fn overview_sets_aside_a_blocking_message() {
     assert!(!page.contains("role=\"alert\""), "{page}");
     assert_eq!((post(), service.depth("DEV.DEAD.LETTER.QUEUE")), (201, 1));
 }
+
+#[test]
+fn help_leads_to_the_installed_manual() {
+    // A hard link needs the program's own file system.
+    let prefix = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = prefix.path().join("bin/mqe-gateway");
+    std::fs::create_dir(prefix.path().join("bin")).unwrap();
+    std::fs::hard_link(GATEWAY, &program).unwrap();
+    let service = Service::start(program.to_str().unwrap());
+    let get = |page: &str| request(service.admin(), &format!("/console/{page}"), &[], "");
+    let cookie = log_in(service.admin(), &add_operator(&service, "ann", "read-only"));
+    let parked = request(service.admin(), "/console/parked", &[&cookie], "");
+    let link = between(&parked, "id=\"help\" href=\"", '"').replace("&#x2f;", "/");
+    assert_eq!(link, "manual/guide/dead-letters.html");
+    assert!(get(&link).contains("location: ../../no-manual\r\n"));
+    assert!(get("no-manual").contains("The manual is not installed"));
+
+    let share = prefix.path().join("share/mqe-gateway");
+    std::fs::create_dir_all(share.join("manual/guide")).unwrap();
+    std::fs::write(share.join(&link), "<h1>Dead letters</h1>").unwrap();
+    std::fs::write(share.join("outside.txt"), "outside").unwrap();
+    let page = get(&link);
+    assert!(page.ends_with("<h1>Dead letters</h1>"), "{page}");
+    assert!(
+        page.contains("content-security-policy: sandbox ") && !page.contains("allow-same-origin"),
+        "{page}"
+    );
+    for name in ["guide/other.html", "../outside.txt", "%2e%2e%2foutside.txt"] {
+        assert!(get(&format!("manual/{name}")).starts_with("HTTP/1.0 404"), "{name}");
+    }
+}

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::api_client::encode;
 use super::fields::Fields;
-use super::wording;
+use super::{manual, wording};
 use crate::clock;
 use crate::schema::Problem;
 use crate::schema::human;
@@ -38,6 +38,7 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "server",
     "error",
     "standby",
+    "no-manual",
     "confirm",
     "overview",
     "devices",
@@ -80,6 +81,7 @@ impl View {
         environment.add_filter("reason", |code: i32| mq_wire::Reason(code).to_string());
         environment.add_filter("visible", |text: &str| user_input::escape(text).into_owned());
         environment.add_filter("url", encode);
+        environment.add_filter("help_link", manual::help_link);
         environment.add_filter("json", |Serde(value): Serde<Value>| value.to_string());
         // Returns the link to a page, with some fields of the query replaced and the paging cursors removed.
         environment.add_filter(
