@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut};
 use mq_client::Transport;
@@ -78,13 +78,20 @@ impl Broker {
 
     /// Publishes `messages` messages for each device in the pattern of [`swarm::put_backlog`], and waits for
     /// all acknowledgements.
-    pub async fn publish_backlog(self, devices: &[usize], messages: usize, payload: Payload) {
+    pub async fn publish_backlog(
+        self,
+        devices: &[usize],
+        messages: usize,
+        payload: Payload,
+        addressing: Addressing,
+    ) {
         let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(devices, sender, messages));
         swarm::map_concurrent(senders, SENDERS, move |devices| async move {
-            let mut client = self.connect(&format!("sender{}", devices[0])).await;
+            let name = format!("DEVSENDER{}", devices[0]);
+            let mut client = self.connect(&name).await;
             for unit in devices.chunks(PIPELINE) {
-                for (id, name) in (1_u16..).zip(unit.iter().copied().map(device_name)) {
-                    let topic = string(&format!("devices/{name}/in/Q"));
+                for (id, device) in (1_u16..).zip(unit) {
+                    let topic = addressing.topic(&name, *device);
                     client.send(PUBLISH_QOS_1, &[&topic, &id.to_be_bytes(), &payload.generate()]);
                 }
                 for _ in unit {
@@ -111,6 +118,16 @@ impl Broker {
         client.disconnect().await;
     }
 
+    /// Connects a device, and a client that publishes to it.
+    pub async fn connect_pair(self, device: usize, addressing: Addressing) -> Pair {
+        let name = "DEVTIMER";
+        Pair {
+            topic: addressing.topic(name, device),
+            receiver: self.subscribe_device(device).await,
+            sender: self.connect(name).await,
+        }
+    }
+
     /// Creates an offline subscriber for the devices' messages, so that the broker must store them as a queue
     /// would. Discards the previous subscriber and its messages.
     pub async fn reset_offline_subscriber(self) {
@@ -129,9 +146,7 @@ impl Broker {
     pub async fn drain(self, device: usize, messages: usize, tls: Option<&swarm::ClientTls>) {
         let mut client = Client::log_in(swarm::connect(self.0, tls).await, &device_name(device), false).await;
         for _ in 0..messages {
-            let mut packet = client.receive(PUBLISH_QOS_1).await;
-            let topic = usize::from(packet.get_u16());
-            client.send(PUBACK, &[&packet[topic..topic + 2]]);
+            client.receive_and_acknowledge().await;
         }
         client.disconnect().await;
     }
@@ -145,6 +160,47 @@ impl Broker {
 
     async fn connect(self, name: &str) -> Client {
         Client::log_in(swarm::connect(self.0, None).await, name, false).await
+    }
+}
+
+/// How a publisher addresses a device.
+#[derive(Debug, Clone, Copy)]
+pub enum Addressing {
+    /// With the topic to which the device subscribes.
+    Broker,
+    /// With a topic of the publisher's own, which names the device.
+    Gateway,
+}
+
+impl Addressing {
+    fn topic(self, publisher: &str, device: usize) -> Vec<u8> {
+        let device = device_name(device);
+        match self {
+            Self::Broker => string(&format!("devices/{device}/in/Q")),
+            Self::Gateway => string(&format!("devices/{publisher}/out/Q@{device}")),
+        }
+    }
+}
+
+/// A publisher, and the connected device that it publishes to.
+#[derive(Debug)]
+pub struct Pair {
+    topic: Vec<u8>,
+    sender: Client,
+    receiver: Client,
+}
+
+impl Pair {
+    /// Publishes one message, and returns the time until the device has it.
+    pub async fn time_delivery(&mut self, payload: Payload) -> Duration {
+        self.sender.send(PUBLISH_QOS_1, &[&self.topic, &1_u16.to_be_bytes(), &payload.generate()]);
+        let started = Instant::now();
+        self.sender.flush().await;
+        self.receiver.receive_and_acknowledge().await;
+        let elapsed = started.elapsed();
+        self.receiver.flush().await;
+        self.sender.receive(PUBACK).await;
+        elapsed
     }
 }
 
@@ -195,6 +251,12 @@ impl Client {
         self.input.split_to(length)
     }
 
+    async fn receive_and_acknowledge(&mut self) {
+        let mut packet = self.receive(PUBLISH_QOS_1).await;
+        let topic = usize::from(packet.get_u16());
+        self.send(PUBACK, &[&packet[topic..topic + 2]]);
+    }
+
     async fn disconnect(mut self) {
         self.send(DISCONNECT, &[]);
         while self.flush_and_read().await {}
@@ -206,10 +268,14 @@ impl Client {
         }
     }
 
-    async fn flush_and_read(&mut self) -> bool {
+    async fn flush(&mut self) {
         self.stream.write_all(&self.output).await.unwrap();
         self.stream.flush().await.unwrap();
         self.output.clear();
+    }
+
+    async fn flush_and_read(&mut self) -> bool {
+        self.flush().await;
         swarm::read(&mut self.stream, |bytes| self.input.put_slice(bytes)).await
     }
 }

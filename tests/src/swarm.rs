@@ -160,6 +160,11 @@ pub async fn put_payloads(service: &Service, devices: &[usize], messages: usize,
         app.disconnect().await.unwrap();
     })
     .await;
+    wait_until_stored(service);
+}
+
+/// Waits until the messages for devices have left the transmission queue.
+pub fn wait_until_stored(service: &Service) {
     // Use MQSC instead of `status`, which visits every device.
     let is_empty = || service.mqsc("DISPLAY QLOCAL(GATE1) CURDEPTH").contains("CURDEPTH(0)");
     wait::until("an empty transmission queue", TIMEOUT, || is_empty().then_some(()));

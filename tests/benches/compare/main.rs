@@ -5,7 +5,8 @@
 //!
 //! | Word | Rows |
 //! |---|---|
-//! | `mqtt` | MQTT drain and publish at QoS 1, against mosquitto |
+//! | `mqtt` | MQTT storing, draining and publishing at QoS 1, against mosquitto |
+//! | `latency` | The time from an MQTT publisher to a connected device, against mosquitto |
 //! | `templates` | MQTT drain with templates and wildcard filters, against the default topics |
 //! | `native` | Ingest for offline devices and the native drain, against mosquitto |
 //! | `mirrored` | Ingest with PostgreSQL and two replicas, of which one must confirm |
@@ -48,8 +49,9 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 18] = [
+const PARTS: [&str; 19] = [
     "mqtt",
+    "latency",
     "templates",
     "native",
     "mirrored",
@@ -83,6 +85,7 @@ fn main() {
         for part in PARTS.into_iter().filter(|part| is_selected(part)) {
             match part {
                 "mqtt" => rates::mqtt(&mut table).await,
+                "latency" => rates::latency(&mut table).await,
                 "templates" => rates::templates(&mut table).await,
                 "native" => rates::native(&mut table).await,
                 "mirrored" => rates::mirrored(&mut table).await,

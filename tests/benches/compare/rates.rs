@@ -1,7 +1,9 @@
 //! Measures the rates of messages for and from devices. The gateway syncs before it acknowledges, and
 //! mosquitto does not.
 
-use integration_tests::broker::{Broker, Mosquitto};
+use std::time::Duration;
+
+use integration_tests::broker::{Addressing, Broker, Mosquitto};
 use integration_tests::ha::{Node, Role};
 use integration_tests::postgres::{self, Cluster};
 use integration_tests::service::Service;
@@ -15,6 +17,9 @@ const PUBLISHERS: usize = 200;
 const PUBLISHED: u16 = 100;
 /// The default window of mosquitto's client.
 const PUBLISH_WINDOW: u16 = 20;
+/// The number of messages whose latency is timed in a round, and the pause before each.
+const TIMED_MESSAGES: usize = 500;
+const TIMED_INTERVAL: Duration = Duration::from_millis(2);
 
 enum Server {
     Gateway(Box<Service>, Vec<MinimalDevice>),
@@ -32,7 +37,25 @@ impl Server {
     async fn put_backlog(&self, numbers: &[usize], payload: Payload) {
         match self {
             Self::Gateway(service, _) => swarm::put_payloads(service, numbers, MESSAGES, payload).await,
-            Self::Mosquitto(mosquitto) => mosquitto.broker.publish_backlog(numbers, MESSAGES, payload).await,
+            Self::Mosquitto(mosquitto) => {
+                mosquitto.broker.publish_backlog(numbers, MESSAGES, payload, Addressing::Broker).await
+            }
+        }
+    }
+
+    fn broker(&self) -> (Broker, Addressing) {
+        match self {
+            Self::Gateway(service, _) => (Broker(service.mqtt()), Addressing::Gateway),
+            Self::Mosquitto(mosquitto) => (mosquitto.broker, Addressing::Broker),
+        }
+    }
+
+    /// Publishes over MQTT to offline devices, and waits until each message is in its device's queue.
+    async fn publish_backlog(&self, numbers: &[usize], payload: Payload) {
+        let (broker, addressing) = self.broker();
+        broker.publish_backlog(numbers, MESSAGES, payload, addressing).await;
+        if let Self::Gateway(service, _) = self {
+            swarm::wait_until_stored(service);
         }
     }
 }
@@ -41,23 +64,12 @@ impl Server {
 pub(crate) async fn mqtt(table: &mut Table) {
     let (numbers, publishers) = (Vec::from_iter(0..scaled(DEVICES)), scaled(PUBLISHERS));
     let (payload, published) = (Payload::Text(BYTES), publishers * usize::from(PUBLISHED));
-    let mut sides = gateways(async |program| {
-        let mut service = Service::prepare(program).with_protocols();
-        service.restart();
-        service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
-        Broker(service.mqtt()).register(&numbers, CONCURRENCY).await;
-        Server::Gateway(service.into(), Vec::new())
-    })
-    .await;
-    sides.extend(start_mosquitto(&numbers).await);
+    let mut sides = start_brokers(&numbers).await;
     let round = async |server: &mut Server| {
         let id = server.process_id();
-        let broker = match server {
-            Server::Gateway(service, _) => Broker(service.mqtt()),
-            Server::Mosquitto(mosquitto) => mosquitto.broker,
-        };
-        // This is timed only so that the server is idle before the drain.
-        Sample::time(&[&[id]], 1, server.put_backlog(&numbers, payload)).await;
+        let (broker, _) = server.broker();
+        let store =
+            Sample::time(&[&[id]], numbers.len() * MESSAGES, server.publish_backlog(&numbers, payload)).await;
         let drain = Sample::time(&[&[id]], numbers.len() * MESSAGES, drain_mqtt(broker, &numbers)).await;
         if let Server::Mosquitto(_) = server {
             broker.reset_offline_subscriber().await;
@@ -69,9 +81,43 @@ pub(crate) async fn mqtt(table: &mut Table) {
             assert_eq!(service.depth("DEV.QUEUE.1"), published as u64);
             Sample::time(&[&[id]], 1, async { drop(service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)")) }).await;
         }
-        vec![drain, publish]
+        vec![store, drain, publish]
     };
-    table.rotate(&[Measure("MQTT drain", RATE), Measure("MQTT publish", RATE)], &mut sides, round).await;
+    let measures = ["MQTT: storing for offline devices", "MQTT: draining", "MQTT: publishing from devices"];
+    table.rotate(&measures.map(|title| Measure(title, RATE)), &mut sides, round).await;
+}
+
+/// Times messages from one MQTT client to another that is connected, on an otherwise idle server.
+pub(crate) async fn latency(table: &mut Table) {
+    let mut sides = start_brokers(&[0]).await;
+    let round = async |server: &mut Server| {
+        let (broker, addressing) = server.broker();
+        let mut pair = broker.connect_pair(0, addressing).await;
+        let mut times = Vec::new();
+        for _ in 0..scaled(TIMED_MESSAGES) {
+            tokio::time::sleep(TIMED_INTERVAL).await;
+            times.push(pair.time_delivery(Payload::Text(BYTES)).await);
+        }
+        times.sort();
+        let percentile = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e3;
+        vec![percentile(50).into(), percentile(99).into()]
+    };
+    let measures = [Measure("MQTT to an online device, median", "ms"), Measure("The same, p99", "ms")];
+    table.rotate(&measures, &mut sides, round).await;
+}
+
+/// Starts the gateways and mosquitto, each with an MQTT session for these devices.
+async fn start_brokers(numbers: &[usize]) -> Vec<Side<Server>> {
+    let mut sides = gateways(async |program| {
+        let mut service = Service::prepare(program).with_protocols();
+        service.restart();
+        service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
+        Broker(service.mqtt()).register(numbers, CONCURRENCY).await;
+        Server::Gateway(service.into(), Vec::new())
+    })
+    .await;
+    sides.extend(start_mosquitto(numbers).await);
+    sides
 }
 
 /// Compares the drain with topic templates and wildcard filters to that with the default topics.
@@ -126,7 +172,13 @@ pub(crate) async fn native(table: &mut Table) {
         };
         vec![ingest, Sample::time(&[&[id]], total, drain).await]
     };
-    table.rotate(&[Measure("Ingest", RATE), Measure("Native drain", RATE)], &mut sides, round).await;
+    table
+        .rotate(
+            &[Measure("Storing from MQ applications", RATE), Measure("Native protocol: draining", RATE)],
+            &mut sides,
+            round,
+        )
+        .await;
 }
 
 /// Puts a growing backlog through gateways that each have their own schema in one database.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use integration_tests::broker::{Broker, Mosquitto};
+use integration_tests::broker::{Addressing, Broker, Mosquitto};
 use integration_tests::service::{Service, free_address};
 use integration_tests::swarm::{self, ClientTls, MinimalDevice, Payload};
 use integration_tests::tls::Pki;
@@ -104,7 +104,7 @@ async fn measure_handshakes(
             devices = rounds.time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
         }
         let Some(Mosquitto { broker, process, .. }) = &mosquitto else { continue };
-        broker.publish_backlog(numbers, MESSAGES, Payload::Binary(BYTES)).await;
+        broker.publish_backlog(numbers, MESSAGES, Payload::Binary(BYTES), Addressing::Broker).await;
         let identities = Arc::clone(identities);
         let drain = move |device: usize| {
             let tls = identities[device].clone();
