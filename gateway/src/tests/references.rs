@@ -33,7 +33,7 @@ fn openapi_file_is_current() {
 fn admin_api_reference_is_current() {
     let mut page = format!(
         "{NOTICE}\n# Admin API reference\n\n[`openapi.json`](../../openapi.json) has the parameters and schemas. \
-         [Monitoring](../guide/monitoring.md#the-admin-api) shows how to call the API.\n\n\
+         [The guide](../guide/automation.md) shows how to call the API.\n\n\
          *Role* is the lowest [role](../guide/operators.md#roles) that may use a route; some operations and commands need a higher \
          one. A route without one needs no token.\nTo a role that is limited to groups, a route is `refused`, open for its \
          `own-device`, or `filtered` to its devices.\n\n\

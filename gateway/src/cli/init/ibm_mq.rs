@@ -65,7 +65,7 @@ impl<'a> Script<'a> {
              * First create the user {user} there, with a password and a primary group of its own: where authorities\n\
              * are kept by group, PRINCIPAL grants them to that whole group.\n\
              * The queue manager needs CHLAUTH(ENABLED), and a CONNAUTH that checks passwords with ADOPTCTX(YES).\n\
-             * For z/OS, which has no SET AUTHREC, see the RACF commands in gateway/docs/guide/ibm-mq.md.\n"
+             * For z/OS, which has no SET AUTHREC, see the RACF commands in the manual, on the page reference/ibm-mq.md.\n"
         )
     }
 

@@ -1,7 +1,7 @@
 //! Compares the results of real handshakes with `openssl verify`, on generated chains and revocation lists.
 //!
 //! The generator avoids the deliberate differences. `known_openssl_differences_still_hold` has an example of
-//! each, and `gateway/docs/guide/certificates.md` explains them to operators.
+//! each, and `gateway/docs/reference/tls.md` explains them to operators.
 
 use std::collections::BTreeMap;
 use std::io;
