@@ -11,11 +11,27 @@ use integration_tests::tools;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-/// Returns the `sh` blocks of a page, without the lines that call cargo.
-fn examples(page: &str) -> String {
+/// Returns the lines of a page's blocks in one language, without those that call cargo.
+fn blocks(page: &str, language: &str) -> String {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).unwrap();
-    let blocks = text.split("```sh\n").skip(1).flat_map(|rest| rest.split("```").next().unwrap().lines());
-    blocks.filter(|line| !line.starts_with("cargo ")).map(|line| format!("{line}\n")).collect()
+    let fence = format!(
+        "```{language}
+"
+    );
+    let lines = text.split(&fence).skip(1).flat_map(|rest| rest.split("```").next().unwrap().lines());
+    lines
+        .filter(|line| !line.starts_with("cargo "))
+        .map(|line| {
+            format!(
+                "{line}
+"
+            )
+        })
+        .collect()
+}
+
+fn examples(page: &str) -> String {
+    blocks(page, "sh")
 }
 
 fn install(path: &Path, script: &str) {
@@ -143,4 +159,17 @@ fn trigger_example_starts_program() {
 #[test]
 fn security_example_delivers_over_mutual_tls() {
     assert_in_order(&run(&examples("gateway/docs/guide/security.md")), &["DEV00042", "\"a sealed order"]);
+}
+
+#[test]
+fn applications_without_java_send_and_receive() {
+    let (Some(_), Some(_)) = (tools::program("python3"), tools::program("curl")) else { return };
+    let page = "gateway/docs/guide/other-languages.md";
+    let library = concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/clients/python/src");
+    let program = blocks(page, "python");
+    let setup = format!(
+        "export PYTHONPATH='{library}' PYTHONDONTWRITEBYTECODE=1\ncat > orders.py << 'END'\n{program}END\n"
+    );
+    let parts = ["\"payload\":\"20 boxes\"", "DEV00042 says: accepted", "\"stored\":[", "10 boxes"];
+    assert_in_order(&run(&format!("{setup}{}", examples(page))), &parts);
 }
