@@ -7,7 +7,7 @@ members: 2
 # The connection string for [ha], without the password. A pair needs it. With it, the hub and each member are pairs too.
 postgres: ""
 
-# Build the image from gateway/packaging/Containerfile. The default tag is the chart's appVersion.
+# Push the release's image to your registry. The default tag is the chart's appVersion.
 image:
   repository: mqe-gateway
   tag: ""

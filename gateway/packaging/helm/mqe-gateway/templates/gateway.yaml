@@ -60,7 +60,10 @@ spec:
             - -ec
             - |
               mkdir -p -m 700 /var/lib/mqe-gateway/data
-              install -m 600 /etc/mqe-gateway/admin.token /var/lib/mqe-gateway/data
+              cd /var/lib/mqe-gateway/data
+              rm -f admin.token
+              umask 077
+              cat /etc/mqe-gateway/admin.token > admin.token
           resources: {{ toJson $.Values.resources }}
           volumeMounts:
             - {name: config, mountPath: /etc/mqe-gateway, readOnly: true}
