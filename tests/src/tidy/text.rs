@@ -69,8 +69,8 @@ const HOST_FOLDERS: &[&str] = &[concat!("/", "work"), concat!("/", "tmp")];
 pub fn host_paths(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files {
-        // A mount path is inside a container.
-        for (index, line) in file.text.lines().enumerate().filter(|(_, line)| !line.contains("mountPath: ")) {
+        let is_in_container = |line: &str| line.contains("mountPath: ") || line.contains("tmpfs: ");
+        for (index, line) in file.text.lines().enumerate().filter(|(_, line)| !is_in_container(line)) {
             for folder in HOST_FOLDERS.iter().filter(|folder| mentions_folder(line, folder)) {
                 problems.push(format!("{}:{}: names {folder}", file.path, index + 1));
             }
