@@ -119,7 +119,7 @@ pub(crate) fn section_values<S: Section>(section: &S) -> Vec<(&'static str, Stri
 }
 
 fn diff_section<S: Section>(old: &S, new: &S) -> Vec<String> {
-    diff_keys(&format!("[{}]", S::NAME), old, new)
+    diff_keys(&format!("[{}]", S::NAME), Some(old), new)
 }
 
 fn diff_tables<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
@@ -132,22 +132,26 @@ fn diff_tables<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
     for table in new {
         let known =
             unmatched.iter().position(|known| name(known) == name(table)).map(|at| unmatched.remove(at));
-        lines.extend(diff_keys(&format!("{title} {}", name(table)), known.unwrap_or(&S::default()), table));
+        lines.extend(diff_keys(&format!("{title} {}", name(table)), known, table));
     }
     lines
 }
 
-fn diff_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
-    // Skip the name of a table in an array, because it is already in the title.
-    S::KEYS
-        .iter()
-        .filter(|key| !(title.starts_with("[[") && **key == "name"))
-        .filter_map(|key| match diff_line(&format!("{title} {key}"), old.shown(key), new.shown(key)) {
+/// Describes the keys that differ. Without `old` the table is new, so its keys have no former value to show.
+fn diff_keys<S: Section>(title: &str, old: Option<&S>, new: &S) -> Vec<String> {
+    let default = S::default();
+    let describe = |key: &&str| {
+        let label = format!("{title} {key}");
+        let line = diff_line(&label, old.unwrap_or(&default).shown(key), new.shown(key))?;
+        Some(match old {
             // Do not show a rule's data, because it may be secret, like an exit's.
-            Some(_) if key.ends_with("_data") => Some(format!("{title} {key}: changed")),
-            line => line,
+            _ if key.ends_with("_data") => format!("{label}: changed"),
+            Some(_) => line,
+            None => format!("{label}: set to {}", truncate(new.shown(key), SHOWN_BYTES_MAX)),
         })
-        .collect()
+    };
+    // Skip the name of a table in an array, because it is already in the title.
+    S::KEYS.iter().filter(|key| !(title.starts_with("[[") && **key == "name")).filter_map(describe).collect()
 }
 
 fn diff_line(label: &str, old: String, new: String) -> Option<String> {
@@ -246,6 +250,7 @@ mod tests {
             &["[devices] heartbeat_seconds: 60 -> 5"],
         );
         let [a, b] = ["a", "b"].map(|name| format!("[[class]]\nname = '{name}'\npattern = '{name}*'\n"));
+        check("", &a, &["[[class]]: [] -> [a]", "[[class]] a pattern: set to a*"], &[]);
         check(
             &format!("{a}{b}"),
             &format!("{b}{a}releases_max = 3"),
