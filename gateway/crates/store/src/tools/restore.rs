@@ -198,9 +198,9 @@ const CONSEQUENCES: &[&str] = &[
      ids are not used twice.",
     "Everything stored after the backup is lost, even if it was acknowledged: messages for devices, messages on local \
      queues, definitions, and batches that were taken from a transmission queue.",
-    "Credentials and permissions are those of the backup. Tokens that were revoked or rotated since are valid \
-     again, and tokens that were issued since are refused. The same holds for users, passwords, CHLAUTH and \
-     AUTHREC records. --replay repeats the changes that it lists from the audit trail.",
+    "Credentials and permissions are those of the backup. Except for the changes that --replay lists, tokens that \
+     were revoked or rotated since are valid again, and tokens that were issued since are refused. The same holds \
+     for users, passwords, CHLAUTH and AUTHREC records.",
     "Devices may receive again the messages that they confirmed after the backup. In-doubt messages that the \
      device has already recorded are not delivered twice.",
     "Applications may get again the messages on local queues that they got after the backup.",
