@@ -11,6 +11,7 @@ mod inbound;
 mod notice;
 mod publish;
 mod reason;
+mod recent_logins;
 mod replies;
 mod session;
 mod subscriptions;
@@ -40,6 +41,7 @@ use tracing::Instrument;
 
 pub(crate) use description::describe_mqtt;
 pub(crate) use notice::NoticeAddress;
+pub(super) use recent_logins::RecentLogins;
 pub(super) use takeover::TakeoverRegistry;
 pub(super) use wills::put_wills;
 
@@ -58,6 +60,10 @@ use wire::PacketStream;
 
 /// The maximum number of messages in flight to a 3.1.1 client, which cannot state its own limit.
 const WINDOW_311: u32 = 16;
+
+/// A bound on the time from a connection's opening to its login, in handshake timeouts. The proxy's header, TLS, CONNECT
+/// and a takeover each have a timeout of their own.
+const LOGIN_TIMEOUTS_MAX: u32 = 4;
 
 /// The allowance for the parts of a PUBLISH other than its payload.
 const PACKET_OVERHEAD_MAX: u32 = 64 << 10;
@@ -170,6 +176,14 @@ async fn run_connection(
         let (ticket, caught_up) = takeovers.register(device.name(), ConnId(core.conn().0), should_wait);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
+        // Only a client with valid credentials may learn of the device's other connection.
+        if connect.clean_start
+            && server.traffic.recent_logins.has_later(device.name(), ConnId(core.conn().0))
+            && Box::pin(credentials_are_valid(core, device, &origin, &connect)).await?
+        {
+            let text = "the device has logged in on a later connection, whose session this clean start would discard";
+            return Err(MqttError::new(reason::SERVER_UNAVAILABLE, text).into());
+        }
         let (mut core_conn, has_will) =
             (CoreConnection::open(server, core).await?, connect.last_will.is_some());
         let run = async {
@@ -297,6 +311,11 @@ async fn accept<'a>(
     }
     let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(id)?);
     let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join).await?;
+    if connect.session_expiry_interval_secs > 0 {
+        let conn = ConnId(core_conn.core.conn().0);
+        let age_max = server.handshake_timeout * LOGIN_TIMEOUTS_MAX;
+        server.traffic.recent_logins.record(id.name(), conn, clock::instant(), age_max);
+    }
     if let Some(fault) = will_fault {
         let detail = format!("{fault}; the will becomes a dead letter if the connection is lost");
         let refused = SessionCommand::Refused { device: id.name(), action: RefusedAction::Will, detail };

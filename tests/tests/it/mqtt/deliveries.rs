@@ -314,3 +314,23 @@ fn packet_id_survives_two_moves_in_a_row() {
     let repeated = Client::connect(&gateways[2], connect("DEV1", false), true).expect_message("once");
     assert_eq!((repeated.pkid, repeated.dup), (first.pkid, true));
 }
+
+#[test]
+fn delayed_clean_start_keeps_the_later_session() {
+    let service = start("");
+    let mut delayed = Client::open(&service);
+    // The gateway has accepted that socket once it has served a later one.
+    Client::connect(&service, connect("DEV2", true), false).sync();
+    let mut device = Client::connect_and_subscribe(&service, "DEV1", QoS::ExactlyOnce);
+    send(&service, "DEV1", &["once"]);
+    let pkid = device.expect_message("once").pkid;
+    device.send(Packet::PubRec(PubRec::new(pkid, None)));
+    expect!(device, Packet::PubRel(_));
+    drop(device);
+
+    delayed.send(Packet::Connect(connect("DEV1", true), None, None));
+    expect!(delayed, Packet::ConnAck(ack) if ack.code == ConnectReturnCode::ServerUnavailable);
+    let mut device = Client::connect(&service, connect("DEV1", false), true);
+    expect!(device, Packet::PubRel(release) if release.pkid == pkid);
+    Client::connect(&service, connect("DEV1", true), false);
+}
