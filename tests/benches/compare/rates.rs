@@ -38,7 +38,7 @@ impl Server {
         match self {
             Self::Gateway(service, _) => swarm::put_payloads(service, numbers, MESSAGES, payload).await,
             Self::Mosquitto(mosquitto) => {
-                mosquitto.broker.publish_backlog(numbers, MESSAGES, payload, Addressing::Broker).await
+                mosquitto.broker.publish_backlog(numbers, MESSAGES, payload, Addressing::Broker).await;
             }
         }
     }
