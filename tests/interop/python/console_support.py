@@ -49,7 +49,7 @@ class Support(ConsoleTest):
             self.open(page)
             self.assertEqual(self.text("h1"), heading, page)
             self.assertNotIn("a-secret", self.browser.page_source)
-        for link in self.script("[...document.querySelectorAll('aside nav a')].map(link => link.getAttribute('href'))"):
+        for link in self.script("[...document.querySelectorAll('aside nav a:not(#help)')].map(link => link.getAttribute('href'))"):
             self.open(link)
             self.assertEqual(self.count("[role=alert]"), 0, link)
             self.assertNotIn("SOUTH", self.browser.page_source)

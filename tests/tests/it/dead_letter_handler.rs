@@ -251,6 +251,9 @@ fn redriven_device_message_arrives_unchanged() {
         assert!(output.ends_with("1 put, 0 discarded, 0 left\n"), "{md:?}: {output}");
         let again = device.pull(1).remove(0);
         expected["message_id"] = dead.msg_id.to_string().to_lowercase().into();
+        if let Some(group) = expected.get_mut("message_group") {
+            group["id"] = dead.group_id.to_string().to_lowercase().into();
+        }
         expected["uid"] = again["uid"].clone();
         assert_eq!(again, expected);
     }
