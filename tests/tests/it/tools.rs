@@ -14,6 +14,7 @@ use mq_wire::{Ccsid, Coding, FormatName, GetOptions, Mqmd, Mqrfh2, MsgId, OpenOp
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
+use crate::inputs::assert_shell;
 use crate::{GATEWAY, expect_refusal, run_tool};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -464,4 +465,38 @@ fn unsupported_commands_suggest_alternatives() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(1) && stderr.contains(part), "{args:?}: {stderr}");
     }
+}
+
+#[test]
+fn amqsput_puts_a_whole_group_or_nothing() {
+    let service = Service::start(GATEWAY);
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(3) MAXMSGL(10)");
+    let put = "gw amqsput DEV.QUEUE.1 --message-group";
+    for (input, cause) in [
+        ("seq 4", "line 4"),
+        (r"printf 'a\nmuch too long\nc\n'", "line 2"),
+        ("{ seq 2; cat /dev/zero; }", "cannot read line 3"),
+    ] {
+        let output = assert_shell(&service, &format!("{input} | {put} --json"), false, cause);
+        assert!(output.contains("no message of the group") && !output.contains("message_id"), "{output}");
+        assert_eq!(service.depth("DEV.QUEUE.1"), 0, "{input}");
+    }
+    assert_shell(&service, &format!("true | {put}"), true, "put 0 messages");
+    assert_shell(&service, &format!("seq 3 | {put}"), true, "put 3 messages");
+    let listing = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1"]);
+    let flags = listing.lines().filter(|line| line.contains("MsgFlags"));
+    assert_eq!(Vec::from_iter(flags.map(|line| line.contains("LAST_MSG_IN_GROUP"))), [false, false, true]);
+}
+
+#[test]
+fn push_checks_properties_before_it_puts() {
+    let service = Service::start(GATEWAY);
+    let push = "echo a | sim push --device DEV1 --to DEV.QUEUE.1 --property";
+    for invalid in ["shop", "=Bern", "'<shop>=Bern'"] {
+        assert_shell(&service, &format!("{push} {invalid}"), false, "--property");
+    }
+    assert_eq!(service.depth("DEV.QUEUE.1"), 0);
+    assert_shell(&service, &format!("{push} 'shop=<Zürich>&a=b'"), true, "1 confirmed");
+    let messages = json_lines(&service, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--json"]);
+    assert_eq!(messages[0]["properties"]["shop"], "<Zürich>&a=b", "{messages:?}");
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
-use mq_client::{ClientError, Connection};
+use mq_client::{ClientError, Connection, PutResult};
 use mq_wire::{
     Ccsid, Chars, CloseOptions, DataDescription, MessageFlags, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions,
     Persistence, Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, prepend_properties,
@@ -45,7 +45,7 @@ pub(in crate::cli) struct PutArgs {
     /// Set a string message property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
-    /// Put the lines of standard input as the members of one MQ message group
+    /// Put the lines of standard input as one MQ message group, either all or none
     #[arg(long, conflicts_with_all = ["file", "repeat"])]
     message_group: bool,
     /// Print a JSON object for each message that was put
@@ -71,25 +71,9 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
         .with_context(|| format!("cannot open {}", args.target()))?;
     let mut putter = Putter { args, properties, connection, handle, put_count: 0 };
     match file {
-        Some(data) => putter.put(data.into(), MessageFlags::empty()).await?,
-        None => {
-            let mut lines = user_input::stdin_lines(Kind::MESSAGE)?;
-            // A member of a group is held back until it is known whether it is the last.
-            let mut held = None;
-            while let Some(line) = lines.recv().await {
-                let line = line.with_context(|| {
-                    format!("{}, then reading a line of the input failed", putter.summary())
-                })?;
-                if !args.message_group {
-                    putter.put(line.into(), MessageFlags::empty()).await?;
-                } else if let Some(previous) = held.replace(line) {
-                    putter.put(previous.into(), MessageFlags::MSG_IN_GROUP).await?;
-                }
-            }
-            if let Some(last) = held {
-                putter.put(last.into(), MessageFlags::LAST_MSG_IN_GROUP).await?;
-            }
-        }
+        Some(data) => putter.put_repeatedly(data.into()).await?,
+        None if args.message_group => putter.put_group().await?,
+        None => putter.put_lines().await?,
     }
     putter.finish().await
 }
@@ -111,42 +95,95 @@ struct Putter<'a> {
 }
 
 impl Putter<'_> {
-    async fn put(&mut self, data: Bytes, flags: MessageFlags) -> anyhow::Result<()> {
-        let mut md = self.args.descriptor(&data);
-        // Put outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
-        let mut options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
-        if self.args.message_group {
-            md.version = 2;
-            md.msg_flags = flags;
-            options |= PutOptions::LOGICAL_ORDER;
+    async fn put_lines(&mut self) -> anyhow::Result<()> {
+        let mut lines = user_input::stdin_lines(Kind::MESSAGE)?;
+        while let Some(line) = lines.recv().await {
+            let line =
+                line.with_context(|| format!("{}, then reading a line of the input failed", self.summary()))?;
+            self.put_repeatedly(line.into()).await?;
         }
-        let (DataDescription { format, encoding, ccsid }, data) =
-            prepend_properties(&self.properties, DataDescription::from_md(&md), &data);
+        Ok(())
+    }
+
+    /// Puts outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
+    async fn put_repeatedly(&mut self, data: Bytes) -> anyhow::Result<()> {
+        let (md, data) = self.message(&data);
         for _ in 0..self.args.repeat {
-            let md = Mqmd { format, encoding, ccsid, ..md.clone() };
-            let pmo = Mqpmo { options, ..Mqpmo::default() };
-            let put = self.connection.put(self.handle, md, pmo, data.clone()).await.with_context(|| {
-                let before = self.put_count;
-                format!(
-                    "message {} for {} ({} put)",
-                    before + 1,
-                    self.args.target(),
-                    human::count_with(before, "earlier message was", "earlier messages were")
-                )
-            })?;
-            self.put_count += 1;
-            if put.reason != Reason::NONE {
-                let meaning = put.reason.meaning().unwrap_or_default();
-                crate::telemetry::print_error(format_args!(
-                    "{PROGRAM}: message {}: warning {}: {meaning}",
-                    self.put_count, put.reason
-                ));
+            let put =
+                self.put(md.clone(), PutOptions::NO_SYNCPOINT, data.clone()).await.with_context(|| {
+                    let before = self.put_count;
+                    format!(
+                        "message {} for {} ({} put)",
+                        before + 1,
+                        self.args.target(),
+                        human::count_with(before, "earlier message was", "earlier messages were")
+                    )
+                })?;
+            self.report(&put)?;
+        }
+        Ok(())
+    }
+
+    /// Puts the lines in one unit of work, because a reader would wait forever for the rest of a partial group.
+    async fn put_group(&mut self) -> anyhow::Result<()> {
+        let group = format!("the group for {}", self.args.target());
+        let members = match self.put_members().await {
+            Ok(members) => members,
+            Err(error) => {
+                // If this call fails, the end of the connection backs the puts out.
+                let _ = self.connection.back().await;
+                return Err(error.context(format!("no message of {group} was put")));
             }
-            if self.args.json {
-                let persistent = put.md.persistence == Persistence::PERSISTENT;
-                let line = json!({ "message_id": put.md.msg_id.to_string(), "persistent": persistent });
-                writeln!(io::stdout(), "{line}")?;
-            }
+        };
+        self.connection.commit().await.with_context(|| format!("cannot commit {group}"))?;
+        members.iter().try_for_each(|put| self.report(put))
+    }
+
+    async fn put_members(&mut self) -> anyhow::Result<Vec<PutResult>> {
+        let mut lines = user_input::stdin_lines(Kind::MESSAGE)?;
+        let mut members = Vec::new();
+        let mut next = lines.recv().await;
+        while let Some(line) = next {
+            let number = members.len() + 1;
+            let line = line.with_context(|| format!("cannot read line {number}"))?;
+            next = lines.recv().await;
+            let (mut md, data) = self.message(&line.into());
+            md.version = 2;
+            md.msg_flags =
+                if next.is_some() { MessageFlags::MSG_IN_GROUP } else { MessageFlags::LAST_MSG_IN_GROUP };
+            let put = self.put(md, PutOptions::SYNCPOINT | PutOptions::LOGICAL_ORDER, data).await;
+            members.push(put.with_context(|| format!("line {number}"))?);
+        }
+        Ok(members)
+    }
+
+    /// Returns the descriptor for `data`, and the data with the properties in front.
+    fn message(&self, data: &Bytes) -> (Mqmd, Bytes) {
+        let md = self.args.descriptor(data);
+        let (DataDescription { format, encoding, ccsid }, data) =
+            prepend_properties(&self.properties, DataDescription::from_md(&md), data);
+        (Mqmd { format, encoding, ccsid, ..md }, data)
+    }
+
+    async fn put(&mut self, md: Mqmd, options: PutOptions, data: Bytes) -> Result<PutResult, ClientError> {
+        let pmo = Mqpmo { options: options | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
+        self.connection.put(self.handle, md, pmo, data).await
+    }
+
+    /// Counts and prints a put that has taken effect.
+    fn report(&mut self, put: &PutResult) -> anyhow::Result<()> {
+        self.put_count += 1;
+        if put.reason != Reason::NONE {
+            let meaning = put.reason.meaning().unwrap_or_default();
+            crate::telemetry::print_error(format_args!(
+                "{PROGRAM}: message {}: warning {}: {meaning}",
+                self.put_count, put.reason
+            ));
+        }
+        if self.args.json {
+            let persistent = put.md.persistence == Persistence::PERSISTENT;
+            let line = json!({ "message_id": put.md.msg_id.to_string(), "persistent": persistent });
+            writeln!(io::stdout(), "{line}")?;
         }
         Ok(())
     }
