@@ -96,6 +96,14 @@ fn client_ids_with_punctuation_do_not_collide() {
 }
 
 #[test]
+fn advice_to_enrol_names_the_client_id() {
+    let service = start("[devices]\nrequire_token = true\n");
+    for line in ["gw devices add TILL-1", "gw devices show TILL-1"] {
+        crate::inputs::assert_shell(&service, line, true, "devices enrol TILL-1`");
+    }
+}
+
+#[test]
 fn native_device_takes_over_mqtt_session() {
     let service = start("[devices]\npattern = 'SHOP-*'\n");
     let client = Client::connect(&service, connect("SHOP-1", true), false);

@@ -288,7 +288,8 @@ impl Core {
     /// Returns a warning if a device cannot log in because it was added without a token.
     pub(in crate::core) fn missing_token_warning(&self, device: &DeviceName) -> Option<String> {
         self.lacks_token(&self.area.device(device)?).then(|| {
-            format!("device {device} has no token, and [devices] has require_token: run `devices enrol {device}`, unless it uses a certificate")
+            let id = self.distinct_id(device).unwrap_or_else(|| device.to_string());
+            format!("device {id} has no token, and [devices] has require_token: run `devices enrol {id}`, unless it uses a certificate")
         })
     }
 

@@ -55,7 +55,7 @@ impl Core {
         let lacks_token = states.contains(DeviceState::NoToken);
         if lacks_token {
             let fact = "it has no token, and this gateway requires one";
-            let remedy = Remedy::EnrolDevices { device: name.to_string() };
+            let remedy = Remedy::EnrolDevices { device: found.device.id.clone() };
             found.obstacle("no-token", remedy.advise(fact, ": run ", ", unless it uses a certificate"));
         }
         refusals.add_finding(name, &mut found);
