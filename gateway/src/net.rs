@@ -118,9 +118,21 @@ pub(crate) enum ConnectionLimit {
     OpenFiles,
 }
 
+/// Orders the connections of all listeners by when they were opened, whatever then delays their handshakes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct OpeningOrder(u64);
+
+impl OpeningOrder {
+    pub(crate) fn next() -> Self {
+        static OPENED: AtomicU64 = AtomicU64::new(0);
+        Self(OPENED.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
 /// A connection from the accept loop.
 pub(crate) struct AcceptedConnection {
     pub(crate) pipe: Pipe,
+    pub(crate) opened: OpeningOrder,
     /// The remote address.
     pub(crate) peer: SocketAddr,
     /// The limit that the connection exceeds, if any. It must then be refused in its own protocol.
@@ -188,6 +200,7 @@ pub(crate) async fn accept<F, Fut>(
                 let pipe = Pipe { _slot: slot, ..Pipe::new(stream) };
                 tracker.spawn(serve(AcceptedConnection {
                     pipe,
+                    opened: OpeningOrder::next(),
                     peer,
                     over_limit,
                     exposed,

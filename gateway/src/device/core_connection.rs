@@ -22,7 +22,7 @@ use crate::core::{
     self, Candidate, Command, CoreHandle, DeviceCommand, DeviceLogin, DeviceOutput, DisconnectGuard, Lane,
     MemoryPermit, SessionCommand, Stopped, TopicRules, TransferRules,
 };
-use crate::net::UploadError;
+use crate::net::{OpeningOrder, UploadError};
 use crate::settings::DeviceListener;
 
 /// The retry delay for a device whose next message is unreadable.
@@ -103,6 +103,7 @@ impl Failure {
 /// The listener, remote address and client certificate of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct ClientOrigin {
+    pub(super) opened: OpeningOrder,
     pub(super) listener: Arc<DeviceListener>,
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<Arc<Certificate>>,

@@ -62,7 +62,7 @@ pub(super) async fn resolve_proxy(
 pub(super) async fn accept<'a>(
     server: &'a DeviceServer,
     conn: ConnId,
-    AcceptedConnection { mut pipe, peer, over_limit, .. }: AcceptedConnection,
+    AcceptedConnection { mut pipe, opened, peer, over_limit, .. }: AcceptedConnection,
     listener: Arc<DeviceListener>,
     needs_tls: Bytes,
 ) -> Option<(Pipe, ClientOrigin, PendingLogin<'a>)> {
@@ -80,7 +80,7 @@ pub(super) async fn accept<'a>(
         };
     }
     let certificate = pipe.client_certificate().map(Arc::new);
-    Some((pipe, ClientOrigin { listener, address: peer, certificate }, pending_login))
+    Some((pipe, ClientOrigin { listener, opened, address: peer, certificate }, pending_login))
 }
 
 async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_tls: Bytes) -> Option<Pipe> {

@@ -49,7 +49,7 @@ use super::core_connection::{ClientOrigin, CoreConnection, Failure, ProtocolOutp
 use super::pending_logins::PendingLogin;
 use super::{DeviceServer, handshake};
 use crate::core::{Command, CoreHandle, Lane, RefusedAction, SessionCommand};
-use crate::net::{AcceptedConnection, Pipe, PipeIo};
+use crate::net::{AcceptedConnection, OpeningOrder, Pipe, PipeIo};
 use crate::settings::{DeviceListener, IdentitySource};
 use crate::{clock, telemetry};
 use reason::MqttError;
@@ -118,6 +118,8 @@ pub(super) fn upgrade(
     request: Request,
 ) -> Result<Response, WebSocketError> {
     let response = websocket::accept(&request)?;
+    // A proxy can send the request on a connection that it opened long before.
+    let origin = ClientOrigin { opened: OpeningOrder::next(), ..origin };
     tokio::spawn(async move {
         let upgraded = hyper::upgrade::on(request).await;
         if let Ok(Ok(parts)) = upgraded.map(hyper::upgrade::Upgraded::downcast::<TokioIo<PipeIo>>) {
@@ -178,7 +180,7 @@ async fn run_connection(
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         // Only a client with valid credentials may learn of the device's other connection.
         if connect.clean_start
-            && server.traffic.recent_logins.has_later(device.name(), ConnId(core.conn().0))
+            && server.traffic.recent_logins.has_later(device.name(), origin.opened)
             && Box::pin(credentials_are_valid(core, device, &origin, &connect)).await?
         {
             let text = "the device has logged in on a later connection, whose session this clean start would discard";
@@ -312,9 +314,8 @@ async fn accept<'a>(
     let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(id)?);
     let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join).await?;
     if connect.session_expiry_interval_secs > 0 {
-        let conn = ConnId(core_conn.core.conn().0);
         let age_max = server.handshake_timeout * LOGIN_TIMEOUTS_MAX;
-        server.traffic.recent_logins.record(id.name(), conn, clock::instant(), age_max);
+        server.traffic.recent_logins.record(id.name(), origin.opened, clock::instant(), age_max);
     }
     if let Some(fault) = will_fault {
         let detail = format!("{fault}; the will becomes a dead letter if the connection is lost");

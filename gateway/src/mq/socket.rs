@@ -107,7 +107,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
     let count_guard = server.count.register();
     async {
         tracing::debug!("connected");
-        let AcceptedConnection { mut pipe, peer, over_limit, exposed, permit, admin } = accepted;
+        let AcceptedConnection { mut pipe, peer, over_limit, exposed, permit, admin, .. } = accepted;
         if let Some(acceptor) = server.tls.as_ref().filter(|_| !admin) {
             let secured = Box::pin(server.stop.run_until_cancelled(accept_optional_tls(
                 pipe,

@@ -5,10 +5,13 @@
 //! directions.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use mqe::{ConnId, DeviceName};
+use mqe::DeviceName;
+
+use crate::net::OpeningOrder;
 
 /// The recent logins that opened or resumed a persistent session.
 #[derive(Debug, Default)]
@@ -16,25 +19,26 @@ pub(in crate::device) struct RecentLogins(Mutex<Logins>);
 
 #[derive(Debug, Default)]
 struct Logins {
-    by_device: BTreeSet<(DeviceName, ConnId)>,
-    by_time: VecDeque<(Instant, DeviceName, ConnId)>,
+    by_device: BTreeSet<(DeviceName, OpeningOrder)>,
+    by_time: VecDeque<(Instant, DeviceName, OpeningOrder)>,
 }
 
 impl RecentLogins {
     /// Records a login, and forgets those that are older than `age_max`.
-    pub(super) fn record(&self, device: DeviceName, conn: ConnId, now: Instant, age_max: Duration) {
+    pub(super) fn record(&self, device: DeviceName, opened: OpeningOrder, now: Instant, age_max: Duration) {
         let mut logins = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((_, device, conn)) = logins.by_time.pop_front_if(|(at, ..)| *at + age_max < now) {
-            logins.by_device.remove(&(device, conn));
+        while let Some((_, device, opened)) = logins.by_time.pop_front_if(|(at, ..)| *at + age_max < now) {
+            logins.by_device.remove(&(device, opened));
         }
-        logins.by_device.insert((device, conn));
-        logins.by_time.push_back((now, device, conn));
+        logins.by_device.insert((device, opened));
+        logins.by_time.push_back((now, device, opened));
     }
 
-    /// Returns whether the device has logged in on a connection that was opened after `conn`.
-    pub(super) fn has_later(&self, device: DeviceName, conn: ConnId) -> bool {
+    /// Returns whether the device has logged in on a connection that is later than `opened`.
+    pub(super) fn has_later(&self, device: DeviceName, opened: OpeningOrder) -> bool {
         let logins = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        logins.by_device.range((device, conn)..=(device, ConnId(u64::MAX))).any(|(_, other)| *other != conn)
+        let mut later = logins.by_device.range((Bound::Excluded((device, opened)), Bound::Unbounded));
+        later.next().is_some_and(|(other, _)| *other == device)
     }
 }
 
@@ -48,10 +52,11 @@ mod tests {
         let logins = RecentLogins::default();
         let start = crate::clock::instant();
         let age_max = Duration::from_secs(10);
-        logins.record(first, ConnId(5), start, age_max);
-        assert_eq!([4, 5, 6].map(|conn| logins.has_later(first, ConnId(conn))), [true, false, false]);
-        assert!(!logins.has_later(second, ConnId(4)));
-        logins.record(second, ConnId(7), start + 2 * age_max, age_max);
-        assert!(!logins.has_later(first, ConnId(4)));
+        let order: [_; 4] = std::array::from_fn(|_| OpeningOrder::next());
+        logins.record(first, order[1], start, age_max);
+        assert_eq!(order.map(|opened| logins.has_later(first, opened)), [true, false, false, false]);
+        assert!(!logins.has_later(second, order[0]));
+        logins.record(second, order[3], start + 2 * age_max, age_max);
+        assert!(!logins.has_later(first, order[0]));
     }
 }

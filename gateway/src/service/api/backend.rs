@@ -20,7 +20,7 @@ use crate::audit::{Actor, Audit};
 use crate::clock;
 use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, InspectCommand, OutboxCommand};
 use crate::mq::{self, MqServer};
-use crate::net::{AcceptedConnection, Pipe, Stream};
+use crate::net::{AcceptedConnection, OpeningOrder, Pipe, Stream};
 use crate::schema::server::DiskReport;
 use crate::schema::{
     BackupReport, BackupRequest, DeviceDiagnosis, Grant, GroupReport, HaReport, HealthReport, LastBackup,
@@ -181,8 +181,15 @@ impl AdminService for Backend {
             let _ = stream.set_nodelay(true);
         }
         let pipe = Pipe::with_own_slot(stream);
-        let accepted =
-            AcceptedConnection { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
+        let accepted = AcceptedConnection {
+            pipe,
+            opened: OpeningOrder::next(),
+            peer,
+            over_limit: None,
+            admin: true,
+            exposed: false,
+            permit: None,
+        };
         self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
     }
 }

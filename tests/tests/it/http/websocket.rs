@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use integration_tests::mqtt::{encode_v3_packet, string};
+use integration_tests::mqtt::{Client, connect, encode_v3_packet, string};
 
 use super::*;
 
@@ -20,6 +20,14 @@ fn handshake(service: &Service, path: &str, headers: &[&str]) -> (Vec<String>, B
     let headers = [&UPGRADE, headers].concat();
     let mut stream = BufReader::new(begin_request(service, &format!("GET {path}"), &headers, ""));
     (stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect(), stream)
+}
+
+fn frame(first: u8, data: &[u8]) -> Vec<u8> {
+    [&[first, 0x80 | data.len() as u8, 0, 0, 0, 0], data].concat()
+}
+
+fn clean_connect() -> Vec<u8> {
+    encode_v3_packet(0x10, &[&string("MQTT"), &[4, 2, 0, 0], &string("DEV1")])
 }
 
 #[test]
@@ -54,10 +62,8 @@ fn packets_span_binary_frames() {
     assert!(handshake(&service, "/mqtt", &[]).0[0].contains("400"));
     let (head, mut stream) = handshake(&service, "/mqtt", &[MQTT]);
     assert!(head.iter().any(|line| line == "sec-websocket-protocol: mqtt"), "{head:?}");
-    let frame = |first, data: &[u8]| [&[first, 0x80 | data.len() as u8, 0, 0, 0, 0], data].concat();
-    let connect = encode_v3_packet(0x10, &[&string("MQTT"), &[4, 2, 0, 0], &string("DEV1")]);
     // The last frame ends with the first byte of PINGREQ, whose second byte comes in a text frame.
-    for part in [connect, vec![0xC0]].concat().chunks(5) {
+    for part in [clean_connect(), vec![0xC0]].concat().chunks(5) {
         stream.get_mut().write_all(&frame(0x82, part)).unwrap();
     }
     let mut connack = [0; 6];
@@ -65,4 +71,17 @@ fn packets_span_binary_frames() {
     assert_eq!(connack, [0x82, 4, 0x20, 2, 0, 0]);
     stream.get_mut().write_all(&frame(0x81, &[0])).unwrap();
     assert_eq!(stream.read(&mut connack).unwrap(), 0);
+}
+
+#[test]
+fn delayed_clean_session_keeps_a_later_one_on_another_listener() {
+    let service = start("");
+    let (_, mut delayed) = handshake(&service, "/mqtt", &[MQTT]);
+    drop(Client::connect_v3(&service, "DEV1"));
+
+    delayed.get_mut().write_all(&frame(0x82, &clean_connect())).unwrap();
+    let mut connack = [0; 6];
+    delayed.read_exact(&mut connack).unwrap();
+    assert_eq!(connack, [0x82, 4, 0x20, 2, 0, 3]);
+    Client::connect(&service, connect("DEV1", false), true);
 }

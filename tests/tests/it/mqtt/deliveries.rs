@@ -319,8 +319,6 @@ fn packet_id_survives_two_moves_in_a_row() {
 fn delayed_clean_start_keeps_the_later_session() {
     let service = start("");
     let mut delayed = Client::open(&service);
-    // The gateway has accepted that socket once it has served a later one.
-    Client::connect(&service, connect("DEV2", true), false).sync();
     let mut device = Client::connect_and_subscribe(&service, "DEV1", QoS::ExactlyOnce);
     send(&service, "DEV1", &["once"]);
     let pkid = device.expect_message("once").pkid;

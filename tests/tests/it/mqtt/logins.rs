@@ -203,6 +203,20 @@ fn login_limit_uses_the_address_behind_a_proxy() {
 }
 
 #[test]
+fn clean_start_behind_a_delayed_proxy_header_keeps_the_later_session() {
+    let service = start("[mqtt]\nproxies = ['127.0.0.1']\n");
+    let log_in = |mut client: Client, clean_start| {
+        client.send_bytes(b"PROXY TCP4 192.0.2.7 192.0.2.9 4000 1883\r\n");
+        client.send(Packet::Connect(connect("DEV1", clean_start), None, None));
+        expect!(client, Packet::ConnAck(ack) => (ack.code, ack.session_present))
+    };
+    let delayed = Client::open(&service);
+    assert_eq!(log_in(Client::open(&service), true), (Success, false));
+    assert_eq!(log_in(delayed, true), (ConnectReturnCode::ServerUnavailable, false));
+    assert_eq!(log_in(Client::open(&service), false), (Success, true));
+}
+
+#[test]
 fn open_http_session_does_not_allow_more_guesses() {
     let service = start("[http]\nproxies = ['127.0.0.1']\n[devices]\nfailed_logins_per_minute_max = 1\n");
     import(&service, PASSWD, &[]);

@@ -10,7 +10,7 @@ use super::http::Notices;
 use super::{Device, IncomingMessage, Link, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
-use crate::tests::simulation::context::random_duration;
+use crate::tests::simulation::context::{chance, random_duration};
 use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::MQTT_PORT;
@@ -67,23 +67,25 @@ struct Connection<'a> {
 }
 
 pub(super) async fn connect(device: &Device, client: MqttClient, notices: &Notices) -> io::Result<()> {
-    let link = Link::connect(device, MQTT_PORT).await?;
-    let mut connection = Connection {
-        device,
-        client,
-        notices,
-        link,
-        output: Vec::new(),
-        is_accepted: false,
-        late_filter_at: None,
-        leave_at: None,
-    };
-    connection.send_connect();
+    // The device has given up on this connection, whose clean start arrives only after the next login.
+    let mut abandoned = None;
+    if client.session == Session::Persistent && !device.run.faults_have_stopped() && chance(10) {
+        abandoned = Some(Connection::open(device, client, notices).await?);
+    }
+    let mut connection = Connection::open(device, client, notices).await?;
+    connection.send_connect(client.session == Session::Clean);
     let (mut last_read, mut last_write): (Instant, Instant) = (now(), now());
     loop {
         if !connection.output.is_empty() {
             connection.link.write(&std::mem::take(&mut connection.output)).await?;
             last_write = now();
+        }
+        if connection.is_accepted
+            && let Some(mut abandoned) = abandoned.take()
+        {
+            abandoned.send_connect(true);
+            // The gateway may have closed it.
+            let _ = abandoned.link.write(&abandoned.output).await;
         }
         let put = connection.next_put();
         let is_new = |index| !device.mqtt.borrow().in_flight.contains_key(&(FIRST_RESULT + index as u16));
@@ -110,6 +112,19 @@ pub(super) async fn connect(device: &Device, client: MqttClient, notices: &Notic
 }
 
 impl<'a> Connection<'a> {
+    async fn open(device: &'a Device, client: MqttClient, notices: &'a Notices) -> io::Result<Self> {
+        Ok(Self {
+            device,
+            client,
+            notices,
+            link: Link::connect(device, MQTT_PORT).await?,
+            output: Vec::new(),
+            is_accepted: false,
+            late_filter_at: None,
+            leave_at: None,
+        })
+    }
+
     fn send(&mut self, first: u8, body: &[u8]) {
         self.output.push(first);
         let mut length = body.len();
@@ -139,10 +154,10 @@ impl<'a> Connection<'a> {
         if self.client.is_v5 { &[0] } else { &[] }
     }
 
-    fn send_connect(&mut self) {
+    fn send_connect(&mut self, is_clean: bool) {
         let MqttClient { is_v5, session, .. } = self.client;
         let mut body = string("MQTT");
-        body.extend([4 + u8::from(is_v5), if session == Session::Clean { 0xC2 } else { 0xC0 }]);
+        body.extend([4 + u8::from(is_v5), if is_clean { 0xC2 } else { 0xC0 }]);
         body.put_u16(KEEP_ALIVE.as_secs() as u16);
         if is_v5 {
             body.extend([5, 0x11]);
