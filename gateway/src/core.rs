@@ -60,6 +60,7 @@ pub(crate) use devices::downloads::{DownloadCommand, DownloadReport, DownloadSou
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::moving::{MovingMessage, PeerCommand};
 pub(crate) use devices::permissions::{DeviceRights, TopicRules, TransferRules};
+pub(crate) use devices::recent_logins::LoginOrder;
 pub(crate) use devices::{DESTINATION_PROPERTY, SENDER_PROPERTY};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;

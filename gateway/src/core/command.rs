@@ -164,6 +164,8 @@ pub(crate) struct DeviceLogin {
     pub(crate) caller: mqe::area::LoginClientInfo,
     /// The session parameters of an MQTT or HTTP device.
     pub(crate) join: Option<Box<mqe::area::SessionParams>>,
+    /// Set only for MQTT, whose clean start discards a session.
+    pub(crate) order: Option<super::LoginOrder>,
 }
 
 /// The options of a put, most of which are specific to MQTT.

@@ -7,6 +7,7 @@ pub(super) mod hosted;
 pub(super) mod moving;
 pub(super) mod passwords;
 pub(super) mod permissions;
+pub(super) mod recent_logins;
 pub(super) mod registry;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
@@ -78,7 +79,8 @@ impl Core {
             Frame::Hello(hello) => {
                 let id = hello.device.into();
                 let caller = Default::default();
-                self.handle_device_login(conn, DeviceLogin { request, id, hello, caller, join: None }, turn);
+                let login = DeviceLogin { request, id, hello, caller, join: None, order: None };
+                self.handle_device_login(conn, login, turn);
             }
             Frame::Resume { stored, refused } => {
                 self.area.set_time(now);

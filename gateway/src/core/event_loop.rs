@@ -101,6 +101,7 @@ pub(crate) struct Core {
     pub(super) device_scans: DeviceScans,
     pub(super) inspector: super::operator::inspect::Inspector,
     pub(super) password_checks: super::devices::passwords::PasswordChecks,
+    pub(super) recent_logins: super::devices::recent_logins::RecentLogins,
     pub(super) loader: QueueLoader,
     /// Whether the store could serve loads at the last check.
     pub(super) index_is_ready: bool,
@@ -262,6 +263,7 @@ impl Core {
             device_scans: DeviceScans::new(),
             inspector: Default::default(),
             password_checks: Default::default(),
+            recent_logins: Default::default(),
             loader: QueueLoader::default(),
             index_is_ready: true,
             reads: PendingReads::new(),

@@ -329,7 +329,8 @@ impl<'a> Connection<'a> {
         };
         (self.pending_login, self.device) = (None, Some(hello.device));
         let log_in = async {
-            let login = DeviceLogin { request, id, hello, caller: origin.caller(id)?, join: None };
+            let login =
+                DeviceLogin { request, id, hello, caller: origin.caller(id)?, join: None, order: None };
             self.core_conn.log_in(login).await
         };
         match log_in.await {

@@ -20,7 +20,7 @@ use super::{DeviceServer, handshake};
 use crate::clock;
 use crate::core::{
     self, Candidate, Command, CoreHandle, DeviceCommand, DeviceLogin, DeviceOutput, DisconnectGuard, Lane,
-    MemoryPermit, SessionCommand, Stopped, TopicRules, TransferRules,
+    LoginOrder, MemoryPermit, SessionCommand, Stopped, TopicRules, TransferRules,
 };
 use crate::net::{OpeningOrder, UploadError};
 use crate::settings::DeviceListener;
@@ -224,9 +224,11 @@ impl<'a> CoreConnection<'a> {
         token: &[u8],
         caller: LoginClientInfo,
         join: SessionParams,
+        order: Option<LoginOrder>,
     ) -> Result<(SessionSnapshot, Arc<TopicRules>, Option<Position>), Failure> {
         let hello = Hello { token: bytes::Bytes::copy_from_slice(token), ..Hello::new(id.name()) };
-        let login = DeviceLogin { request: RequestId(0), id, hello, caller, join: Some(Box::new(join)) };
+        let login =
+            DeviceLogin { request: RequestId(0), id, hello, caller, join: Some(Box::new(join)), order };
         self.log_in(login).await?;
         let mut moved_to = None;
         loop {

@@ -11,7 +11,6 @@ mod inbound;
 mod notice;
 mod publish;
 mod reason;
-mod recent_logins;
 mod replies;
 mod session;
 mod subscriptions;
@@ -41,14 +40,13 @@ use tracing::Instrument;
 
 pub(crate) use description::describe_mqtt;
 pub(crate) use notice::NoticeAddress;
-pub(super) use recent_logins::RecentLogins;
 pub(super) use takeover::TakeoverRegistry;
 pub(super) use wills::put_wills;
 
 use super::core_connection::{ClientOrigin, CoreConnection, Failure, ProtocolOutput};
 use super::pending_logins::PendingLogin;
 use super::{DeviceServer, handshake};
-use crate::core::{Command, CoreHandle, Lane, RefusedAction, SessionCommand};
+use crate::core::{Command, CoreHandle, Lane, LoginOrder, RefusedAction, SessionCommand};
 use crate::net::{AcceptedConnection, OpeningOrder, Pipe, PipeIo};
 use crate::settings::{DeviceListener, IdentitySource};
 use crate::{clock, telemetry};
@@ -178,14 +176,6 @@ async fn run_connection(
         let (ticket, caught_up) = takeovers.register(device.name(), ConnId(core.conn().0), should_wait);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
-        // Only a client with valid credentials may learn of the device's other connection.
-        if connect.clean_start
-            && server.traffic.recent_logins.has_later(device.name(), origin.opened)
-            && Box::pin(credentials_are_valid(core, device, &origin, &connect)).await?
-        {
-            let text = "the device has logged in on a later connection, whose session this clean start would discard";
-            return Err(MqttError::new(reason::SERVER_UNAVAILABLE, text).into());
-        }
         let (mut core_conn, has_will) =
             (CoreConnection::open(server, core).await?, connect.last_will.is_some());
         let run = async {
@@ -312,11 +302,9 @@ async fn accept<'a>(
         will_fault = will.fault;
     }
     let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(id)?);
-    let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join).await?;
-    if connect.session_expiry_interval_secs > 0 {
-        let age_max = server.handshake_timeout * LOGIN_TIMEOUTS_MAX;
-        server.traffic.recent_logins.record(id.name(), origin.opened, clock::instant(), age_max);
-    }
+    let order =
+        LoginOrder { opened: origin.opened, delay_max: server.handshake_timeout * LOGIN_TIMEOUTS_MAX };
+    let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join, Some(order)).await?;
     if let Some(fault) = will_fault {
         let detail = format!("{fault}; the will becomes a dead letter if the connection is lost");
         let refused = SessionCommand::Refused { device: id.name(), action: RefusedAction::Will, detail };

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, Reason};
 use mqe::area::{
-    Access, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode, TokenDigest,
+    Access, AreaEffect, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode,
+    TokenDigest,
 };
-use mqe::frame::Hello;
+use mqe::frame::{ErrorCode, Frame, Hello};
 use mqe::{ConnId, DeviceId, DeviceName};
 use qmgr::Rights;
 use serde_json::{Value, json};
@@ -21,11 +22,14 @@ use crate::schema::{
     ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, human, long_name_warning,
 };
 
+const OVERTAKEN: &str =
+    "the device has logged in on a later connection, whose session this clean start would discard";
+
 type TokenDigests = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
     pub(super) fn complete_login(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
-        let DeviceLogin { request, id, hello, caller, mut join } = login;
+        let DeviceLogin { request, id, hello, caller, mut join, order } = login;
         let (before, device) = (turn.area_effects.len(), hello.device);
         self.area.set_time(turn.mqe_now());
         if self.area.login(
@@ -37,6 +41,15 @@ impl Core {
             &mut turn.area_effects,
         ) {
             if let Some(join) = &mut join {
+                if let Some(order) = order
+                    && !self.recent_logins.admit(device, order, join, turn.now.instant)
+                {
+                    // The device itself is logged in, so operators are not shown a refusal.
+                    let frame = Frame::error(ErrorCode::FENCED, 0, OVERTAKEN);
+                    turn.area_effects.push(AreaEffect::Frame { conn, needs: None, request, frame });
+                    turn.area_effects.push(AreaEffect::Close { conn, why: ErrorCode::FENCED });
+                    return;
+                }
                 let rules = &self.rules(&device).topics;
                 join.window = rules.burst.map_or(join.window, |burst| join.window.min(burst.messages));
                 join.drops_expired = !rules.repeat_expired;

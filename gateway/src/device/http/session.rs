@@ -234,7 +234,8 @@ impl Session<'_> {
     ) -> Result<(), Failure> {
         let mut join = SessionParams::default();
         (join.protocol, join.expiry_s, join.window) = (Protocol::Http, u32::MAX, 1);
-        let (joined, _, after_durable) = core_conn.open_session(self.key.0, token, caller, join).await?;
+        let (joined, _, after_durable) =
+            core_conn.open_session(self.key.0, token, caller, join, None).await?;
         core_conn.wait_durable(after_durable).await?;
         let (mut next_put, mut delivery) = (joined.next_put, None);
         loop {

@@ -217,6 +217,22 @@ fn clean_start_behind_a_delayed_proxy_header_keeps_the_later_session() {
 }
 
 #[test]
+fn delayed_clean_start_is_refused_after_its_password_check() {
+    let service = start("");
+    import(&service, "DEV1:secret\n", &["--plain"]);
+    let delayed = [("wrong", BadUserNamePassword), ("secret", ConnectReturnCode::ServerUnavailable)]
+        .map(|case| (Client::open(&service), case));
+    assert_eq!(log_in(&service, "DEV1", "secret"), Success);
+    // The new hash has another salt, so the next login has to compute it.
+    import(&service, "DEV1:secret\n", &["--plain"]);
+    for (mut client, (password, code)) in delayed {
+        client.send(Packet::Connect(connect("DEV1", true), None, Some(Login::new("", password))));
+        expect!(client, Packet::ConnAck(ack) if ack.code == code);
+    }
+    assert!(Client::try_connect(&service, connect("DEV1", false), None, "secret").1.session_present);
+}
+
+#[test]
 fn open_http_session_does_not_allow_more_guesses() {
     let service = start("[http]\nproxies = ['127.0.0.1']\n[devices]\nfailed_logins_per_minute_max = 1\n");
     import(&service, PASSWD, &[]);
