@@ -486,6 +486,7 @@ fn amqsput_puts_a_whole_group_or_nothing() {
     let listing = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1"]);
     let flags = listing.lines().filter(|line| line.contains("MsgFlags"));
     assert_eq!(Vec::from_iter(flags.map(|line| line.contains("LAST_MSG_IN_GROUP"))), [false, false, true]);
+    assert_eq!(stdout_of(&service, &["amqsget", "DEV.QUEUE.1", "--wait", "0"]), "1\n2\n3\n");
 }
 
 #[test]

@@ -60,8 +60,10 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
     while remaining > 0 {
         // Do not wait with an open unit of work, which would keep the messages already printed locked.
         let wait = if uncommitted == 0 { args.wait } else { 0 };
+        // With version 1, the data of a group's member would start with an MQMDE, which also hides its properties.
+        let md = Mqmd { version: 2, ..Mqmd::default() };
         let received = connection
-            .get(handle, Mqmd::default(), get_options(wait), connection.max_msg_length())
+            .get(handle, md, get_options(wait), connection.max_msg_length())
             .await
             .map_err(|error| with_uncommitted(error, uncommitted))
             .with_context(|| format!("cannot get from {}", args.queue))?;
