@@ -33,6 +33,8 @@ pub(super) enum StateCommand {
     /// Remove keys of an exit
     #[command(after_help = "Example:\n  mqe-gateway exits state clear deduplicate m:ORDER-17")]
     #[command(group(clap::ArgGroup::new("keys").required(true).args(["state_key", "prefix", "all"])))]
+    // clap would print the group before the exit.
+    #[command(override_usage = "mqe-gateway exits state clear [OPTIONS] <EXIT> <KEY|--prefix <TEXT>|--all>")]
     Clear {
         #[command(flatten)]
         selection: SelectionArgs,

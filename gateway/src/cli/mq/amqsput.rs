@@ -45,7 +45,7 @@ pub(in crate::cli) struct PutArgs {
     /// Set a string message property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
-    /// Put the lines of standard input as one MQ message group, either all or none
+    /// Put the lines of standard input as one MQ message group, in one unit of work
     #[arg(long, conflicts_with_all = ["file", "repeat"])]
     message_group: bool,
     /// Print a JSON object for each message that was put
