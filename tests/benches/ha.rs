@@ -43,14 +43,14 @@ fn main() {
 }
 
 /// Starts a database with `replicas` replicas, and a gateway with `nodes` nodes.
-fn start(replicas: usize, nodes: usize) -> Option<(Cluster, Nodes)> {
-    let cluster = Cluster::start_in(replicas, integration_tests::postgres::private_folder())?;
+fn start(replicas: usize, nodes: usize) -> (Cluster, Nodes) {
+    let cluster = Cluster::start_in(replicas, integration_tests::postgres::private_folder());
     // A lagging replica must be able to catch up.
     cluster.set(0, "wal_keep_size", "2GB");
     let config = format!("[ha]\nlease_ms = {}", LEASE.as_millis());
     let node = |name: char| Node::new(Service::prepare(GATEWAY), &cluster, &name.to_string(), &config);
     let nodes = Nodes::start_all(('a'..='z').take(nodes).map(node));
-    Some((cluster, nodes))
+    (cluster, nodes)
 }
 
 fn query_number(cluster: &Cluster, query: &str) -> f64 {
@@ -75,7 +75,7 @@ async fn measure_takeover(devices: usize) {
     const MESSAGES_PER_DEVICE: usize = 10;
     const BODY_BYTES: usize = 256;
     const ROUNDS: usize = 3;
-    let Some((cluster, mut nodes)) = start(1, 2) else { return };
+    let (cluster, mut nodes) = start(1, 2);
     let numbers = Vec::from_iter(0..devices);
     println!(
         "{} messages of {BODY_BYTES} bytes wait for {devices} devices; medians of {ROUNDS}",
@@ -142,7 +142,7 @@ async fn measure_schema_size(interval: Duration) {
     const SAMPLES: usize = 40;
     const DEVICES: usize = 50;
     const MESSAGES_PER_DEVICE: usize = 10;
-    let Some((cluster, nodes)) = start(0, 1) else { return };
+    let (cluster, nodes) = start(0, 1);
     let (gateway, numbers) = (&nodes[0], Vec::from_iter(0..DEVICES));
     println!("each second, {} messages of {BYTES} bytes are put and drained", DEVICES * MESSAGES_PER_DEVICE);
     println!("  seconds  written MiB  schema MiB  files MiB  live MiB");

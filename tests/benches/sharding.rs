@@ -72,7 +72,8 @@ fn measure_hub(program: &str, devices: usize) {
     const MESSAGES: usize = 10;
     const ROUNDS: usize = 7;
     let start = || Cluster::start_in(0, postgres::private_folder());
-    let (Some(one), Some(other)) = (start(), start()) else { return };
+    let one = start();
+    let other = start();
     let mut single = Nodes::start_all([Node::new(Service::prepare(program), &one, "a", "")]);
     let mut shards =
         start_routing(program, Layout { members: 1, database: Some(&other), ..Layout::default() });
@@ -133,13 +134,13 @@ fn measure_members(program: &str, devices: usize) {
 fn measure_add(program: &str, devices: usize) {
     const CONNECTED: usize = 300;
     const INTERVAL: Duration = Duration::from_millis(10);
-    let Some(database) = Cluster::start_in(0, postgres::private_folder()) else { return };
+    let database = Cluster::start_in(0, postgres::private_folder());
     let config = "[sharding]\nproxies = ['127.0.0.1']";
     let shards =
         Shards::start(program, Layout { members: 2, config, database: Some(&database), ..Layout::default() });
     shards.add(1);
     route(&shards, devices, 1);
-    let Some(proxy) = shards.haproxy() else { return };
+    let proxy = shards.haproxy();
     let recorders = Recorders::default();
     let protocols = [(Protocol::Native, "devices"), (Protocol::Mqtt, "mqtt"), (Protocol::Http, "http")];
     for (number, (protocol, listener)) in protocols.into_iter().cycle().take(CONNECTED).enumerate() {

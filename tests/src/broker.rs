@@ -41,7 +41,8 @@ impl Mosquitto {
     /// if it is not installed.
     pub fn start(extra_config: &str) -> Option<Self> {
         let debian = std::path::PathBuf::from("/usr/sbin/mosquitto");
-        let mut command = Command::new(if debian.is_file() { debian } else { tools::program("mosquitto")? });
+        let mut command =
+            Command::new(if debian.is_file() { debian } else { tools::optional_peer("mosquitto")? });
         let (folder, address) = (process::folder(), free_address());
         let (data, port) = (folder.path().display(), address.port());
         // `user` only matters when run as root. Without it, mosquitto switches to a user that cannot write to

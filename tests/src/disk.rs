@@ -28,36 +28,34 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a healthy disk of `mib` MiB. If mounting is not permitted, reports that on standard error and
-    /// returns `None`.
-    pub fn healthy(mib: u64) -> Option<Self> {
-        let mut disk = Self::prepare("disk.img")?;
+    /// Creates a healthy disk of `mib` MiB.
+    pub fn healthy(mib: u64) -> Self {
+        let mut disk = Self::prepare("disk.img");
         disk.format(mib);
-        disk.mount_image().then_some(disk)
+        disk.mount_image();
+        disk
     }
 
     /// Creates a thinly provisioned disk of `mib` MiB. Only `backed_mib` MiB, plus the file system's
     /// metadata, can be written before the device fails.
-    pub fn thin_provisioned(mib: u64, backed_mib: u64) -> Option<Self> {
-        let mut disk = Self::prepare("backing/disk.img")?;
-        if !disk.mount_backing(mib) {
-            return None;
-        }
+    pub fn thin_provisioned(mib: u64, backed_mib: u64) -> Self {
+        let mut disk = Self::prepare("backing/disk.img");
+        disk.mount_backing(mib);
         disk.format(mib);
         disk.allocate_metadata();
         disk.resize_backing(disk.allocated_bytes() + backed_mib * MIB);
-        disk.mount_image().then_some(disk)
+        disk.mount_image();
+        disk
     }
 
     /// Creates a disk that is healthy until [`Disk::fail_writes_from`] is called.
-    pub fn with_fault_injection(mib: u64) -> Option<Self> {
-        let mut disk = Self::prepare("backing/disk.img")?;
-        if !disk.mount_backing(mib) {
-            return None;
-        }
+    pub fn with_fault_injection(mib: u64) -> Self {
+        let mut disk = Self::prepare("backing/disk.img");
+        disk.mount_backing(mib);
         disk.format(mib);
         fill_holes(&disk.image, 0..mib * MIB);
-        disk.mount_image().then_some(disk)
+        disk.mount_image();
+        disk
     }
 
     /// Returns the mount point.
@@ -135,10 +133,10 @@ impl Disk {
         fill_holes(&self.image, 0..bytes);
     }
 
-    fn prepare(image: &str) -> Option<Self> {
-        PROGRAMS.iter().try_for_each(|name| tools::program(name).map(drop))?;
+    fn prepare(image: &str) -> Self {
+        tools::require_programs(&PROGRAMS);
         let folder = tempfile::tempdir().unwrap();
-        Some(Self { mounts: Vec::new(), image: folder.path().join(image), folder })
+        Self { mounts: Vec::new(), image: folder.path().join(image), folder }
     }
 
     fn format(&self, mib: u64) {
@@ -153,33 +151,23 @@ impl Disk {
         output(&mut command);
     }
 
-    fn mount_backing(&mut self, mib: u64) -> bool {
+    fn mount_backing(&mut self, mib: u64) {
         let path = self.folder.path().join("backing");
         fs::create_dir(&path).unwrap();
         let size = format!("size={}m", mib + 4);
-        self.mount(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&path), path.clone())
+        self.mount(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&path), path.clone());
     }
 
-    fn mount_image(&mut self) -> bool {
+    fn mount_image(&mut self) {
         let (image, path) = (self.image.clone(), self.path());
         fs::create_dir(&path).unwrap();
-        self.mount(Command::new("mount").args(["-o", "loop"]).arg(image).arg(&path), path.clone())
+        self.mount(Command::new("mount").args(["-o", "loop"]).arg(image).arg(&path), path.clone());
     }
 
-    fn mount(&mut self, command: &mut Command, path: PathBuf) -> bool {
-        let refused = match command.output() {
-            Ok(output) if output.status.success() => None,
-            Ok(output) => {
-                Some(String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or("it failed").to_owned())
-            }
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(reason) = &refused {
-            skip_test(reason);
-        } else {
-            self.mounts.push(path);
-        }
-        refused.is_none()
+    fn mount(&mut self, command: &mut Command, path: PathBuf) {
+        tools::require(rustix::process::geteuid().is_root(), "permission to mount file systems");
+        output(command);
+        self.mounts.push(path);
     }
 
     /// Returns the number of bytes of the image that are allocated on the tmpfs.
@@ -221,15 +209,6 @@ impl Drop for Disk {
                 eprintln!("{} stays mounted", path.display());
             }
         }
-    }
-}
-
-/// Skips a test that cannot mount a file system. In CI that needs explicit permission.
-fn skip_test(reason: &str) {
-    let reason = format!("cannot mount a file system ({reason})");
-    match std::env::var_os("MQE_ALLOW_NO_MOUNT") {
-        Some(_) => tools::report_skip(&reason),
-        None => tools::skip_or_fail(&reason),
     }
 }
 

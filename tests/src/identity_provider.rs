@@ -23,20 +23,17 @@ pub struct IdentityProvider {
 }
 
 impl IdentityProvider {
-    /// Prepares a provider for a service, without starting it. Returns `None` if a tool is missing.
-    pub fn prepare(service: &Service) -> Option<Self> {
-        tools::program("node")?;
-        if !modules().join("oidc-provider").exists() {
-            tools::skip_or_fail("oidc-provider is missing; .ci/run installs it");
-            return None;
-        }
+    /// Prepares a provider for a service, without starting it.
+    pub fn prepare(service: &Service) -> Self {
+        tools::program("node");
+        tools::require(modules().join("oidc-provider").exists(), "the npm package oidc-provider");
         std::fs::write(service.folder().join("oidc.secret"), "s3cret+&%\n").unwrap();
-        Some(Self {
+        Self {
             process: None,
             address: free_address(),
             console_url: format!("http://{}/console/", service.admin()),
             folder: service.folder().to_owned(),
-        })
+        }
     }
 
     /// Returns the issuer. Its host makes it another site than the console.

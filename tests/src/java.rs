@@ -22,16 +22,15 @@ pub struct Java {
 }
 
 impl Java {
-    /// Compiles the programs into `folder`. Reports a skip and returns `None` if Java or IBM's classes are
-    /// missing.
-    pub fn prepare(folder: &Path) -> Option<Self> {
-        let jars = client_jars("com.ibm.mq.allclient", "javax/jms")?;
+    /// Compiles the programs into `folder`.
+    pub fn prepare(folder: &Path) -> Self {
+        let jars = client_jars("com.ibm.mq.allclient", "javax/jms");
         Self::compile(folder, &interop_dir().join("java"), &jars, &["-nowarn"])
     }
 
     /// Compiles the Java files in `sources` into `folder/classes`.
-    pub(crate) fn compile(folder: &Path, sources: &Path, jars: &[PathBuf], options: &[&str]) -> Option<Self> {
-        let (java, javac) = (tools::program("java")?, tools::program("javac")?);
+    pub(crate) fn compile(folder: &Path, sources: &Path, jars: &[PathBuf], options: &[&str]) -> Self {
+        let (java, javac) = (tools::program("java"), tools::program("javac"));
         let classes = folder.join("classes");
         std::fs::create_dir_all(&classes).unwrap();
         let mut entries: Vec<String> = jars.iter().map(|jar| jar.display().to_string()).collect();
@@ -42,7 +41,7 @@ impl Java {
         command.args(options).args(["-encoding", "UTF-8", "-cp", &class_path, "-d"]).arg(&classes);
         command.args(files(sources, "java"));
         Process::run("javac", command, folder, COMPILE_TIMEOUT).assert_success();
-        Some(Self { java, class_path })
+        Self { java, class_path }
     }
 
     /// Starts a program in `folder`, where IBM's classes may also write their own log.
@@ -100,19 +99,14 @@ pub(crate) fn interop_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("interop")
 }
 
-/// Returns the jars of one of IBM's clients and its dependencies from the local Maven repository. Reports a
-/// skip and returns `None` if they are missing.
-pub(crate) fn client_jars(artifact: &str, api: &str) -> Option<Vec<PathBuf>> {
+/// Returns the jars of one of IBM's clients and its dependencies from the local Maven repository.
+pub(crate) fn client_jars(artifact: &str, api: &str) -> Vec<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
     let jars = |folder: &str| files(&home.join(".m2/repository").join(folder), "jar");
     let client = jars(&format!("com/ibm/mq/{artifact}/{VERSION}"));
-    if client.is_empty() {
-        tools::skip_or_fail(&format!(
-            "IBM's classes are not in the Maven repository: mvn dependency:get -Dartifact=com.ibm.mq:{artifact}:{VERSION}"
-        ));
-        return None;
-    }
-    Some([client, jars(api), jars("org/bouncycastle"), jars("org/json/json")].concat())
+    let command = format!("mvn dependency:get -Dartifact=com.ibm.mq:{artifact}:{VERSION}");
+    tools::require(!client.is_empty(), &format!("IBM's classes, which `{command}` fetches"));
+    [client, jars(api), jars("org/bouncycastle"), jars("org/json/json")].concat()
 }
 
 /// Lists the files with `extension` under `folder`, recursively.

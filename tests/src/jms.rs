@@ -27,12 +27,12 @@ pub enum Api {
 
 impl Api {
     /// Compiles the `sources` directories of `interop_dir` into `folder`, with additional `jars`. Warnings are
-    /// errors. Reports a skip and returns `None` if Java or the client is missing.
-    pub fn compile(self, folder: &Path, sources: &[&str], mut jars: Vec<PathBuf>) -> Option<Java> {
+    /// errors.
+    pub fn compile(self, folder: &Path, sources: &[&str], mut jars: Vec<PathBuf>) -> Java {
         let (client, renamed): (_, &[_]) = match self {
-            Self::Javax => (java::client_jars("com.ibm.mq.allclient", "javax/jms")?, &[]),
+            Self::Javax => (java::client_jars("com.ibm.mq.allclient", "javax/jms"), &[]),
             Self::Jakarta => (
-                java::client_jars("com.ibm.mq.jakarta.client", "jakarta/jms")?,
+                java::client_jars("com.ibm.mq.jakarta.client", "jakarta/jms"),
                 &[
                     ("javax.jms", "jakarta.jms"),
                     ("ibm.mq.jms", "ibm.mq.jakarta.jms"),
@@ -68,10 +68,10 @@ pub fn service(program: &str, config: &str) -> Service {
     service
 }
 
-/// Runs Maven on a project. Reports a skip and returns `None` if Maven is missing.
+/// Runs Maven on a project.
 #[track_caller]
-pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
-    let mut command = Command::new(tools::program("mvn")?);
+pub fn maven(project: &Path, args: &[&str], log_folder: &Path) {
+    let mut command = Command::new(tools::program("mvn"));
     command.args(["--batch-mode", "--quiet", "--file"]).arg(project.join("pom.xml")).args(args);
     command.env(
         "MAVEN_OPTS",
@@ -79,13 +79,12 @@ pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
     );
     let finished = Process::run("mvn", command, log_folder, MAVEN_TIMEOUT);
     assert!(finished.status.success(), "{}{}", finished.stdout, finished.stderr);
-    Some(())
 }
 
 /// Returns the dependencies of a project in `interop_dir`, which Maven fetches if necessary.
-pub fn maven_class_path(project: &str, folder: &Path) -> Option<Vec<PathBuf>> {
+pub fn maven_class_path(project: &str, folder: &Path) -> Vec<PathBuf> {
     let file = folder.join("class-path");
     let output = format!("-Dmdep.outputFile={}", file.display());
-    maven(&java::interop_dir().join(project), &["dependency:build-classpath", &output], folder)?;
-    Some(std::env::split_paths(&std::fs::read_to_string(file).unwrap()).collect())
+    maven(&java::interop_dir().join(project), &["dependency:build-classpath", &output], folder);
+    std::env::split_paths(&std::fs::read_to_string(file).unwrap()).collect()
 }

@@ -39,17 +39,14 @@ const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nshared_buffers = 32MB\n\
 const ACCESS: &str =
     "local all all trust\nlocal replication all trust\nhost all gate 127.0.0.1/32 scram-sha-256\n";
 
-/// Returns the `bin` directory of the newest PostgreSQL server installed by Debian. Reports a skip and
-/// returns `None` if there is none.
+/// Returns the `bin` directory of the newest PostgreSQL server installed by Debian.
 #[track_caller]
-pub fn bin_dir() -> Option<PathBuf> {
+pub fn bin_dir() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let folders = versions.map(|version| version.path().join("bin"));
     let found = folders.filter(|folder| folder.join("initdb").is_file()).max();
-    if found.is_none() {
-        tools::skip_or_fail("PostgreSQL is not installed in /usr/lib/postgresql");
-    }
-    found
+    tools::require(found.is_some(), "PostgreSQL in /usr/lib/postgresql");
+    found.unwrap()
 }
 
 /// Returns a directory in which [`unprivileged_command`] commands can write.
@@ -170,18 +167,17 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a primary and its replicas. Each commit must reach at least one replica. Returns `None` if the
-    /// test is skipped.
+    /// Starts a primary and its replicas. Each commit must reach at least one replica.
     #[track_caller]
-    pub fn start(replicas: usize) -> Option<Self> {
+    pub fn start(replicas: usize) -> Self {
         Self::start_in(replicas, memory_folder().unwrap_or_else(private_folder))
     }
 
     /// Starts a cluster in `folder`. Benchmarks use this to run on a physical disk.
     #[track_caller]
-    pub fn start_in(replicas: usize, folder: TempDir) -> Option<Self> {
+    pub fn start_in(replicas: usize, folder: TempDir) -> Self {
         let servers = (0..=replicas).map(|_| Server { port: free_address().port(), process: None }).collect();
-        let mut cluster = Self { servers, primary: 0, bin_dir: bin_dir()?, uses_tls: false, folder };
+        let mut cluster = Self { servers, primary: 0, bin_dir: bin_dir(), uses_tls: false, folder };
         for server in 0..=replicas {
             cluster.restore(server, Backup::initial(&cluster.bin_dir));
             if replicas > 0 {
@@ -193,7 +189,7 @@ impl Cluster {
             cluster.start_server(server);
         }
         cluster.wait_until_replicas(replicas);
-        Some(cluster)
+        cluster
     }
 
     /// Makes all servers offer TLS with the server certificate of `pki`, and [`Self::connection`] require it.

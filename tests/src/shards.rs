@@ -147,12 +147,11 @@ impl Shards {
         self[index].wait_until(Role::Active);
     }
 
-    /// Starts HAProxy with the configuration that the hub prints. Its files must be in the hub's folder. Reports a skip and
-    /// returns `None` if it is missing.
+    /// Starts HAProxy with the configuration that the hub prints. Its files must be in the hub's folder.
     #[track_caller]
-    pub fn haproxy(&self) -> Option<Haproxy> {
+    pub fn haproxy(&self) -> Haproxy {
         let hub = &self[0];
-        let mut haproxy = Command::new(tools::program("haproxy")?);
+        let mut haproxy = Command::new(tools::program("haproxy"));
         let config: Table = std::fs::read_to_string(hub.config_file()).unwrap().parse().unwrap();
         let report = self.report();
         let names = report["members"][0]["listeners"].as_object().unwrap().keys();
@@ -173,7 +172,7 @@ impl Shards {
         let process = Process::start("haproxy", haproxy, hub.folder());
         let proxy = Haproxy { _process: process, listeners };
         wait::until("HAProxy's first table", TIMEOUT, || proxy.responds().then_some(()));
-        Some(proxy)
+        proxy
     }
 }
 

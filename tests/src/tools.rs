@@ -1,7 +1,10 @@
-//! Finds the external programs that tests need, reports skips, and selects short or full counts.
+//! Finds the external programs that tests need, and selects short or full counts.
 
-use std::io::Write;
 use std::path::PathBuf;
+use std::process::Command;
+
+/// Debian's Python, which has the modules that apt installs.
+pub const PYTHON: &str = "/usr/bin/python3";
 
 /// Returns `true` if `MQE_TESTS=full` is set.
 pub fn is_full_run() -> bool {
@@ -19,29 +22,72 @@ pub fn sample<T>(cases: impl IntoIterator<Item = T>, first: usize, step: usize) 
     cases.into_iter().skip(count(0, first % step)).step_by(count(1, step))
 }
 
-/// Returns the path of a program, or `None` after calling [`skip_or_fail`].
+/// Returns the path of a program, and fails the test if it is missing.
 #[track_caller]
-pub fn program(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file());
+pub fn program(name: &str) -> PathBuf {
+    let found = find(name);
+    require(found.is_some(), &format!("{name} on the PATH"));
+    found.unwrap()
+}
+
+/// Fails the test unless all of the programs are on the PATH.
+#[track_caller]
+pub fn require_programs(names: &[&str]) {
+    for name in names {
+        program(name);
+    }
+}
+
+/// Fails the test unless [`PYTHON`] can import `modules`.
+#[track_caller]
+pub fn require_python_modules(modules: &str) {
+    let output = Command::new(PYTHON).args(["-c", &format!("import {modules}")]).output();
+    require(output.is_ok_and(|output| output.status.success()), &format!("{PYTHON} with {modules}"));
+}
+
+/// Fails the test if `tool` is not available. A test outside the named suites fails even if it is, because that test
+/// would fail on other machines.
+#[track_caller]
+pub fn require(is_available: bool, tool: &str) {
+    // The harness names a test's thread after the test. Benchmarks run on the main thread.
+    if let Some(test) = std::thread::current().name() {
+        let is_allowed = test == "main" || test.ends_with("_suite");
+        assert!(is_allowed, "this test needs {tool}; give it an attribute such as #[suite::tools]");
+    }
+    assert!(
+        is_available,
+        "this test needs {tool}; as root, `.ci/run SUITE` installs a suite's tools and runs it"
+    );
+}
+
+/// Returns the path of a program that a benchmark compares with, or reports that it is missing.
+pub fn optional_peer(name: &str) -> Option<PathBuf> {
+    let found = find(name);
     if found.is_none() {
-        skip_or_fail(&format!("the program {name} is not on the PATH"));
+        eprintln!("SKIPPED: {name} is not on the PATH");
     }
     found
 }
 
-/// Reports that the current test is skipped because something is missing. If `CI` is set, the test fails
-/// instead.
-#[track_caller]
-pub fn skip_or_fail(reason: &str) {
-    let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
-    assert!(!is_ci, "{reason}; tests are not skipped when CI is set");
-    report_skip(reason);
+fn find(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
 }
 
-/// Reports a skip that is also allowed in CI.
-pub fn report_skip(reason: &str) {
-    // The harness would capture `eprintln!`, and hide it because the test passes.
-    let line = format!("SKIPPED {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
-    std::io::stderr().write_all(line.as_bytes()).unwrap();
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic = "give it an attribute"]
+    fn default_test_cannot_use_an_installed_tool() {
+        program("sh");
+    }
+
+    #[suite::tools]
+    #[test]
+    #[should_panic = "needs no-such-program on the PATH; as root"]
+    fn missing_tool_fails() {
+        program("no-such-program");
+    }
 }

@@ -26,11 +26,9 @@ struct Server {
 
 pub(crate) async fn run(table: &mut Table) {
     let (folder, mut services, mut brokers) = (process::folder(), Vec::new(), Vec::new());
-    let artemis = has_word("artemis").then(|| jms::maven_class_path("artemis", folder.path())).flatten();
+    let artemis = has_word("artemis").then(|| jms::maven_class_path("artemis", folder.path()));
     let sources: &[_] = if artemis.is_some() { &["jms", "artemis"] } else { &["jms"] };
-    let Some(java) = Api::Jakarta.compile(folder.path(), sources, artemis.clone().unwrap_or_default()) else {
-        return;
-    };
+    let java = Api::Jakarta.compile(folder.path(), sources, artemis.clone().unwrap_or_default());
     let mut sides = gateways(async |program| {
         let mut service = jms::service(program, "");
         let (address, process_id) = (service.mq().port().to_string(), Some(service.process().id()));

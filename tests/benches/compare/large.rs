@@ -79,7 +79,7 @@ pub(crate) async fn run(table: &mut Table) {
     }
     drop(service);
 
-    let Some(cluster) = Cluster::start_in(2, postgres::private_folder()) else { return };
+    let cluster = Cluster::start_in(2, postgres::private_folder());
     cluster.set(0, "wal_keep_size", "1GB");
     let config = format!("{}[ha]\nlease_ms = 10000", config(0));
     let mut node = Node::new(Service::prepare(&program()), &cluster, "a", &config);
@@ -175,7 +175,7 @@ fn start_nginx(address: SocketAddr, file: &Path, folder: &Path) -> Option<Proces
          location /copied/ {{ alias {root}/; sendfile off; output_buffers 1 256k; }} }} }}"
     );
     std::fs::write(folder.join("nginx.conf"), config).unwrap();
-    let mut command = Command::new(tools::program("nginx")?);
+    let mut command = Command::new(tools::optional_peer("nginx")?);
     command.arg("-p").arg(folder).args(["-e", "stderr", "-c", "nginx.conf"]);
     let nginx = Process::start("nginx", command, folder);
     wait::until("nginx", TIMEOUT, || TcpStream::connect(address).ok());

@@ -183,7 +183,7 @@ pub(crate) async fn native(table: &mut Table) {
 
 /// Puts a growing backlog through gateways that each have their own schema in one database.
 pub(crate) async fn mirrored(table: &mut Table) {
-    let Some(cluster) = Cluster::start_in(2, postgres::private_folder()) else { return };
+    let cluster = Cluster::start_in(2, postgres::private_folder());
     // A lagging replica must be able to catch up.
     cluster.set(0, "wal_keep_size", "1GB");
     let (numbers, mut schemas) = (Vec::from_iter(0..scaled(DEVICES)), 1..);

@@ -48,7 +48,7 @@ pub(crate) fn run() {
 pub(crate) fn run_java() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop-bench");
     std::fs::create_dir_all(&folder).unwrap();
-    let Some(java) = Java::prepare(&folder) else { return };
+    let java = Java::prepare(&folder);
     let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
     let (put_sizes, get_sizes) = java_sizes(&java, &service);
     let (put_echo, get_echo) = (start_echo_server(put_sizes), start_echo_server(get_sizes));

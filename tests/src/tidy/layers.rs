@@ -11,6 +11,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mq-channel", &["mq-wire"]),
     ("mqsc", &["mq-wire"]),
     ("user-input", &[]),
+    ("suite", &[]),
     ("mqe-version", &[]),
     ("mqe-exits", &["mq-wire", "user-input"]),
     ("mqe-tls", &["user-input"]),

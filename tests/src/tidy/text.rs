@@ -46,7 +46,10 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
                 let packed: String = line.split_whitespace().collect();
                 let attribute = packed.contains("#[") || packed.contains("#![");
                 if packed.contains("#[ignore") || (attribute && packed.contains(",ignore")) {
-                    flag(index + 1, "an ignored test tests nothing: assert what happens today");
+                    flag(
+                        index + 1,
+                        "an ignored test never runs: fix it, or give it an attribute such as #[suite::long]",
+                    );
                 }
             }
         }

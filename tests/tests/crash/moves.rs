@@ -156,9 +156,10 @@ fn start_peers_with_standbys(cluster: &Cluster, proxy: &LinkProxy) -> [Nodes; 2]
     })
 }
 
+#[suite::postgres]
 #[test]
 fn move_survives_frozen_active_node() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let proxy = LinkProxy::default();
     let mut gateways = start_peers_with_standbys(&cluster, &proxy);
     let all = (0..MOVE_FRAMES).flat_map(|frame| [(frame, 0), (frame, 1)]);

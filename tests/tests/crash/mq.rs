@@ -19,11 +19,12 @@ const SIZE: u64 = 256;
 /// The timeout for progress after each kill.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
 
+#[suite::java]
 #[test]
 fn java_client_gets_exactly_once_across_kills() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop-crash");
     std::fs::create_dir_all(&folder).unwrap();
-    let Some(java) = Java::prepare(&folder) else { return };
+    let java = Java::prepare(&folder);
     let seed = Seed::new("crash_mq");
     let mut rng = seed.rng();
     let (messages, kills): (u64, u64) = tools::count((10_000, 50), (400, 3));

@@ -59,10 +59,11 @@ impl Fault {
     ];
 }
 
+#[suite::postgres]
 #[test]
 fn fleet_delivers_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers");
-    let Some(cluster) = Cluster::start(2) else { return };
+    let cluster = Cluster::start(2);
     let (mut rng, rounds, started) = (seed.rng(), tools::count(100, 4), Instant::now());
     let (mut load, mut nodes) = BackgroundLoad::start(&cluster.connection(), lease_ms(), seed.number);
     for (round, fault) in Fault::ALL.into_iter().cycle().take(rounds).enumerate() {

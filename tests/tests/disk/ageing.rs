@@ -126,10 +126,11 @@ impl Sender {
     }
 }
 
+#[suite::root]
 #[test]
 fn disk_use_and_memory_stay_level() {
     let scale = tools::count(FULL, SHORT);
-    let Some(disk) = Disk::healthy(scale.disk_mib) else { return };
+    let disk = Disk::healthy(scale.disk_mib);
     let empty_bytes = disk.free_bytes();
     let mut service =
         Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(&scale.config());

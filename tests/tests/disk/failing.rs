@@ -33,11 +33,12 @@ fn break_newest_segment(service: &mut Service, disk: &Disk) -> bool {
     })
 }
 
+#[suite::root]
 #[test]
 fn recovers_from_failed_sync_without_restart() {
     let seed = Seed::new("disk_breaks");
     let mut rng = seed.rng();
-    let Some(disk) = Disk::with_fault_injection(192) else { return };
+    let disk = Disk::with_fault_injection(192);
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let id = service.process().id();
@@ -74,9 +75,10 @@ fn recovers_from_failed_sync_without_restart() {
     assert_clean(&service.data(), service.folder());
 }
 
+#[suite::root]
 #[test]
 fn exhausted_thin_disk_causes_exit_or_recovery() {
-    let Some(disk) = Disk::thin_provisioned(256, 24) else { return };
+    let disk = Disk::thin_provisioned(256, 24);
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());

@@ -74,9 +74,10 @@ fn fill(putters: &mut [Putter]) {
     }
 }
 
+#[suite::root]
 #[test]
 fn full_disk_blocks_puts_but_not_gets() {
-    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
+    let disk = Disk::healthy(DISK_MIB);
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
@@ -151,9 +152,10 @@ fn full_disk_blocks_puts_but_not_gets() {
     assert_clean(&service.data(), service.folder());
 }
 
+#[suite::root]
 #[test]
 fn puts_resume_when_disk_space_is_freed() {
-    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
+    let disk = Disk::healthy(DISK_MIB);
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
@@ -198,11 +200,12 @@ fn puts_resume_when_disk_space_is_freed() {
     assert_clean(&service.data(), service.folder());
 }
 
+#[suite::root]
 #[test]
 fn kills_on_full_disk_lose_nothing() {
     let seed = Seed::new("disk_full");
     let mut rng = seed.rng();
-    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
+    let disk = Disk::healthy(DISK_MIB);
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
@@ -264,9 +267,10 @@ fn kills_on_full_disk_lose_nothing() {
     assert_clean(&service.data(), service.folder());
 }
 
+#[suite::root]
 #[test]
 fn long_message_that_fills_the_disk_midway_is_refused_and_leaves_nothing() {
-    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
+    let disk = Disk::healthy(DISK_MIB);
     let config = format!("{CONFIG}[devices]\nlisted = ['SHOP1']\nmessage_bytes_max = 104857600\n");
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(&config);
     service.restart();

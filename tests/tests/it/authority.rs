@@ -79,9 +79,10 @@ fn assert_no_secret(service: &Service) {
     }
 }
 
+#[suite::java]
 #[test]
 fn ibm_classes_log_in_with_both_modes() {
-    let Some(java) = java() else { return };
+    let java = java();
     let service = service("");
     let cases = [
         // MQCSP, and compatibility mode with its short passwords.

@@ -39,6 +39,7 @@ fn all_channel_types_run_their_exits() {
     one.mqsc("PING CHANNEL(SDR.RCVR) DATALEN(32768)");
 }
 
+#[suite::tools]
 #[test]
 fn tshark_dissects_channels_with_exits() {
     let exits = "SCYEXIT('watchword') SCYDATA('sesame') SENDEXIT('deflate') RCVEXIT('deflate') MSGEXIT('header-stamp')";
@@ -153,9 +154,10 @@ fn alter_and_start_validate_exits() {
 }
 
 /// IBM's Java classes pass only MQI calls to their send exits, and start the security exchange themselves.
+#[suite::java]
 #[test]
 fn ibm_client_exits_interoperate_with_ours() {
-    let Some(java) = java() else { return };
+    let java = java();
     let service = Service::start(GATEWAY);
     service.mqsc(
         "DEFINE CHANNEL(EXITS) CHLTYPE(SVRCONN) HBINT(1) MCAUSER('nobody') SCYEXIT('watchword') SCYDATA('sesame') \

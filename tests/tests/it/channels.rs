@@ -160,6 +160,7 @@ fn resolve_command_resolves_in_doubt_batch() {
 }
 
 /// Checks each channel type with Wireshark's MQ dissector.
+#[suite::tools]
 #[test]
 fn tshark_dissects_all_channel_types() {
     dissect_each_channel_type("", "mq", 6);
@@ -168,7 +169,7 @@ fn tshark_dissects_all_channel_types() {
 /// Sends messages over each channel type, with `attributes` set at both ends. Asserts that the capture has no
 /// malformed packet, and that at least `packets_min` packets match `filter`.
 pub(crate) fn dissect_each_channel_type(attributes: &str, filter: &str, packets_min: usize) {
-    let Some(tshark) = tools::program("tshark") else { return };
+    let tshark = tools::program("tshark");
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let (mut from, mut to) = (app(&one), app(&two));
     // The packets differ little between the types, and tshark is slow to start.

@@ -73,9 +73,10 @@ fn script_needs_yes_for_destructive_bulk_commands() {
     succeeds(&service, &format!("{remote} --yes"), "3 devices removed");
 }
 
+#[suite::tools]
 #[test]
 fn pipeline_asks_on_the_controlling_terminal() {
-    let Some(_) = tools::program("script") else { return };
+    tools::require_programs(&["script"]);
     let service = start(CONFIG);
     succeeds(&service, "gw devices add A B", "");
     let pipeline = |answer: &str| {

@@ -36,19 +36,16 @@ fn audited_actions(service: &Service, file: &str) -> Vec<String> {
     lines.filter(|line| line["who"]["via"] == "console").map(describe).collect()
 }
 
-/// Returns the command that runs a class of browser tests, or `None` if a tool is missing.
-pub(crate) fn browser_tests(script: &str, class: &str) -> Option<Command> {
+/// Returns the command that runs a class of browser tests.
+pub(crate) fn browser_tests(script: &str, class: &str) -> Command {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let axe = tests.join("../target/lint/node_modules/axe-core/axe.min.js");
-    let has_selenium = Command::new("/usr/bin/python3").args(["-c", "import selenium"]).output();
-    if !has_selenium.is_ok_and(|output| output.status.success()) || !axe.exists() {
-        tools::skip_or_fail("python3-selenium or axe-core is missing; .ci/run installs both");
-        return None;
-    }
-    tools::program("chromium").and(tools::program("chromedriver"))?;
-    let mut command = Command::new("/usr/bin/python3");
+    tools::require(axe.exists(), "the npm package axe-core");
+    tools::require_python_modules("selenium");
+    tools::require_programs(&["chromium", "chromedriver"]);
+    let mut command = Command::new(tools::PYTHON);
     command.arg("-B").arg(tests.join("interop/python").join(script)).arg(class).env("AXE", axe);
-    Some(command)
+    command
 }
 
 fn run_browser(mut browser: Command, service: &Service) -> String {
@@ -133,15 +130,17 @@ impl Operator {
     }
 }
 
+#[suite::browser]
 #[test]
 fn pages_are_accessible_in_chromium() {
-    let Some(browser) = browser_tests("console_browser.py", "Appearance") else { return };
+    let browser = browser_tests("console_browser.py", "Appearance");
     run_browser(browser, &fleet_with_faults());
 }
 
+#[suite::browser]
 #[test]
 fn operator_fixes_faults_in_chromium() {
-    let Some(browser) = browser_tests("console_browser.py", "Tasks") else { return };
+    let browser = browser_tests("console_browser.py", "Tasks");
     let service = fleet_with_faults();
     let stuck = Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder());
     let stuck = stuck.start_pull(&["--max", "3", "--wait", "300"]);

@@ -328,9 +328,10 @@ fn backup_keeps_withdrawals_from_offloaded_queues() {
     assert_eq!(pull(&restored, "SHOPN1", 1), ["new"]);
 }
 
+#[suite::postgres]
 #[test]
 fn standby_continues_records_and_summary() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &[DEVICES, NORTH].concat());
     let old = send(&nodes[0], "/north", "old", &format!("{KEY} {SUMMARY}"));
     pull(&nodes[0], "SHOPN1", 1);

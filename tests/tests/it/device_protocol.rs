@@ -158,9 +158,10 @@ fn refuses_puts_to_system_and_transmission_queues() {
     }
 }
 
+#[suite::tools]
 #[test]
 fn python_device_interoperates_over_version_1() {
-    let Some(python) = tools::program("python3") else { return };
+    let python = tools::program("python3");
     let (service, mut app) = start("");
     app.put_one("ORDERS%DEV1", "GATE1", "one").unwrap();
     service.wait_until_transferred();

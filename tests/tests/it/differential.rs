@@ -69,9 +69,10 @@ const OUTPUT_ONLY: &[&str] =
 /// The fields of one segment, keyed by name.
 type Fields = BTreeMap<String, Vec<u8>>;
 
+#[suite::java]
 #[test]
 fn mq_client_matches_java_client_bytes() {
-    let Some(java) = java() else { return };
+    let java = java();
     let mut service = Service::prepare(GATEWAY);
     add_user(&service, USER, PASSWORD, &["--group", "mqm"]);
     service.restart();

@@ -121,9 +121,10 @@ fn dry_run_lists_names_without_service() {
     assert!(code == Some(0) && output.starts_with("A\nC\nwarning: only the list was checked"), "{output}");
 }
 
+#[suite::tools]
 #[test]
 fn unscoped_commands_prompt_on_terminal() {
-    let Some(script) = tools::program("script") else { return };
+    let script = tools::program("script");
     let service = start_fleet();
     let on_terminal = |line: &str, typed: &str| {
         let line = format!("'{GATEWAY}' {line} --data '{}'", service.data().display());

@@ -34,9 +34,10 @@ fn run(line: &str, input: &str) -> ProcessOutput {
     Process::run("tool", command, folder.path(), TIMEOUT)
 }
 
+#[suite::postgres]
 #[test]
 fn tools_and_devices_skip_standby() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let nodes = start_standby_and_active(&cluster, "");
     let connect = format!("--connect DEV.ADMIN.SVRCONN/TCP/{}", nodes.conname());
     run(&format!("amqsput {connect} ORDERS%DEV1 GATE1"), "down\n").assert_success();
@@ -54,9 +55,10 @@ fn tools_and_devices_skip_standby() {
     assert!(alone.stderr.contains("2543"), "{alone:?}");
 }
 
+#[suite::postgres]
 #[test]
 fn admin_commands_find_active_node() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start_standby_and_active(&cluster, "");
     let list = nodes.list(Service::admin);
     let admin = |node: &Service| format!("--admin {list} --data {}", node.data().display());
@@ -75,9 +77,10 @@ fn admin_commands_find_active_node() {
 }
 
 /// The nodes act as the remote queue manager of another gateway's source.
+#[suite::postgres]
 #[test]
 fn source_outbox_and_tools_fail_over() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut hq =
         start_standby_and_active(&cluster, "[queue_manager]\nname = 'HQ'\n[gateway]\nname = 'GATEHQ'\n");
     remote::DEFINITIONS.lines().for_each(|command| drop(hq[1].mqsc(command)));
@@ -108,9 +111,10 @@ fn source_outbox_and_tools_fail_over() {
 
 /// The node stays frozen, so the applications and the devices of every protocol must detect this and fail
 /// over.
+#[suite::postgres]
 #[test]
 fn fleet_fails_over_from_frozen_node() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, "[devices]\nheartbeat_seconds = 1\n");
     let line = format!(
         "fleet --gateway {} --mqtt {} --http {} --mq DEV.APP.SVRCONN/TCP/{} --timeout 2 --protocol mixed --direction both \
@@ -130,11 +134,13 @@ fn fleet_fails_over_from_frozen_node() {
     assert_eq!(delivered(&nodes[1]), Some(60));
 }
 
+#[suite::tools]
 #[test]
 fn ibm_jms_reconnects_after_node_loss() {
     assert_jms_reconnects(false, Node::destroy);
 }
 
+#[suite::tools]
 #[test]
 fn ibm_jms_reconnects_after_node_freeze() {
     if tools::is_full_run() {
@@ -143,7 +149,8 @@ fn ibm_jms_reconnects_after_node_freeze() {
 }
 
 fn assert_jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
-    let (Some(java), Some(cluster)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else { return };
+    let java = crate::jms::client(Api::Javax);
+    let cluster = Cluster::start(0);
     let mut nodes = start_standby_and_active(&cluster, "");
     nodes[1].mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) HBINT(5)");
     // The list starts with the standby in one variant, and with the node that fails in the other.

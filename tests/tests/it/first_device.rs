@@ -11,7 +11,6 @@ use integration_tests::tools;
 use mqe_tls::issue::Authority;
 use serde_json::{Value, json};
 
-use crate::mqtt::clients::has_paho;
 use crate::production::shell;
 use crate::{DEVICE_SIM, GATEWAY, expect_refusal, run_tool};
 
@@ -58,11 +57,11 @@ fn run(folder: &Path, script: &str) -> String {
     output.stdout
 }
 
+#[suite::tools]
 #[test]
 fn six_steps_deliver_and_survive_renewal() {
-    if tools::program("mosquitto_sub").is_none() || !has_paho() {
-        return;
-    }
+    tools::require_programs(&["mosquitto_sub"]);
+    tools::require_python_modules("paho.mqtt");
     let (folder, port) = (process::folder(), free_address().port().to_string());
     let localize = |text: &str| {
         let etc = folder.path().canonicalize().unwrap().join("etc");
@@ -87,9 +86,10 @@ fn six_steps_deliver_and_survive_renewal() {
     assert!(output.contains("the service has loaded it"), "{output}");
 }
 
+#[suite::tools]
 #[test]
 fn command_of_every_listener_receives() {
-    let (Some(_), Some(_)) = (tools::program("mosquitto_sub"), tools::program("curl")) else { return };
+    tools::require_programs(&["mosquitto_sub", "curl"]);
     let mut config = format!(
         "{TLS}[[class]]\nname = 'tills'\npattern = 'T*'\nqos_min = 2\ndeliver = [\"* -> it's $x/{{id}}/{{queue}}\"]\n"
     );
@@ -168,11 +168,23 @@ fn renewal_needs_the_right_ca_and_ends_expiry() {
     let output = run_tool(&service, &renew(&["--ca-key", "offline.key", "--host", "::1"]));
     assert!(output.contains("for localhost, 192.0.2.7, *.example.com, ::1\n"), "{output}");
     assert!(read()[1..] == before[1..] && !service.problems().contains("certificate"));
+}
 
-    let Some(_) = tools::program("openssl") else { return };
+#[suite::tools]
+#[test]
+fn renewal_satisfies_openssl_and_refuses_another_issuer() {
+    tools::require_programs(&["openssl"]);
+    let mut service = Service::prepare(GATEWAY).with_config(TLS);
+    let tls = service.folder().join("tls");
+    let names = vec!["localhost".to_owned()];
+    Authority::create_with_key_file(&tls).unwrap().issue("server", "localhost", names, -1).unwrap();
+    service.restart();
+
+    let renew = ["certificates", "renew", "--config", "under-test.toml"];
+    run_tool(&service, &renew);
     run(
         &tls,
         "openssl verify -CAfile ca.pem server.pem; openssl req -x509 -key server.key -subj /CN=Other -out server.pem",
     );
-    assert!(expect_refusal(&service, &renew(&[])).contains("issued by CN=Other, not by the trial CA"));
+    assert!(expect_refusal(&service, &renew).contains("issued by CN=Other, not by the trial CA"));
 }

@@ -198,9 +198,10 @@ fn message_to_empty_group_returns_to_remote_source() {
     assert_eq!(dead_letters(&hq, 1), [(Reason::UNKNOWN_OBJECT_Q_MGR, "north".into())]);
 }
 
+#[suite::postgres]
 #[test]
 fn blocked_copying_keeps_its_members_across_takeover() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &[NORTH, DEVICES, "total_messages_max = 2"].concat());
     succeeds(&nodes[0], "groups add north VAN1", "");
     send(&nodes[0], "north");

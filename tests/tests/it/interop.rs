@@ -30,23 +30,24 @@ const CONCURRENT_DEVICES: usize = 4;
 const DISSECTOR_FALSE_POSITIVES: &[(&str, &str)] = &[];
 
 /// Returns the Java test programs, which are compiled once for all tests.
-pub(crate) fn java() -> Option<&'static Java> {
-    static JAVA: OnceLock<Option<Java>> = OnceLock::new();
+pub(crate) fn java() -> &'static Java {
+    static JAVA: OnceLock<Java> = OnceLock::new();
     let prepare = || {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop-it");
         std::fs::create_dir_all(&folder).unwrap();
         Java::prepare(&folder)
     };
-    JAVA.get_or_init(prepare).as_ref()
+    JAVA.get_or_init(prepare)
 }
 
 fn strings(args: &[&dyn ToString]) -> Vec<String> {
     args.iter().map(|arg| arg.to_string()).collect()
 }
 
+#[suite::java]
 #[test]
 fn java_client_runs_every_mqi_verb() {
-    let Some(java) = java() else { return };
+    let java = java();
     let service = Service::start(GATEWAY);
     let exited = java.run("Verbs", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
     let failed: Vec<&str> = exited.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
@@ -60,9 +61,10 @@ fn java_client_runs_every_mqi_verb() {
 }
 
 /// Runs an administration program that uses IBM's PCFMessageAgent, and creates and deletes a queue.
+#[suite::java]
 #[test]
 fn java_client_administers_with_pcf() {
-    let Some(java) = java() else { return };
+    let java = java();
     let service = Service::start(GATEWAY);
     let exited = java.run("Administration", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
     let failed: Vec<&str> = exited.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
@@ -78,9 +80,10 @@ fn java_client_administers_with_pcf() {
 /// The basic use case, with one definition in MQ. IBM's classes put a message to `QueueA%Device0001` at the
 /// gateway's name, on a queue manager to which the gateway connects as a client. The device receives it on
 /// `QueueA`.
+#[suite::java]
 #[test]
 fn java_put_reaches_device_through_remote_source() {
-    let Some(java) = java() else { return };
+    let java = java();
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let mut gateway = remote::gateway(GATEWAY, &hq, "", "[devices]\npattern = \"Device*\"\n");
@@ -97,9 +100,11 @@ fn java_put_reaches_device_through_remote_source() {
     assert_eq!(message["format"], "MQSTR");
 }
 
+#[suite::tools]
 #[test]
 fn java_client_exchanges_messages_with_fleet() {
-    let (Some(java), Some(tshark)) = (java(), tools::program("tshark")) else { return };
+    let java = java();
+    let tshark = tools::program("tshark");
     let service = Service::start(GATEWAY);
     let capture = service.folder().join("mq.pcap");
     let relay = CapturingProxy::start(service.mq(), &capture).unwrap();

@@ -28,10 +28,10 @@ const ALL_CHECKS: &[&str] = &["Sending", "Selecting", "Consuming"];
 const TRANSPORT_CHECKS: &[&str] =
     &["Sending.longMessagesArriveWhole", "Consuming.closingEndsAWaitingReceive"];
 
-pub(crate) fn client(api: Api) -> Option<&'static Java> {
-    static CLIENTS: [OnceLock<Option<Java>>; 2] = [OnceLock::new(), OnceLock::new()];
+pub(crate) fn client(api: Api) -> &'static Java {
+    static CLIENTS: [OnceLock<Java>; 2] = [OnceLock::new(), OnceLock::new()];
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("jms-{api:?}"));
-    CLIENTS[api as usize].get_or_init(|| api.compile(&folder, &["jms"], Vec::new())).as_ref()
+    CLIENTS[api as usize].get_or_init(|| api.compile(&folder, &["jms"], Vec::new()))
 }
 
 /// Adds a user and returns the Java options to log in as that user. With a user, the client reads with
@@ -50,7 +50,8 @@ fn run(java: &Java, service: &Service, mut options: Vec<String>, program: &str, 
 
 /// Runs all checks if `MQE_TESTS=full` is set, and otherwise `short_checks`.
 fn check_all(api: Api, with_user: bool, with_tls: bool, short_checks: &[&str]) {
-    let (Some(java), Some(_)) = (client(api), tools::program("openssl")) else { return };
+    let java = client(api);
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     let service =
         jms::service(GATEWAY, &format!("{}[queue_manager]\ntls = {with_tls}\n", pki.config_section()));
@@ -64,6 +65,7 @@ fn check_all(api: Api, with_user: bool, with_tls: bool, short_checks: &[&str]) {
     run(java, &service, options, "Checks", tools::count(ALL_CHECKS, short_checks));
 }
 
+#[suite::java]
 #[test]
 fn javax_without_users() {
     check_all(
@@ -74,16 +76,19 @@ fn javax_without_users() {
     );
 }
 
+#[suite::java]
 #[test]
 fn javax_with_password_over_tls() {
     check_all(Api::Javax, true, true, TRANSPORT_CHECKS);
 }
 
+#[suite::java]
 #[test]
 fn jakarta_without_users_over_tls() {
     check_all(Api::Jakarta, false, true, TRANSPORT_CHECKS);
 }
 
+#[suite::java]
 #[test]
 fn jakarta_with_password() {
     check_all(Api::Jakarta, true, false, &["Consuming"]);
@@ -91,18 +96,20 @@ fn jakarta_with_password() {
 
 /// With SHARECNV(1), the client opens a socket for each session, and interrupts a receive through another
 /// socket.
+#[suite::java]
 #[test]
 fn close_interrupts_receive_with_sharecnv_1() {
-    let Some(java) = client(Api::Javax) else { return };
+    let java = client(Api::Javax);
     let service = jms::service(GATEWAY, "");
     service.mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) SHARECNV(1)");
     run(java, &service, Vec::new(), "Checks", &["Consuming.closingEndsAWaitingReceive"]);
     run(java, &service, log_in(&service), "Checks", &["Consuming.closingEndsAWaitingReceive"]);
 }
 
+#[suite::java]
 #[test]
 fn message_listener_does_not_delay_shutdown() {
-    let Some(java) = client(Api::Javax) else { return };
+    let java = client(Api::Javax);
     let mut service = jms::service(GATEWAY, "");
     let (options, args) =
         ([format!("-Dport={}", service.mq().port())], ["Devices.listenUntilShutdown".to_owned()]);
@@ -113,9 +120,10 @@ fn message_listener_does_not_delay_shutdown() {
     application.wait(TIMEOUT).assert_success();
 }
 
+#[suite::java]
 #[test]
 fn quiesced_channel_lets_clients_finish_and_retry() {
-    let Some(java) = client(Api::Javax) else { return };
+    let java = client(Api::Javax);
     let service = jms::service(GATEWAY, "");
     let mut idle = integration_tests::mq::Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     run(java, &service, Vec::new(), "Checks", &["Stopping"]);
@@ -123,17 +131,19 @@ fn quiesced_channel_lets_clients_finish_and_retry() {
     assert!(idle.commit().is_err());
 }
 
+#[suite::java]
 #[test]
 fn monitors_receive_requested_status() {
-    let Some(java) = client(Api::Javax) else { return };
+    let java = client(Api::Javax);
     run(java, &jms::service(GATEWAY, ""), Vec::new(), "Checks", &["Monitor"]);
 }
 
+#[suite::java]
 #[test]
 fn joram_suite_passes_except_known_failures() {
     let service = jms::service(GATEWAY, "");
-    let Some(joram) = jms::maven_class_path("joram", service.folder()) else { return };
-    let Some(java) = Api::Javax.compile(service.folder(), &["jms", "joram"], joram) else { return };
+    let joram = jms::maven_class_path("joram", service.folder());
+    let java = Api::Javax.compile(service.folder(), &["jms", "joram"], joram);
     let output = run(&java, &service, log_in(&service), "Joram", &[]);
     let failed: Vec<_> = output.lines().filter_map(|line| line.strip_prefix("fail ")).collect();
     let (topics, others): (Vec<&str>, _) =
@@ -149,9 +159,10 @@ fn joram_suite_passes_except_known_failures() {
     assert_eq!((output.lines().filter(|line| line.starts_with("pass ")).count(), topics.len()), (184, 10));
 }
 
+#[suite::java]
 #[test]
 fn replies_reach_devices_with_unusual_names() {
-    let Some(java) = client(Api::Javax) else { return };
+    let java = client(Api::Javax);
     let service = jms::service(GATEWAY, "[devices]\nonboarding = \"open\"\n");
     let long = "D".repeat(39);
     let names = [
@@ -203,9 +214,10 @@ fn jms_safe_reply_to_can_be_disabled() {
     }
 }
 
+#[suite::java]
 #[test]
 fn delayed_device_messages_survive_crash() {
-    let Some(java) = client(Api::Javax) else { return };
+    let java = client(Api::Javax);
     let mut service = Service::start(GATEWAY);
     run(java, &service, Vec::new(), "Checks", &["Devices.sendDelayed"]);
     service.kill();
@@ -229,9 +241,10 @@ fn delayed_device_messages_survive_crash() {
 
 /// Without shared conversations the client runs in migration mode, in which it evaluates selectors itself and
 /// sends at most twelve characters of a password.
+#[suite::java]
 #[test]
 fn poison_messages_are_moved_in_every_mode() {
-    let Some(java) = java() else { return };
+    let java = java();
     let modes = [(&[][..], 10), (&["app", "twelve-chars"], 10), (&["app", "twelve-chars"], 0)];
     for (login, shared) in tools::sample(modes, 0, 2) {
         let service = Service::start(GATEWAY);

@@ -181,11 +181,10 @@ fn data_directory_is_never_created_silently() {
     assert!(!check("$G users add bob --data misspelt").contains("warning"));
 }
 
+#[suite::root]
 #[test]
 fn root_creates_files_as_service_user() {
-    if !rustix::process::geteuid().is_root() {
-        return tools::report_skip("only root can create files for another user");
-    }
+    tools::require(rustix::process::geteuid().is_root(), "permission to create files for another user");
     let mut service = Service::prepare(GATEWAY);
     let folder = service.folder().to_owned();
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
@@ -213,7 +212,7 @@ fn root_creates_files_as_service_user() {
     );
     assert_eq!(wrongly_owned, "");
 
-    let Some(_) = tools::program("setpriv") else { return };
+    tools::require_programs(&["setpriv"]);
     let refusal = run(&folder, "setpriv --bounding-set -setuid $G operators remove bob --data data || true");
     assert!(refusal.contains("run the command as user 4242"), "{refusal}");
 }

@@ -41,9 +41,10 @@ async fn pull_and_reply(gateway: String, number: usize, count: usize) -> Vec<usi
 /// IBM's client puts to a queue manager that has the same name as the gateway's embedded one. The gateway
 /// cannot write its log, and has fewer file descriptors than there are devices, all of which connect at the
 /// same time.
+#[suite::java]
 #[test]
 fn large_fleet_pulls_and_replies_exactly_once() {
-    let Some(java) = java() else { return };
+    let java = java();
     let mut hq =
         Service::prepare(GATEWAY).with_names("QM1", "GATEHQ").with_config("[gateway]\nname = 'GATEHQ'\n");
     add_user(&hq, "mqegate", "secret", &[]);

@@ -96,16 +96,18 @@ fn each_alert_names_its_troubleshooting_entry() {
     }
 }
 
+#[suite::tools]
 #[test]
 fn readme_example_delivers_message() {
-    let Some(_) = tools::program("mosquitto_sub") else { return };
+    tools::require_programs(&["mosquitto_sub"]);
     assert_in_order(&run(&examples("README.md")), &["devices/DEV00042/in/ORDERS first order"]);
 }
 
+#[suite::tools]
 #[test]
 fn mqtt_and_http_examples_run() {
     for (page, client) in [("mqtt", "mosquitto_sub"), ("http", "curl")] {
-        let Some(_) = tools::program(client) else { continue };
+        tools::require_programs(&[client]);
         assert_in_order(
             &run(&examples(&format!("gateway/docs/guide/{page}.md"))),
             &["first order", "a sale"],
@@ -122,15 +124,17 @@ fn fleet_messaging_examples_run() {
     assert_in_order(&run(&examples("gateway/docs/guide/presence.md")), &events);
 }
 
+#[suite::tools]
 #[test]
 fn large_message_example_runs() {
-    let Some(_) = tools::program("curl") else { return };
+    tools::require_programs(&["curl"]);
     assert_in_order(&run(&examples("gateway/docs/guide/large-messages.md")), &["download", "download: OK"]);
 }
 
+#[suite::tools]
 #[test]
 fn rollout_example_runs() {
-    let Some(_) = tools::program("curl") else { return };
+    tools::require_programs(&["curl"]);
     let outcomes =
         ["1 of the 1 devices in wave 1 failed", "not released", "finished, current", "SHOP5   applied"];
     assert_in_order(&run(&examples("gateway/docs/guide/rollouts.md")), &outcomes);
@@ -161,9 +165,10 @@ fn security_example_delivers_over_mutual_tls() {
     assert_in_order(&run(&examples("gateway/docs/guide/security.md")), &["DEV00042", "\"a sealed order"]);
 }
 
+#[suite::tools]
 #[test]
 fn applications_without_java_send_and_receive() {
-    let (Some(_), Some(_)) = (tools::program("python3"), tools::program("curl")) else { return };
+    tools::require_programs(&["python3", "curl"]);
     let page = "gateway/docs/guide/other-languages.md";
     let library = concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/clients/python/src");
     let program = blocks(page, "python");

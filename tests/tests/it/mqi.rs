@@ -43,22 +43,26 @@ struct Row {
     section: String,
 }
 
+#[suite::java]
 #[test]
 fn mqi_without_shared_conversations() {
     run_share("unshared conversations", 0, &ProtocolVariant { sharing: 0, config: "" });
 }
 
+#[suite::java]
 #[test]
 fn mqi_with_shared_conversations() {
     run_share("shared conversations", 1, &ProtocolVariant { sharing: 10, config: "" });
 }
 
+#[suite::java]
 #[test]
 fn mqi_at_fap_13() {
     let variant = ProtocolVariant { sharing: 10, config: "[queue_manager]\nfap_level_max = 13\n" };
     run_share("shared conversations, FAP 13", 2, &variant);
 }
 
+#[suite::java]
 #[test]
 fn mqi_big_endian() {
     let variant = ProtocolVariant { sharing: 10, config: "[queue_manager]\nbyte_order = \"big\"\n" };
@@ -66,6 +70,7 @@ fn mqi_big_endian() {
 }
 
 /// Runs the cases in the subfolders, each of which needs a differently configured queue manager.
+#[suite::java]
 #[test]
 fn mqi_with_other_qmgr_configurations() {
     for (number, folder) in
@@ -78,12 +83,13 @@ fn mqi_with_other_qmgr_configurations() {
 }
 
 /// Runs the cases for an orderly shutdown. Each case gets its own queue manager and stops it.
+#[suite::java]
 #[test]
 fn mqi_during_quiesce() {
     let folder = cases_dir().join(QUIESCE_FOLDER);
     for (number, sharing) in [0, 10].into_iter().enumerate() {
         for row in tools::sample(rows(&folder), number, 2) {
-            let Some(java) = java() else { return };
+            let java = java();
             let mut service = start(&folder, &ProtocolVariant { sharing, config: "" });
             let pid = format!("pid={}", service.process().id());
             let args =
@@ -214,7 +220,7 @@ fn run_rows(
     selection: Vec<String>,
     expected_ids: &BTreeSet<String>,
 ) {
-    let Some(java) = java() else { return };
+    let java = java();
     let service = start(folder, variant);
     let mut args = arguments(&service, folder);
     args.extend(selection);

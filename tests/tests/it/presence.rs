@@ -181,9 +181,10 @@ fn reload_and_restore_announce_every_device() {
     reader.expect(&restored, &["DEV1 enrolled"]);
 }
 
+#[suite::postgres]
 #[test]
 fn takeover_reports_lost_connections() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let (mut nodes, mut reader) = (Nodes::start(GATEWAY, &cluster, 2, CONFIG), Reader::default());
     let _client = mqtt(&nodes[0], "DEV1");
     reader.expect(&nodes[0], &["DEV1 enrolled", "DEV1 connected mqtt"]);

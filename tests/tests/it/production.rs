@@ -180,9 +180,10 @@ fn frequent_restarts_do_not_postpone_retirement() {
     });
 }
 
+#[suite::tools]
 #[test]
 fn promtool_accepts_metrics_dashboard_and_alerts() {
-    let (Some(_), Some(_)) = (tools::program("promtool"), tools::program("curl")) else { return };
+    tools::require_programs(&["promtool", "curl"]);
     let service = Service::start(GATEWAY);
     let scrape = format!("curl -sf --noproxy '*' http://{}/metrics", service.admin());
     let counter = |accept: &str| {

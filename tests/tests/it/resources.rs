@@ -127,9 +127,10 @@ fn descriptor_limit_only_refuses_excess_connections() {
     device(&service, "DEV999").pull(1);
 }
 
+#[suite::tools]
 #[test]
 fn clock_jump_expires_nothing_until_accepted() {
-    let Some(faketime) = tools::program("faketime") else { return };
+    let faketime = tools::program("faketime");
     let library =
         Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output().unwrap().stdout;
     let shell = format!(

@@ -352,9 +352,10 @@ fn stored_rollout_opens_whole() {
     finish_rollout(&gateway);
 }
 
+#[suite::postgres]
 #[test]
 fn rollout_continues_after_a_takeover() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, LISTED);
     let mut nodes = Nodes::start_all(["a", "b"].map(node));
     let first = nodes.active();
@@ -364,9 +365,10 @@ fn rollout_continues_after_a_takeover() {
     finish_rollout(&nodes[1 - first]);
 }
 
+#[suite::postgres]
 #[test]
 fn recovery_of_lost_writes_keeps_held_and_current_messages() {
-    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut cluster = Cluster::start(0);
     let mut nodes =
         Nodes::start_all([Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, "a", LISTED)]);
     add_shops(&nodes[0], 3);

@@ -242,13 +242,14 @@ fn dump_recreates_same_objects() {
     assert_eq!(dump(&service, &[]), dumped, "the dump of a stopped queue manager");
 }
 
+#[suite::tools]
 #[test]
 fn terminal_supports_typeahead_history_and_editing() {
     // The alarm kills the session if the `end` command gets lost.
     const TERMINAL: &str = "import pty, signal, sys; signal.alarm(60); pty.spawn(sys.argv[1:])";
     const UP: &str = "\x1b[A";
     const LEFT: &str = "\x1b[D";
-    let Some(python) = tools::program("python3") else { return };
+    let python = tools::program("python3");
     let service = Service::start(GATEWAY);
     let keys = service.folder().join("keys");
     std::fs::write(&keys, format!("def ql(TYPED.A)\rdef ql(TYPED.B)\r{UP}{LEFT}2\rend\r")).unwrap();

@@ -150,9 +150,10 @@ fn shop_update_report_shows_the_bad_links() {
     assert_eq!(ended(&service, "delivered"), 30);
 }
 
+#[suite::java]
 #[test]
 fn java_application_feeds_devices_through_rewriting_exit() {
-    let Some(java) = crate::interop::java() else { return };
+    let java = crate::interop::java();
     let (service, (devices, messages)) = (start(UNPACKING), tools::count((500, 5), (9, 3)));
     let scenario = format!(
         "duration = '10m'\n[devices_only]\nsequence_property = 'number'\ntime_property = 'created'\n\

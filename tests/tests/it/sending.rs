@@ -166,9 +166,10 @@ fn slow_follower_is_told_of_gap() {
     assert!(page["missed"] == false && page["events"][0].is_null(), "{page}");
 }
 
+#[suite::postgres]
 #[test]
 fn daily_work_continues_through_takeover() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, "");
     let add = format!("gw operators add olga --role admin --config {:?} 2>/dev/null", nodes[0].config_file());
     let token = succeeds(&nodes[0], &add, "");

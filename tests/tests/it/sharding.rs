@@ -144,13 +144,11 @@ fn drained_member_that_restarts_does_not_stop_the_hub() {
     assert_eq!(shards[0].status()["problems"], serde_json::json!([]));
 }
 
+#[suite::tools]
 #[test]
 fn demo_accounts_for_every_message() {
-    if integration_tests::tools::program("haproxy").is_none()
-        || integration_tests::postgres::bin_dir().is_none()
-    {
-        return;
-    }
+    integration_tests::tools::require_programs(&["haproxy"]);
+    integration_tests::postgres::bin_dir();
     let mut demo =
         std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/examples/sharded/demo"));
     demo.envs([("MQE_GATEWAY", GATEWAY), ("DEVICE_SIM", crate::DEVICE_SIM), ("DEVICES", "15")]);

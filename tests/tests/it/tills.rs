@@ -12,30 +12,28 @@ const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/tills/suite.py
 /// The suite has a deadline for each of its steps, so this is only a last resort.
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 
+#[suite::tools]
 #[test]
 fn python_till_is_exact() {
-    let has_packaging =
-        Command::new("/usr/bin/python3").args(["-c", "import setuptools, wheel, pip"]).output();
-    if !has_packaging.is_ok_and(|output| output.status.success()) {
-        return tools::skip_or_fail("python3-pip, python3-setuptools or python3-wheel is not installed");
-    }
+    tools::require_python_modules("setuptools, wheel, pip");
     run_suite(&["--language", "python"]);
 }
 
+#[suite::tools]
 #[test]
 fn java_till_is_exact() {
-    let Some(_) = tools::program("mvn") else { return };
-    let Some(_) = tools::program("javac") else { return };
+    tools::require_programs(&["mvn", "javac"]);
     run_suite(&["--language", "java"]);
 }
 
+#[suite::tools]
 #[test]
 fn rust_till_is_exact() {
     run_suite(&["--language", "rust", "--rust-till", env!("CARGO_BIN_EXE_till-under-test")]);
 }
 
 fn run_suite(arguments: &[&str]) {
-    let Some(python) = tools::program("python3") else { return };
+    let python = tools::program("python3");
     let folder = process::folder();
     let mut command = Command::new(python);
     command.args(["-B", SUITE, "--gateway", GATEWAY]).args(arguments);

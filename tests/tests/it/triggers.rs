@@ -66,9 +66,10 @@ fn explain_trigger_lists_unmet_conditions() {
     assert!(error.contains("NOT.DEFINED") && error.contains("2085"), "{error}");
 }
 
+#[suite::java]
 #[test]
 fn ibm_classes_read_mqtm_and_mqtmc2() {
-    let Some(java) = java() else { return };
+    let java = java();
     let service = start_service();
     mqsc(&service, "DEFINE PROCESS(PRINT) APPLICID('/bin/print') ENVRDATA('-v') USERDATA('tray 2')\n");
     let given = Mqtm {

@@ -105,9 +105,10 @@ fn body_from_remote_source_is_shared_and_restored() {
     assert_serves_prices(&restored, MEMBERS);
 }
 
+#[suite::postgres]
 #[test]
 fn shared_body_survives_takeover() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &shops(MEMBERS));
     send_prices(&nodes[0], &nodes[0]);
     nodes[0].destroy();

@@ -19,10 +19,11 @@ const UNIT_MESSAGES: usize = 100;
 
 /// Messages travel from QM.ONE through the gateway to QM.THREE, so that the active node is both a receiver
 /// and a sender.
+#[suite::postgres]
 #[test]
 fn channels_deliver_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers_channels");
-    let Some(cluster) = Cluster::start(1) else { return };
+    let cluster = Cluster::start(1);
     let mut rng = seed.rng();
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &format!("{CONFIG}[ha]\nlease_ms = {}\n", lease_ms()));
     let config = "[queue_manager]\nname = 'QM.ONE'\n[limits]\nhandshake_seconds_max = 2\n";

@@ -80,16 +80,12 @@ fn wait_for_role(members: &[Member], role: &str) -> usize {
     })
 }
 
+#[suite::patroni]
 #[test]
 fn fleet_survives_database_failover() {
-    if !tools::is_full_run() {
-        return tools::report_skip("Patroni runs only with MQE_TESTS=full, as in .ci/soak");
-    }
-    let (Some(programs), Some(patroni), Some(etcd)) =
-        (postgres::bin_dir(), tools::program("patroni"), tools::program("etcd"))
-    else {
-        return;
-    };
+    let programs = postgres::bin_dir();
+    let patroni = tools::program("patroni");
+    let etcd = tools::program("etcd");
     let (seed, folder) = (Seed::new("takeovers_patroni"), private_folder());
     let (folder, clients, peers) = (folder.path(), free_address(), free_address());
     let mut command = unprivileged_command(etcd, folder);

@@ -337,9 +337,10 @@ fn expired_keys_are_removed() {
     }
 }
 
+#[suite::postgres]
 #[test]
 fn deduplicate_is_exact_through_kills_reloads_and_takeovers() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let source = format!(

@@ -5,12 +5,13 @@ use std::process::Command;
 use integration_tests::postgres::{self, Cluster};
 use integration_tests::tls::Pki;
 
+#[suite::postgres]
 #[test]
 fn cluster_replicates_fails_over_and_rolls_back() {
-    let Some(mut cluster) = Cluster::start(2) else { return };
+    let mut cluster = Cluster::start(2);
     cluster.use_tls(&Pki::default());
     let as_user = |cluster: &Cluster, statement: &str| {
-        let mut psql = Command::new(postgres::bin_dir().unwrap().join("psql"));
+        let mut psql = Command::new(postgres::bin_dir().join("psql"));
         psql.arg(cluster.connection() + " target_session_attrs=read-write")
             .env("PGPASSWORD", postgres::PASSWORD);
         let output = psql.args(["-XAtqc", statement]).output().unwrap();

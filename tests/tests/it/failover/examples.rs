@@ -14,9 +14,10 @@ use integration_tests::{tools, wait};
 use super::TIMEOUT;
 use crate::{DEVICE_SIM, GATEWAY};
 
+#[suite::postgres]
 #[test]
 fn demo_fails_over_and_cleans_up() {
-    let Some(programs) = postgres::bin_dir() else { return };
+    let programs = postgres::bin_dir();
     let (logs, temporary) = (process::folder(), postgres::private_folder());
     let mut command = Command::new(ha::example("demo"));
     command.env("MQE_GATEWAY", GATEWAY).env("DEVICE_SIM", DEVICE_SIM).env("PG_BIN", programs);
@@ -30,12 +31,12 @@ fn demo_fails_over_and_cleans_up() {
 }
 
 /// The devices have a single address and no timeouts, so only HAProxy can move them off the frozen node.
+#[suite::tools]
 #[test]
 fn haproxy_moves_devices_off_frozen_node() {
-    let (Some(haproxy), Some(_)) = (tools::program("haproxy"), tools::program("mosquitto_sub")) else {
-        return;
-    };
-    let Some(cluster) = Cluster::start(0) else { return };
+    let haproxy = tools::program("haproxy");
+    tools::require_programs(&["mosquitto_sub"]);
+    let cluster = Cluster::start(0);
     let [mqtt, http, monitoring @ ..] = [(); 4].map(|()| free_address());
     let mut nodes = Nodes::start_all(["a", "b"].into_iter().zip(monitoring).map(|(name, address)| {
         let config = format!("[admin]\nmonitoring_listen = '{address}'\n");

@@ -18,9 +18,10 @@ fn fetch(node: &Service, path: &str, token: &str) -> String {
     response
 }
 
+#[suite::postgres]
 #[test]
 fn roles_are_reported_and_switch_swaps_them() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, "[ha]\nlease_ms = 6000");
     put(&nodes[0], "kept");
     run_tool(&nodes[0], &["store", "backup", "backup"]);
@@ -90,9 +91,10 @@ fn roles_are_reported_and_switch_swaps_them() {
     assert!(!alone.status.success() && alone.stdout.contains("PROBLEM: no standby is running"), "{alone:?}");
 }
 
+#[suite::postgres]
 #[test]
 fn account_changes_survive_takeover() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let first = node(&cluster, "a", "");
     let early = run_with_config(&first, &["operators", "add", "early", "--role", "admin"]);
     let mut nodes = Nodes::start_all([first, node(&cluster, "b", "")]);
@@ -126,9 +128,12 @@ fn account_changes_survive_takeover() {
     }
 }
 
+#[suite::postgres]
 #[test]
 fn database_connection_verifies_tls_and_rereads_password() {
-    let (Some(mut cluster), pki, other) = (Cluster::start(0), Pki::default(), Pki::default()) else { return };
+    let mut cluster = Cluster::start(0);
+    let pki = Pki::default();
+    let other = Pki::default();
     let trusting = |pki: &Pki| format!("[ha]\nca_file = {:?}", pki.file("ca.pem"));
     assert_failed(&node(&cluster, "a", &trusting(&pki)).ha(&["status"]), "sslmode=disable");
     let without_mode = cluster.connection().replace("sslmode=disable", "");
@@ -157,9 +162,10 @@ fn database_connection_verifies_tls_and_rereads_password() {
     assert!(!node.log().contains("hush") && !node.log().contains(postgres::PASSWORD));
 }
 
+#[suite::postgres]
 #[test]
 fn refuses_unreplicated_database_and_foreign_schema() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut strict = node(&cluster, "a", "[ha]\nreplication = 'synchronous'");
     strict.start();
     strict.wait_until(Role::Standby);
@@ -198,9 +204,10 @@ fn kill_at_step(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> b
     is_blocked
 }
 
+#[suite::postgres]
 #[test]
 fn import_and_export_are_crash_safe() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut alone = Service::start(GATEWAY);
     put(&alone, "imported");
     let token = run_tool(&alone, &["operators", "add", "ann", "--role", "admin"]);

@@ -26,16 +26,18 @@ fn check(connection: &str, pki: &Pki, expected: &str) {
     status.current_dir(elsewhere.path());
     let status = Process::run("ha", status, elsewhere.path(), TIMEOUT);
     assert!(status.stderr.contains(expected), "{connection}: {status:?}");
-    let mut psql = Command::new(postgres::bin_dir().unwrap().join("psql"));
+    let mut psql = Command::new(postgres::bin_dir().join("psql"));
     psql.args(["-Xw", "-c", "SELECT", connection]).current_dir(node.folder());
     psql.env_clear().env("PGPASSWORD", postgres::PASSWORD).env("HOME", node.folder());
     let psql = Process::run("psql", psql, elsewhere.path(), TIMEOUT);
     assert_eq!(psql.status.success(), expected == CONNECTED, "{connection}: {psql:?}");
 }
 
+#[suite::postgres]
 #[test]
 fn libpq_forms_connect_like_psql() {
-    let (Some(cluster), pki) = (Cluster::start(0), Pki::default()) else { return };
+    let cluster = Cluster::start(0);
+    let pki = Pki::default();
     let (port, closed) = (cluster.port(0), integration_tests::service::free_address().port());
     let base = format!("host=127.0.0.1 port={port} user=gate dbname=mqe");
     for connection in [
@@ -85,9 +87,12 @@ fn connect_timeout_ends_silent_attempt() {
     assert_failed(&node.ha(&["status"]), "no response within connect_timeout");
 }
 
+#[suite::postgres]
 #[test]
 fn verify_ca_checks_chain_but_not_name() {
-    let (Some(mut cluster), pki, other) = (Cluster::start(0), Pki::default(), Pki::default()) else { return };
+    let mut cluster = Cluster::start(0);
+    let pki = Pki::default();
+    let other = Pki::default();
     // Replace the server's certificate with one that has no subject alternative name.
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -config /dev/null";
     pki.run("openssl", &format!("{request} -subj /CN=root -keyout root.key -out root.pem -addext basicConstraints=critical,CA:TRUE")).assert_success();

@@ -43,9 +43,10 @@ fn wait_until_copied(node: &Node, text: &str) {
     });
 }
 
+#[suite::postgres]
 #[test]
 fn revocations_survive_loss_of_all_nodes() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, LEASE);
     let devices = ["AT_A", "AT_B", "ROTATED", "REENABLED", "KEPT"];
     let config_file = nodes[1].config_file();
@@ -102,9 +103,10 @@ fn revocations_survive_loss_of_all_nodes() {
     cluster.wait_until_sql(0, "SELECT count(*) FROM (TABLE old.operation) AS o WHERE line NOT IN (SELECT line FROM mqe_gate1.operation)", "0");
 }
 
+#[suite::postgres]
 #[test]
 fn revocations_survive_loss_of_database() {
-    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, LEASE);
     let devices = ["EARLY", "LATE", "KEPT"];
     let backup = enrol_and_back_up(&nodes[0], &devices);
@@ -127,9 +129,10 @@ fn revocations_survive_loss_of_database() {
     assert_eq!(admitted(&mut restored, &devices), ["KEPT"]);
 }
 
+#[suite::postgres]
 #[test]
 fn shared_trail_is_required_repaired_and_bounded() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let nodes = start(&cluster, 1, &format!("{LEASE}[admin]\naudit_file_bytes_max = 4096"));
     let backup = enrol_and_back_up(&nodes[0], &["PUMP7"]);
     let refuse_line = |outcome: &str| {

@@ -19,9 +19,10 @@ fn wait_until_visible(cluster: &Cluster, text: &str, statement: &str) {
     });
 }
 
+#[suite::postgres]
 #[test]
 fn in_doubt_write_applies_once_after_replication() {
-    let Some(mut cluster) = Cluster::start(1) else { return };
+    let mut cluster = Cluster::start(1);
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
     // The store writes a sync marker shortly after a put. Wait for the marker, so that its database write is
     // not the one that blocks on the replica.
@@ -55,9 +56,10 @@ fn in_doubt_write_applies_once_after_replication() {
     assert_eq!(ha_report(&nodes[0])["epoch"], 1);
 }
 
+#[suite::postgres]
 #[test]
 fn unsafe_database_settings_block_acknowledgements() {
-    let Some(mut cluster) = Cluster::start(1) else { return };
+    let mut cluster = Cluster::start(1);
     // The gateway overrides this setting, so its commits still wait for the replica.
     cluster.set(0, "synchronous_commit", "local");
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
@@ -78,9 +80,10 @@ fn unsafe_database_settings_block_acknowledgements() {
     assert_eq!(drain(&nodes[0]), ["released"]);
 }
 
+#[suite::postgres]
 #[test]
 fn survives_loss_of_replica_or_primary() {
-    let Some(mut cluster) = Cluster::start(2) else { return };
+    let mut cluster = Cluster::start(2);
     let mut nodes = start(&cluster, 2, LONG_LEASE);
     cluster.kill_server(2);
     put(&nodes[0], "one replica");
@@ -96,9 +99,10 @@ fn survives_loss_of_replica_or_primary() {
     assert_eq!(drain(&nodes[1]), ["one replica", "no primary"]);
 }
 
+#[suite::postgres]
 #[test]
 fn recovers_from_replica_outage_and_double_failure() {
-    let Some(mut cluster) = Cluster::start(2) else { return };
+    let mut cluster = Cluster::start(2);
     let mut nodes = start(&cluster, 2, "");
     put(&nodes[0], "first");
     [1, 2].into_iter().for_each(|replica| cluster.stop_server(replica));
@@ -123,9 +127,10 @@ fn recovers_from_replica_outage_and_double_failure() {
     assert_eq!(texts, ["first", "second"]);
 }
 
+#[suite::postgres]
 #[test]
 fn node_of_rolled_back_database_can_be_imported() {
-    let Some(mut cluster) = Cluster::start(2) else { return };
+    let mut cluster = Cluster::start(2);
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "on all");
     cluster.wait_until_replayed(2);
@@ -150,9 +155,10 @@ fn node_of_rolled_back_database_can_be_imported() {
     assert_eq!(drain(&empty), ["on all", "lost by the database"]);
 }
 
+#[suite::postgres]
 #[test]
 fn data_loss_is_recorded_despite_row_lock() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "lost by the database");
     nodes[0].stop().assert_success();
@@ -165,9 +171,10 @@ fn data_loss_is_recorded_despite_row_lock() {
     assert_eq!(cluster.sql(0, "SELECT state FROM mqe_gate1.head"), "rolled-back");
 }
 
+#[suite::postgres]
 #[test]
 fn restored_database_is_refused_until_accepted() {
-    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "in the backup");
     nodes[0].stop().assert_success();
@@ -194,9 +201,10 @@ fn restored_database_is_refused_until_accepted() {
     wait_for_status(&nodes[0], "note: node a keeps the files that it has set aside");
 }
 
+#[suite::postgres]
 #[test]
 fn bytes_max_blocks_puts_but_not_gets() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let nodes = start(&cluster, 1, &format!("{SMALL_SEGMENTS}{LONG_LEASE}bytes_max = 4194304"));
     // Messages of the second size are stored in body files.
     for (bytes, expected) in [(200_000, 15..23), (1_500_000, 1..5)] {
@@ -227,10 +235,11 @@ fn bytes_max_blocks_puts_but_not_gets() {
     put(&nodes[0], "again");
 }
 
+#[suite::root]
 #[test]
 fn put_to_full_database_is_not_acknowledged() {
-    let Some(disk) = Disk::healthy(32) else { return };
-    let Some(cluster) = Cluster::start(0) else { return };
+    let disk = Disk::healthy(32);
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 1, "");
     let space = disk.path().join("space");
     std::fs::create_dir(&space).unwrap();

@@ -39,9 +39,10 @@ fn promote_lagging_replica(cluster: &mut Cluster, work: impl FnOnce()) {
 
 /// In every second round the other node serves the lagging database, until it has used the lost step numbers
 /// again.
+#[suite::postgres]
 #[test]
 fn lagging_promotions_are_reported_and_recovered() {
-    let Some(mut cluster) = Cluster::start(2) else { return };
+    let mut cluster = Cluster::start(2);
     let mut nodes = start(&cluster, 2, "");
     for round in 0..tools::count(20, 2) {
         let (first, is_served, device) = (nodes.active(), round % 2 == 1, format!("DEV{round}"));
@@ -90,9 +91,10 @@ fn lagging_promotions_are_reported_and_recovered() {
     }
 }
 
+#[suite::postgres]
 #[test]
 fn newer_node_adds_to_recovery_from_standby() {
-    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 1, "[ha]\nlease_ms = 6000");
     set_tokens(&nodes[0], &["enrol"], &["DEV1"], "token");
     nodes[0].stop().assert_success();
@@ -118,9 +120,10 @@ fn newer_node_adds_to_recovery_from_standby() {
     assert_eq!(drain(&nodes[active]), ["on both nodes", "on one node"]);
 }
 
+#[suite::postgres]
 #[test]
 fn nodes_pass_over_stale_primary() {
-    let Some(mut cluster) = Cluster::start(2) else { return };
+    let mut cluster = Cluster::start(2);
     let mut nodes = start(&cluster, 2, "[ha]\nlease_ms = 6000");
     put(&nodes[0], "before");
     cluster.kill_server(0);
@@ -150,9 +153,10 @@ fn nodes_pass_over_stale_primary() {
     assert_eq!(drain(&nodes[0]), ["before"]);
 }
 
+#[suite::postgres]
 #[test]
 fn wildcard_is_reported_and_logical_receiver_is_no_replica() {
-    let Some(mut cluster) = Cluster::start(1) else { return };
+    let mut cluster = Cluster::start(1);
     cluster.set(0, "synchronous_standby_names", "ANY 1 (*)");
     cluster.set(0, "wal_level", "logical");
     cluster.stop_server(0);

@@ -9,9 +9,11 @@ use integration_tests::postgres;
 
 use super::*;
 
+#[suite::root]
 #[test]
 fn standby_with_full_disk_recovers() {
-    let (Some(disk), Some(cluster)) = (Disk::healthy(96), Cluster::start(0)) else { return };
+    let disk = Disk::healthy(96);
+    let cluster = Cluster::start(0);
     let config = format!("{SMALL_SEGMENTS}[ha]\nlease_ms = 6000");
     let small =
         Node::new(Service::prepare(GATEWAY).with_data(disk.path().join("data")), &cluster, "b", &config);
@@ -44,9 +46,10 @@ fn standby_with_full_disk_recovers() {
     assert_eq!(drain(&nodes[1]), ["kept"]);
 }
 
+#[suite::postgres]
 #[test]
 fn slow_link_is_reported_and_ends_no_term() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     // The message takes longer than a statement may, which is a quarter of the lease time.
     let proxy = start_slow_proxy(SocketAddr::from(([127, 0, 0, 1], cluster.port(0))), 800_000).unwrap();
     let connection = postgres::connection(&[proxy.port()], false);
@@ -63,9 +66,10 @@ fn slow_link_is_reported_and_ends_no_term() {
     assert_eq!(drain(&nodes[1]), ["large"]);
 }
 
+#[suite::postgres]
 #[test]
 fn failed_large_step_is_withdrawn_and_sent_in_parts() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let nodes = start(&cluster, 1, LONG_LEASE);
     // A sequence counts the refusals, because it is not rolled back.
     cluster.sql(
@@ -84,9 +88,10 @@ fn failed_large_step_is_withdrawn_and_sent_in_parts() {
     assert_eq!(drain(&nodes[0]), ["large"]);
 }
 
+#[suite::postgres]
 #[test]
 fn old_snapshot_adds_no_work_to_a_step() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     start(&cluster, 1, "")[0].stop().assert_success();
     let _snapshot = cluster.spawn_sql(
         0,

@@ -8,20 +8,21 @@ use super::*;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 
-fn cluster_with_version(version: u32) -> Option<Cluster> {
-    let cluster = Cluster::start(0)?;
+fn cluster_with_version(version: u32) -> Cluster {
+    let cluster = Cluster::start(0);
     let dump = Command::new("gzip")
         .args(["-dc", &format!("{FIXTURES}/mirror-{version}/dump.sql.gz")])
         .output()
         .unwrap()
         .stdout;
     cluster.sql(0, &format!("SET ROLE gate; {}", String::from_utf8(dump).unwrap()));
-    Some(cluster)
+    cluster
 }
 
+#[suite::postgres]
 #[test]
 fn version_1_is_migrated_beside_an_older_active_node() {
-    let Some(cluster) = cluster_with_version(1) else { return };
+    let cluster = cluster_with_version(1);
     let sql =
         |statement: &str| cluster.sql(0, &format!("SET ROLE gate; SET search_path = mqe_gate1; {statement}"));
     // These are the statements of a program that knows only version 1.
@@ -79,9 +80,10 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     padding::check_round_trips(&cluster);
 }
 
+#[suite::postgres]
 #[test]
 fn older_node_directory_recovers_a_restored_dump() {
-    let Some(cluster) = cluster_with_version(1) else { return };
+    let cluster = cluster_with_version(1);
     let mut node = node(&cluster, "a", "");
     crate::upgrade::extract_fixture("mirror-1-node", &node.data());
     node.start();
@@ -92,10 +94,11 @@ fn older_node_directory_recovers_a_restored_dump() {
     assert_eq!(drain(&node), ["written by schema version 1", "written after the dump"]);
 }
 
+#[suite::postgres]
 #[test]
 fn version_2_is_served_with_or_without_the_nodes_directory() {
     for has_directory in [false, true] {
-        let Some(cluster) = cluster_with_version(2) else { return };
+        let cluster = cluster_with_version(2);
         let mut node = node(&cluster, "a", SMALL_SEGMENTS);
         if has_directory {
             crate::upgrade::extract_fixture("mirror-2", &node.data());

@@ -12,6 +12,7 @@ use store::mirror::Replica;
 use super::*;
 use crate::exits::set_aside::{repeat_closed_put, set_aside_closed_put};
 
+#[suite::postgres]
 #[test]
 fn acknowledged_puts_survive_node_loss() {
     let crash_points = [
@@ -20,7 +21,7 @@ fn acknowledged_puts_survive_node_loss() {
         ("UPDATE ON file_name", "NEW.path = 'checkpoint'", 400_000),
         ("UPDATE ON file_end", "NEW.length > 2000000", 3_000_000),
     ];
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, SMALL_SEGMENTS);
     for (number, (event, condition, bytes)) in crash_points.into_iter().enumerate() {
         for commits in
@@ -56,9 +57,10 @@ fn acknowledged_puts_survive_node_loss() {
     assert_clean(&mut nodes[active]);
 }
 
+#[suite::postgres]
 #[test]
 fn next_standby_takes_over_after_failed_takeover() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 4, "");
     put(&nodes[0], "kept");
     let breakpoint = Breakpoint::install(&cluster, "INSERT ON file_name", "NEW.id >> 32 > 1");
@@ -74,9 +76,11 @@ fn next_standby_takes_over_after_failed_takeover() {
     assert!(roles.len() == 2 && roles.contains(&Role::Standby), "{roles:?}");
 }
 
+#[suite::tools]
 #[test]
 fn lease_is_safe_under_clock_faults() {
-    let (Some(cluster), Some(faketime)) = (Cluster::start(0), tools::program("faketime")) else { return };
+    let cluster = Cluster::start(0);
+    let faketime = tools::program("faketime");
     let library =
         Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output().unwrap().stdout;
     let shell = format!(
@@ -102,9 +106,10 @@ fn lease_is_safe_under_clock_faults() {
     assert_eq!(drain(&short_lease), ["before"]);
 }
 
+#[suite::postgres]
 #[test]
 fn diverged_files_are_repaired_from_database() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, "");
     put(&nodes[0], "acknowledged");
     wait_until_caught_up(&cluster, &nodes[1]);
@@ -128,9 +133,10 @@ fn diverged_files_are_repaired_from_database() {
     assert_clean(&mut nodes[0]);
 }
 
+#[suite::postgres]
 #[test]
 fn node_refetches_lost_data_directory() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, "");
     put(&nodes[0], "kept");
     std::fs::rename(nodes[0].data(), nodes[0].folder().join("gone")).unwrap();
@@ -141,9 +147,10 @@ fn node_refetches_lost_data_directory() {
     assert_eq!(drain(&nodes[0]), ["kept"]);
 }
 
+#[suite::postgres]
 #[test]
 fn file_deleted_during_fetch_is_dropped() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let nodes = start(&cluster, 1, SMALL_SEGMENTS);
     (0..3).for_each(|_| put(&nodes[0], &padded("large", 2_000_000)));
     let directory = process::folder();
@@ -166,9 +173,10 @@ fn file_deleted_during_fetch_is_dropped() {
     assert!(!store::tools::check(directory.path()).unwrap().is_damaged());
 }
 
+#[suite::postgres]
 #[test]
 fn reconnected_source_waits_for_lease_renewal() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let connect = hq.server("DEV.ADMIN.SVRCONN");
@@ -190,9 +198,10 @@ fn reconnected_source_waits_for_lease_renewal() {
     assert!(readers().contains("IPPROCS(1)"));
 }
 
+#[suite::postgres]
 #[test]
 fn takeover_remembers_a_put_that_was_set_aside() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes = start(&cluster, 2, "");
     let active = nodes.active();
     set_aside_closed_put(&nodes[active]);

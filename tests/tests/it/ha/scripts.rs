@@ -28,9 +28,10 @@ pub(super) fn switch(active: &Node) -> ProcessOutput {
     active.ha(&["switch"])
 }
 
+#[suite::postgres]
 #[test]
 fn failing_script_is_reported_and_node_serves() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let config = "[queue_manager]\nmqsc = ['start.mqsc']\n[ha]\nlease_ms = 6000";
     let nodes = start_with_file(&cluster, config, "start.mqsc", "");
     let script = |node: usize| nodes[node].folder().join("start.mqsc");
@@ -57,9 +58,10 @@ fn failing_script_is_reported_and_node_serves() {
     wait::until("no problems", TIMEOUT, || nodes[0].ha(&["status"]).status.success().then_some(()));
 }
 
+#[suite::postgres]
 #[test]
 fn failed_takeovers_are_retried_without_exit() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let mut nodes =
         start_with_file(&cluster, "[devices]\nenrolment_key_file = 'key'", "key", &"k".repeat(32));
     let rename =
@@ -84,9 +86,11 @@ fn failed_takeovers_are_retried_without_exit() {
     nodes[0].wait_until(Role::Standby);
 }
 
+#[suite::postgres]
 #[test]
 fn role_change_tolerates_broken_certificate_and_busy_port() {
-    let (Some(cluster), pki) = (Cluster::start(0), Pki::default()) else { return };
+    let cluster = Cluster::start(0);
+    let pki = Pki::default();
     let (busy, free) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), free_address().to_string());
     let config = format!("{}[devices]\ntls = true\n[ha]\nlease_ms = 6000\n", pki.config_section());
     let monitored = node(&cluster, "b", &format!("{config}[admin]\nmonitoring_listen = '{free}'"));

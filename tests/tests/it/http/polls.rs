@@ -29,11 +29,10 @@ fn abandoned_poll_takes_no_message() {
 
 /// Only Linux has a second loopback address by default.
 #[cfg(target_os = "linux")]
+#[suite::tools]
 #[test]
 fn addresses_share_a_session() {
-    if integration_tests::tools::program("curl").is_none() {
-        return;
-    }
+    integration_tests::tools::require_programs(&["curl"]);
     let service = start("");
     let poll = waiting_poll(&service);
     let url = format!("http://{}/v1/devices/DEV-1/queues/Q@DEV_1", service.http());

@@ -60,9 +60,10 @@ fn names(list: &Value, selects: impl Fn(&str) -> bool) -> BTreeSet<&str> {
     selected.map(|copy| copy["name"].as_str().unwrap()).collect()
 }
 
+#[suite::java]
 #[test]
 fn offline_shops_get_only_the_newest_list() {
-    let Some(java) = super::client(Api::Javax) else { return };
+    let java = super::client(Api::Javax);
     let jms = |gateway: &Service, args: &[&str]| {
         super::run(java, gateway, Vec::new(), "PriceLists", args).trim().to_owned()
     };

@@ -30,9 +30,10 @@ fn crash(gateway: &mut Service) {
     gateway.restart();
 }
 
+#[suite::java]
 #[test]
 fn bad_list_stops_at_the_pilots_through_kills() {
-    let Some(java) = super::client(Api::Javax) else { return };
+    let java = super::client(Api::Javax);
     let [pilots, others, late] = tools::count([30, 1_470, 25], [3, 12, 3]);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();

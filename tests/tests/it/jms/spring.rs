@@ -19,28 +19,25 @@ fn read_until(application: &mut Process, prefix: &str, seen: &mut BTreeSet<Strin
     }
 }
 
-/// Builds and starts the example. Reports a skip and returns `None` if Java or Maven is missing.
-fn start_example(service: &Service, args: &[&str]) -> Option<Process> {
-    static BUILT: OnceLock<Option<()>> = OnceLock::new();
+/// Builds and starts the example.
+fn start_example(service: &Service, args: &[&str]) -> Process {
+    static BUILT: OnceLock<()> = OnceLock::new();
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/spring-boot");
-    let mut command = Command::new(tools::program("java")?);
-    (*BUILT.get_or_init(|| jms::maven(&example, &["package"], service.folder())))?;
+    let mut command = Command::new(tools::program("java"));
+    BUILT.get_or_init(|| jms::maven(&example, &["package"], service.folder()));
     command
         .current_dir(service.folder())
         .args(QUICK_START)
         .arg("-jar")
         .arg(example.join("target/orders-1.jar"));
     command.arg(format!("--ibm.mq.connName=127.0.0.1({})", service.mq().port())).args(args);
-    Some(Process::start("spring", command, service.folder()))
+    Process::start("spring", command, service.folder())
 }
 
 /// Checks that the example sends an order to each of `devices` devices without a failure.
 fn check_reaches(service: &Service, devices: usize, args: &[&str]) {
     let count = format!("--orders.devices={devices}");
-    let Some(mut application) = start_example(service, &[&["--orders.count=1", &count], args].concat())
-    else {
-        return;
-    };
+    let mut application = start_example(service, &[&["--orders.count=1", &count], args].concat());
     let mut sent = 0;
     while sent < devices {
         let line = application.line(TIMEOUT).expect("the application exited");
@@ -52,6 +49,7 @@ fn check_reaches(service: &Service, devices: usize, args: &[&str]) {
     assert_eq!([&area["devices"], &area["messages"]], [devices; 2], "{area}");
 }
 
+#[suite::java]
 #[test]
 fn example_reaches_fleet_with_ibm_handle_limit() {
     let service = Service::start(GATEWAY);
@@ -59,6 +57,7 @@ fn example_reaches_fleet_with_ibm_handle_limit() {
     check_reaches(&service, tools::count(2_000, 300), &[]);
 }
 
+#[suite::java]
 #[test]
 fn cached_producers_reach_fleet() {
     check_reaches(
@@ -69,6 +68,7 @@ fn cached_producers_reach_fleet() {
 }
 
 /// A device replies to the orders. The gateway is killed once during the orders and once during the replies.
+#[suite::java]
 #[test]
 fn example_survives_crashes_and_shuts_down() {
     let mut service = Service::start(GATEWAY);
@@ -76,7 +76,7 @@ fn example_survives_crashes_and_shuts_down() {
     let (password, count) = (format!("--ibm.mq.password={PASSWORD}"), format!("--orders.count={ORDERS}"));
     // Set a long shutdown timeout, so that the test fails if a listener cannot be stopped.
     let args = ["--ibm.mq.user=app", &password, &count, "--spring.lifecycle.timeout-per-shutdown-phase=1h"];
-    let Some(mut application) = start_example(&service, &args) else { return };
+    let mut application = start_example(&service, &args);
 
     let mut sent = BTreeSet::new();
     read_until(&mut application, ": sent to DEV00042: ", &mut sent, 20);

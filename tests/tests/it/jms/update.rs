@@ -52,10 +52,12 @@ fn download_natively(link: &CuttingLink, shop: &str, folder: &Path) -> String {
     sha256(&fs::read(&files[0]).unwrap())
 }
 
+#[suite::tools]
 #[test]
 fn update_reaches_every_shop_once() {
-    let (Some(java), Some(_)) = (super::client(Api::Javax), tools::program("curl")) else { return };
-    let Some(cluster) = Cluster::start(0) else { return };
+    let java = super::client(Api::Javax);
+    tools::require_programs(&["curl"]);
+    let cluster = Cluster::start(0);
     let length: u64 = tools::count(100_000_000, 20_000_000);
     let shops = Vec::from_iter((0..tools::count(50, 3)).map(|number| format!("SHOP{number}")));
     let config = format!(

@@ -8,11 +8,9 @@ use integration_tests::process::Process;
 use integration_tests::service::Service;
 use integration_tests::tls::Pki;
 use integration_tests::tools;
+use integration_tests::tools::PYTHON;
 
 use super::{TIMEOUT, send, start};
-
-/// Debian's Python, which has the packages that apt installs.
-pub(super) const PYTHON: &str = "/usr/bin/python3";
 
 /// Starts a process from the space-separated arguments in `line`, followed by `extra_args`.
 pub(super) fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
@@ -30,22 +28,12 @@ pub(super) fn run(service: &Service, line: &str, extra_args: &[&str]) -> String 
     spawn(service, line, extra_args).wait(TIMEOUT).assert_success().stdout
 }
 
-pub(crate) fn has_paho() -> bool {
-    let found = Command::new(PYTHON)
-        .args(["-c", "import paho.mqtt"])
-        .output()
-        .is_ok_and(|output| output.status.success());
-    if !found {
-        tools::skip_or_fail("python3-paho-mqtt is not installed");
-    }
-    found
-}
-
+#[suite::tools]
 #[test]
 fn each_client_replies_to_java_request() {
-    let are_installed =
-        ["mosquitto_sub", "mqtt", "curl"].iter().all(|name| tools::program(name).is_some()) && has_paho();
-    let Some(java) = crate::interop::java().filter(|_| are_installed) else { return };
+    tools::require_programs(&["mosquitto_sub", "mqtt", "curl"]);
+    tools::require_python_modules("paho.mqtt");
+    let java = crate::interop::java();
     let service = start("[devices]\npattern = 'SHOP-*'\n");
     let (mqtt, http) = (service.mqtt().port(), service.http().port());
     let args = [&service.mq().port().to_string(), "SHOP_1", "SHOP_2", "SHOP_3", "SHOP_4"].map(str::to_owned);
@@ -86,11 +74,10 @@ fn each_client_replies_to_java_request() {
     assert_eq!(paho.line(TIMEOUT).unwrap(), "request 1: noon");
 }
 
+#[suite::tools]
 #[test]
 fn certificates_identify_devices_over_mqtts_wss_and_https() {
-    if !["mosquitto_sub", "mqtt", "curl"].iter().all(|name| tools::program(name).is_some()) {
-        return;
-    }
+    tools::require_programs(&["mosquitto_sub", "mqtt", "curl"]);
     let pki = Pki::default();
     pki.ca.client("DEV-1").unwrap();
     let listeners =

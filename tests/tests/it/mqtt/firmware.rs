@@ -127,11 +127,10 @@ const FIRMWARE: [Firmware; 11] = [
     },
 ];
 
+#[suite::tools]
 #[test]
 fn documented_settings_serve_each_firmware() {
-    if !["mosquitto_sub", "mosquitto_passwd"].iter().all(|name| tools::program(name).is_some()) {
-        return;
-    }
+    tools::require_programs(&["mosquitto_sub", "mosquitto_passwd"]);
     let (pki, secure) = (Pki::default(), free_address());
     let settings = MANUAL.split_once("## Firmware settings").unwrap().1;
     let classes: String = settings.split("```").filter_map(|block| block.strip_prefix("toml")).collect();

@@ -7,9 +7,10 @@ use integration_tests::jms::{Api, maven_class_path};
 use integration_tests::linked::{app, get_texts};
 use integration_tests::process::{self, Process};
 use integration_tests::service::{Service, free_address};
+use integration_tests::tools::PYTHON;
 use integration_tests::{tools, wait};
 
-use super::clients::{PYTHON, has_paho, run, spawn};
+use super::clients::{run, spawn};
 use super::{TIMEOUT, enrol, start};
 use crate::run_tool;
 
@@ -43,8 +44,8 @@ impl Device {
 }
 
 /// Starts HAProxy, and returns it with its MQTT and HTTP addresses.
-fn start_haproxy(service: &Service) -> Option<(Process, [SocketAddr; 2])> {
-    let mut command = Command::new(tools::program("haproxy")?);
+fn start_haproxy(service: &Service) -> (Process, [SocketAddr; 2]) {
+    let mut command = Command::new(tools::program("haproxy"));
     let [mqtt, http] = [free_address(), free_address()];
     let config = format!(
         "defaults\nmode tcp\ntimeout connect 60s\ntimeout client 60s\ntimeout server 60s\n\
@@ -59,7 +60,7 @@ fn start_haproxy(service: &Service) -> Option<(Process, [SocketAddr; 2])> {
     for address in [mqtt, http] {
         wait::until("HAProxy's listener", TIMEOUT, || TcpStream::connect(address).ok());
     }
-    Some((haproxy, [mqtt, http]))
+    (haproxy, [mqtt, http])
 }
 
 /// Puts a command for an offline device on each path. `run_devices` returns the commands that they received.
@@ -68,7 +69,7 @@ fn check_all_paths(run_devices: impl FnOnce(&Service, &[Device]) -> Vec<String>)
         "[mqtt]\nproxies = ['{PROXY}']\n[http]\nproxies = ['{PROXY}']\n[devices]\nrequire_token = true\n\
          deliver = ['RELAY -> cmd/{{id}}/relay']\nroutes = ['status/{{id}} -> DEV.QUEUE.1']\n"
     ));
-    let Some((_haproxy, [proxied_mqtt, proxied_http])) = start_haproxy(&service) else { return };
+    let (_haproxy, [proxied_mqtt, proxied_http]) = start_haproxy(&service);
     let devices = [
         ("TCP", "tcp", service.mqtt()),
         ("WS", "ws", service.http()),
@@ -91,9 +92,10 @@ fn check_all_paths(run_devices: impl FnOnce(&Service, &[Device]) -> Vec<String>)
     }
 }
 
+#[suite::tools]
 #[test]
 fn paho_c_works_on_all_paths() {
-    let Some(_) = tools::program("paho_c_sub") else { return };
+    tools::require_programs(&["paho_c_sub"]);
     check_all_paths(|service, devices| {
         let run_device = |device: &Device| {
             let server = format!("-c {}://{}", device.scheme, device.address);
@@ -103,11 +105,10 @@ fn paho_c_works_on_all_paths() {
     });
 }
 
+#[suite::tools]
 #[test]
 fn paho_python_works_on_all_paths() {
-    if !has_paho() {
-        return;
-    }
+    tools::require_python_modules("paho.mqtt");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/python/paho_command.py");
     check_all_paths(|service, devices| {
         let run_device = |args: String| {
@@ -118,11 +119,12 @@ fn paho_python_works_on_all_paths() {
     });
 }
 
+#[suite::tools]
 #[test]
 fn hivemq_works_on_all_paths() {
     let folder = process::folder();
-    let Some(jars) = maven_class_path("hivemq", folder.path()) else { return };
-    let Some(java) = Api::Javax.compile(folder.path(), &["hivemq"], jars) else { return };
+    let jars = maven_class_path("hivemq", folder.path());
+    let java = Api::Javax.compile(folder.path(), &["hivemq"], jars);
     check_all_paths(|service, devices| {
         let line = devices.iter().map(Device::args).collect::<Vec<_>>().join(" ");
         let args: Vec<_> = line.split(' ').map(str::to_owned).collect();
@@ -131,9 +133,10 @@ fn hivemq_works_on_all_paths() {
     });
 }
 
+#[suite::tools]
 #[test]
 fn mqtt_js_works_on_all_paths() {
-    let Some(_) = tools::program("mqtt") else { return };
+    tools::require_programs(&["mqtt"]);
     check_all_paths(|service, devices| {
         let run_device = |device: &Device| {
             let server = format!("-C {} -h 127.0.0.1 -p {}", device.scheme, device.address.port());

@@ -41,9 +41,10 @@ fn measure_records(server: SocketAddr) -> (u16, JoinHandle<usize>) {
     (port, thread::spawn(relay))
 }
 
+#[suite::tools]
 #[test]
 fn class_and_listener_limit_tls_records() {
-    let Some(_) = tools::program("mosquitto_sub") else { return };
+    tools::require_programs(&["mosquitto_sub"]);
     let pki = Pki::default();
     let [usual, small] = [(); 2].map(|()| free_address());
     let service = start(&format!(

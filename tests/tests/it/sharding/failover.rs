@@ -5,9 +5,10 @@ use integration_tests::postgres::Cluster;
 
 use super::*;
 
+#[suite::postgres]
 #[test]
 fn standbys_take_over_the_hub_and_a_member() {
-    let Some(cluster) = Cluster::start(0) else { return };
+    let cluster = Cluster::start(0);
     let layout = Layout { members: 1, database: Some(&cluster), has_standbys: true, ..Layout::default() };
     let mut shards = Shards::start(GATEWAY, layout);
     shards.standbys.iter_mut().for_each(|standby| standby.start());
@@ -33,9 +34,10 @@ fn standbys_take_over_the_hub_and_a_member() {
     assert_eq!(get_texts(&mut app(&shards[0]), "DEV.QUEUE.2", 1), ["up"]);
 }
 
+#[suite::postgres]
 #[test]
 fn recovery_adds_the_queued_entries_that_the_database_lost() {
-    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut cluster = Cluster::start(0);
     let config = "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'";
     let layout =
         Layout { members: 1, config, database: Some(&cluster), has_standbys: true, ..Layout::default() };

@@ -30,6 +30,7 @@ const SECURE: &str = "
     tls = true
 ";
 
+#[suite::tools]
 #[test]
 fn certificates_identify_devices_behind_haproxy() {
     let pki = Pki::default();
@@ -40,7 +41,7 @@ fn certificates_identify_devices_behind_haproxy() {
     let folder = pki.folder().display();
     let copy = format!("cp {folder}/* . && cat server.key >> server.pem && cp ca.pem client-ca.pem");
     assert_shell(hub, &copy, true, "");
-    let Some(proxy) = shards.haproxy() else { return };
+    let proxy = shards.haproxy();
 
     let mqtt = proxy.address("secure-mqtt").port();
     let https = proxy.address("secure-http").port();
@@ -87,11 +88,12 @@ fn certificates_identify_devices_behind_haproxy() {
     assert_shell(hub, &format!("{curl}/v1/devices/{device}/messages/next"), false, "");
 }
 
+#[suite::tools]
 #[test]
 fn websocket_is_routed_by_its_query() {
     let shards = start(1, "[sharding]\nproxies = ['127.0.0.1']");
     let devices: [String; 2] = one_of_each(&shards, &add_devices(&shards, 8));
-    let Some(proxy) = shards.haproxy() else { return };
+    let proxy = shards.haproxy();
     for device in &devices {
         let mut stream = TcpStream::connect(proxy.address("http")).unwrap();
         write!(

@@ -165,11 +165,11 @@ fn disturb(shards: &mut Shards, role: usize, mut send_round: impl FnMut()) -> us
     kills
 }
 
+#[suite::tools]
 #[test]
 fn fleet_grows_and_shrinks_through_kills() {
-    let (Some(java), Some(mut database)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else {
-        return;
-    };
+    let java = crate::jms::client(Api::Javax);
+    let mut database = Cluster::start(0);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let source = format!("[[source]]\nname = 'hq'\nconnect = '{}'", hq.server("DEV.ADMIN.SVRCONN"));
@@ -184,7 +184,7 @@ fn fleet_grows_and_shrinks_through_kills() {
     let mut shards = Shards::start(GATEWAY, layout);
     shards.add(1);
     let devices = add_devices(&shards, tools::count(3_000, 36));
-    let Some(proxy) = shards.haproxy() else { return };
+    let proxy = shards.haproxy();
     let recorders = Recorders::default();
     // A quarter of the devices connect only at the end, so they move with their messages.
     let connect = |is_late: bool| {

@@ -17,13 +17,13 @@ use crate::groups::succeeds;
 use crate::{GATEWAY, configure};
 
 /// Starts a gateway, and then its provider.
-fn start() -> Option<(Service, IdentityProvider)> {
+fn start() -> (Service, IdentityProvider) {
     let service = Service::prepare(GATEWAY).with_protocols();
-    let mut provider = IdentityProvider::prepare(&service)?;
+    let mut provider = IdentityProvider::prepare(&service);
     let mut service = service.with_config(&provider.config());
     service.restart();
     provider.restart();
-    Some((service, provider))
+    (service, provider)
 }
 
 fn curl(service: &Service, args: &[&str]) -> String {
@@ -56,9 +56,10 @@ fn sign_in(service: &Service, browser: &str, name: &str, next: &str) -> (String,
     )
 }
 
+#[suite::browser]
 #[test]
 fn only_a_fresh_login_of_this_browser_is_accepted() {
-    let Some((service, provider)) = start() else { return };
+    let (service, provider) = start();
     let is_logged_in =
         |browser| open(&service, browser, &[&console(&service, "devices")]).1.contains("Log out");
     let (returned, page) = sign_in(&service, "own", "ada", "groups");
@@ -91,9 +92,10 @@ fn only_a_fresh_login_of_this_browser_is_accepted() {
     assert!(!is_logged_in("own"));
 }
 
+#[suite::browser]
 #[test]
 fn access_tokens_are_verified() {
-    let Some((service, mut provider)) = start() else { return };
+    let (service, mut provider) = start();
     succeeds(&service, "devices add TILL1 TILL2", "");
     succeeds(&service, "groups add north TILL1", "");
     let url = format!("{}/token", provider.issuer());
@@ -139,9 +141,10 @@ fn access_tokens_are_verified() {
     assert_eq!(rotated.status("/status"), 200);
 }
 
+#[suite::browser]
 #[test]
 fn broken_provider_stops_only_its_own_logins() {
-    let Some((service, mut provider)) = start() else { return };
+    let (service, mut provider) = start();
     let address = service.admin();
     let bearer = format!("Authorization: Bearer {}", provider.token("own", &json!({})));
     let local = Caller::add(&service, "ann --role admin");
@@ -183,9 +186,10 @@ fn broken_provider_stops_only_its_own_logins() {
     wait::until("the recovery", TIMEOUT, || (ada.status("/status") == 200).then_some(()));
 }
 
+#[suite::browser]
 #[test]
 fn login_survives_a_new_process_with_a_redirect() {
-    let Some((mut service, _provider)) = start() else { return };
+    let (mut service, _provider) = start();
     sign_in(&service, "own", "nora", "");
     service.kill();
     service.restart();

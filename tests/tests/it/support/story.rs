@@ -40,9 +40,9 @@ fn visit_and_drop(service: &Service, device: &str) {
 }
 
 /// Starts a gateway with paused northern tills and a broken till in each region. Their messages have waited for an hour.
-fn with_broken_tills(service: Service, paused: usize) -> Option<Service> {
+fn with_broken_tills(service: Service, paused: usize) -> Service {
     let preload =
-        Command::new(tools::program("faketime")?).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+        Command::new(tools::program("faketime")).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
     let preload = String::from_utf8(preload.unwrap().stdout).unwrap();
     let mut service = service.with_shell_setup(&format!(
         "[ -e present ] || export LD_PRELOAD='{}' FAKETIME=-1h FAKETIME_DONT_FAKE_MONOTONIC=1",
@@ -63,7 +63,7 @@ fn with_broken_tills(service: Service, paused: usize) -> Option<Service> {
     for device in ["NORTH-777", "SOUTH-001", "NORTH-000"].repeat(3) {
         visit_and_drop(&service, device);
     }
-    Some(service)
+    service
 }
 
 #[test]
@@ -127,9 +127,10 @@ fn history_tells_a_devices_story_through_a_restart() {
     );
 }
 
+#[suite::tools]
 #[test]
 fn broken_till_stands_out_from_held_and_offline_ones() {
-    let Some(service) = with_broken_tills(Service::prepare(GATEWAY).with_protocols(), 20) else { return };
+    let service = with_broken_tills(Service::prepare(GATEWAY).with_protocols(), 20);
     let area = &service.status()["area"];
     assert_eq!(
         area["causes"],
@@ -165,12 +166,13 @@ fn server_page_masks_secrets() {
     }
 }
 
+#[suite::browser]
 #[test]
 fn support_desk_finds_the_broken_till_in_chromium() {
-    let Some(mut browser) = console::browser_tests("console_support.py", "Support") else { return };
+    let mut browser = console::browser_tests("console_support.py", "Support");
     let service = Service::prepare(GATEWAY).with_protocols();
-    let Some(mut provider) = IdentityProvider::prepare(&service) else { return };
-    let Some(service) = with_broken_tills(service.with_config(&provider.config()), 500) else { return };
+    let mut provider = IdentityProvider::prepare(&service);
+    let service = with_broken_tills(service.with_config(&provider.config()), 500);
     provider.restart();
     let empty = Service::start(GATEWAY);
     browser.env("CONSOLE", format!("http://{}/console/", service.admin())).env(

@@ -71,9 +71,10 @@ fn expired_certificate_fails_reload_but_not_startup() {
     assert!(is_accepted && checked.contains("CN=new,O=mqe-gateway trial expires on"), "{checked}");
 }
 
+#[suite::tools]
 #[test]
 fn chlauth_matches_certificates_in_any_encoding() {
-    let Some(_) = tools::program("openssl") else { return };
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     add_self_signed(&pki, "till", "MASK:0x800", "-set_serial 0x9F03");
     let service = start_with_tls(&pki, "");
@@ -94,9 +95,10 @@ fn chlauth_matches_certificates_in_any_encoding() {
     }
 }
 
+#[suite::tools]
 #[test]
 fn sender_presents_only_client_certificates() {
-    let Some(_) = tools::program("openssl") else { return };
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     add_self_signed(&pki, "public", "utf8only", "-addext extendedKeyUsage=serverAuth");
     pki.ca.client("sender").unwrap();
@@ -129,9 +131,10 @@ fn sender_presents_only_client_certificates() {
     }
 }
 
+#[suite::java]
 #[test]
 fn accepts_ec_key_store_from_keytool() {
-    let Some(_) = tools::program("keytool") else { return };
+    tools::require_programs(&["keytool"]);
     let pki = Pki::default();
     let key = "-genkeypair -keyalg EC -alias app -dname CN=app";
     pki.run("keytool", &format!("{key} -keystore app.p12 -storepass {PASSWORD}")).assert_success();

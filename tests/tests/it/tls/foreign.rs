@@ -13,9 +13,11 @@ use mqe_device::{Connector, Device, DeviceOptions, TlsFiles};
 use super::*;
 use crate::interop::java;
 
+#[suite::java]
 #[test]
 fn ibm_java_supports_server_and_mutual_tls() {
-    let (Some(java), Some(_)) = (java(), tools::program("openssl")) else { return };
+    let java = java();
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     let service = start_with_tls(&pki, "");
     let args: Vec<_> =
@@ -47,9 +49,10 @@ fn ibm_java_supports_server_and_mutual_tls() {
     wait::until("the messages", TIMEOUT, || (service.status()["area"]["messages"] == messages).then_some(()));
 }
 
+#[suite::tools]
 #[test]
 fn openssl_supports_server_and_mutual_tls() {
-    let Some(_) = tools::program("openssl") else { return };
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     pki.ca.client("DEV1").unwrap();
     let service = start_with_tls(&pki, "require_certificate = true\n[limits]\nhandshake_seconds_max = 2");
@@ -84,9 +87,11 @@ fn openssl_supports_server_and_mutual_tls() {
 /// stunnel requires client certificates, and routes by SNI as an OpenShift route does, so only the expected
 /// names reach the plaintext backend. Its own certificate is self-signed RSA without alternative names, which
 /// is common for queue managers.
+#[suite::tools]
 #[test]
 fn tools_channels_and_devices_connect_to_stunnel() {
-    let (Some(stunnel), Some(_)) = (tools::program("stunnel4"), tools::program("openssl")) else { return };
+    let stunnel = tools::program("stunnel4");
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     let mut backend = linked::queue_manager(GATEWAY, "QM.TWO");
     backend.restart();

@@ -81,9 +81,11 @@ fn rotate(pki: &Pki, services: [&Service; 2]) -> Pki {
     new
 }
 
+#[suite::java]
 #[test]
 fn delivery_is_exactly_once_during_rotation() {
-    let (Some(java), Some(_)) = (java(), tools::program("openssl")) else { return };
+    let java = java();
+    tools::require_programs(&["openssl"]);
     let pki = Pki::default();
     let section: String = pki
         .config_section()

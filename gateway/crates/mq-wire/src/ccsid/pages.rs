@@ -296,8 +296,7 @@ mod tests {
         assert!(Page::lookup(943).is_none() && Page::lookup(0).is_none() && Page::lookup(-1).is_none());
     }
 
-    /// Decodes `bytes` with iconv. Returns `None` if iconv is not installed or does not support the code
-    /// page.
+    /// Decodes `bytes` with iconv. Returns `None` if iconv does not support the code page.
     fn iconv(name: &str, bytes: &[u8]) -> Option<Vec<u16>> {
         let mut child = Command::new("iconv")
             .args(["-f", name, "-t", "UTF-16BE"])
@@ -305,9 +304,9 @@ mod tests {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .ok()?;
+            .expect("iconv must be on the PATH");
         // The write can fail, because iconv exits without reading if it does not support the code page.
-        let _ = child.stdin.take()?.write_all(bytes);
+        let _ = child.stdin.take().unwrap().write_all(bytes);
         let output = child.wait_with_output().ok()?;
         let pairs = output.stdout.chunks_exact(2);
         output.status.success().then(|| pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect())
@@ -318,6 +317,7 @@ mod tests {
     /// here.
     const ICONV_DIFFERENCES: &[(i32, &[u8])] = &[(278, &[0x71, 0xE0]), (285, &[0xA1]), (871, &[0x4A, 0xC0])];
 
+    #[suite::tools]
     #[test]
     fn pages_match_iconv() {
         for page in &PAGES {

@@ -1,7 +1,6 @@
 //! Test helpers that build certificates and revocation lists with arbitrary defects, and connect with them.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -182,9 +181,12 @@ impl Pki {
     }
 
     /// Runs openssl in the directory, and returns its error output if it fails.
-    pub(crate) fn openssl(&self, program: &Path, args: &str) -> io::Result<()> {
-        let output =
-            Command::new(program).args(args.split_whitespace()).current_dir(&self.folder).output().unwrap();
+    pub(crate) fn openssl(&self, args: &str) -> io::Result<()> {
+        let output = Command::new("openssl")
+            .args(args.split_whitespace())
+            .current_dir(&self.folder)
+            .output()
+            .expect("openssl must be on the PATH");
         output
             .status
             .success()
@@ -220,19 +222,4 @@ impl Side {
             .await
             .map(drop)
     }
-}
-
-/// Finds openssl, or reports that the test is skipped. If `CI` is set, the test fails instead.
-pub(crate) fn openssl() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join("openssl")).find(|file| file.is_file());
-    if found.is_none() {
-        let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
-        assert!(!is_ci, "openssl is not on the PATH; tests are not skipped when CI is set");
-        // Write to stderr directly, because the test harness would capture `eprintln!`.
-        let line =
-            format!("SKIPPED {}: openssl is not on the PATH\n", std::thread::current().name().unwrap());
-        io::Write::write_all(&mut io::stderr(), line.as_bytes()).unwrap();
-    }
-    found
 }

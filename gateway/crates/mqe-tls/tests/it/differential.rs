@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -16,12 +15,11 @@ use rcgen::{
 };
 
 use crate::Pki;
-use crate::builder::{Cert, Side, bundle, ca, days, expired, fields, leaf, name, openssl, pem, with};
+use crate::builder::{Cert, Side, bundle, ca, days, expired, fields, leaf, name, pem, with};
 
 /// Returns the verification results of this crate and of openssl.
 async fn verify_with_both(
     pki: &Pki,
-    openssl: &Path,
     side: Side,
     [chain, trusted]: [&[&Cert]; 2],
     crls: &str,
@@ -33,7 +31,7 @@ async fn verify_with_both(
     pki.write("first.pem", bundle(&chain[..1]));
     let sent = if chain.len() > 1 { "-untrusted own.pem" } else { "" };
     let args = format!("verify -trusted trusted.pem -purpose {purpose} {sent} {crls} {options} first.pem");
-    [ours, pki.openssl(openssl, &args)]
+    [ours, pki.openssl(&args)]
 }
 
 fn constraints(is_permitted: bool, subtree: GeneralSubtree) -> Option<NameConstraints> {
@@ -87,7 +85,7 @@ fn with_reencoded_name(cert: &Cert, common_name: &str) -> Cert {
     )
 }
 
-async fn compare(pki: &Pki, openssl: &Path, seed: u64) -> [io::Result<()>; 2] {
+async fn compare(pki: &Pki, seed: u64) -> [io::Result<()>; 2] {
     let rng = &mut StdRng::seed_from_u64(seed);
     let (side, length) = (Side::BOTH[rng.random_range(0..2)], rng.random_range(1..=4));
     // The CA file holds the chain from index `first` to `last`. Index 0 is the root.
@@ -144,17 +142,17 @@ async fn compare(pki: &Pki, openssl: &Path, seed: u64) -> [io::Result<()>; 2] {
         (false, false) => "-crl_check_all",
         (false, true) => "",
     };
-    verify_with_both(pki, openssl, side, [&sent, &trusted], &crls.concat(), options).await
+    verify_with_both(pki, side, [&sent, &trusted], &crls.concat(), options).await
 }
 
+#[suite::tools]
 #[tokio::test]
 async fn handshakes_agree_with_openssl() {
-    let Some(openssl) = openssl() else { return };
     let count = if std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full") { 2_000 } else { 100 };
     let first: u64 = std::env::var("MQE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (pki, mut outcomes, mut differences) = (Pki::new(), BTreeMap::<_, u64>::new(), Vec::new());
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        let [ours, reference] = compare(&pki, &openssl, seed).await;
+        let [ours, reference] = compare(&pki, seed).await;
         if ours.is_ok() != reference.is_ok() {
             differences.push(format!("MQE_SEED={seed}: here {ours:?}, openssl {reference:?}"));
         }
@@ -167,12 +165,12 @@ async fn handshakes_agree_with_openssl() {
     assert!(outcomes[&None] > count / 4 && outcomes.len() > 8, "the cases are too uniform");
 }
 
+#[suite::tools]
 #[tokio::test]
 async fn known_openssl_differences_still_hold() {
-    let Some(openssl) = openssl() else { return };
     let pki = Pki::new();
     let check = async |why: &str, is_accepted_here: bool, certs: [&[&Cert]; 2], crls: &str, options: &str| {
-        let [ours, reference] = verify_with_both(&pki, &openssl, Side::Client, certs, crls, options).await;
+        let [ours, reference] = verify_with_both(&pki, Side::Client, certs, crls, options).await;
         assert!(
             ours.is_ok() == is_accepted_here && reference.is_ok() != is_accepted_here,
             "{why}: {ours:?} {reference:?}"
@@ -247,8 +245,7 @@ async fn known_openssl_differences_still_hold() {
                 None,
             )]),
         );
-        pki.openssl(&openssl, &format!("x509 -in end.pem -CA root.pem -{digest} -outform DER -out end.der"))
-            .unwrap();
+        pki.openssl(&format!("x509 -in end.pem -CA root.pem -{digest} -outform DER -out end.der")).unwrap();
         let mut signed = direct.reissue(leaf("end"), None);
         signed.der = std::fs::read(pki.folder.path().join("end.der")).unwrap();
         check(digest, false, [&[&signed], &[&root]], "", "").await;

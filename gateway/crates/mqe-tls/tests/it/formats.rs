@@ -4,7 +4,7 @@ use mqe_tls::Reload;
 use rcgen::KeyPair;
 
 use crate::Pki;
-use crate::builder::{Cert, Side, bundle, ca, fields, leaf, openssl, pem, sequence};
+use crate::builder::{Cert, Side, bundle, ca, fields, leaf, pem, sequence};
 
 #[tokio::test]
 async fn concatenated_files_are_fully_read() {
@@ -48,9 +48,9 @@ async fn ec_key_loads_without_public_key() {
     }
 }
 
+#[suite::tools]
 #[tokio::test]
 async fn reads_openssl_bundles_and_keys() {
-    let Some(openssl) = openssl() else { return };
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let issuing = root.issue(ca("issuing"));
     let end_entity = issuing.issue(leaf("end"));
@@ -63,7 +63,7 @@ async fn reads_openssl_bundles_and_keys() {
             "crl2pkcs7 -nocrl -certfile root.pem -out root.p7b",
             &format!("ec -in own.key {key_options} -out other.key"),
         ] {
-            pki.openssl(&openssl, &format!("{args} -outform {form}")).unwrap();
+            pki.openssl(&format!("{args} -outform {form}")).unwrap();
         }
         [presenter.cert, presenter.key, verifier.ca] =
             ["chain.p7b", "other.key", "root.p7b"].map(|name| Some(pki.folder.path().join(name)));

@@ -5,7 +5,7 @@ use mqe_tls::{Acceptor, ClientAuth, Files, Reload, Severity};
 use rcgen::ExtendedKeyUsagePurpose;
 
 use crate::Pki;
-use crate::builder::{Cert, Side, bundle, ca, days, expired, leaf, openssl, pem, resign_as_version_1, with};
+use crate::builder::{Cert, Side, bundle, ca, days, expired, leaf, pem, resign_as_version_1, with};
 
 fn start(files: &Files) -> Acceptor {
     Acceptor::new(files.clone(), ClientAuth::Optional).unwrap()
@@ -167,13 +167,20 @@ fn reload_rejects_unusable_crl() {
     let files = pki.files_with_trusted(&[&root], &root.crl(&[]));
     let old = pem("X509 CRL", &resign_as_version_1(&root.crl_until(days(9), &[]), &root.key));
     check(&pki, &files, "lists.pem", &old, "is version 1", None);
-    let Some(openssl) = openssl() else { return };
+}
+
+#[suite::tools]
+#[test]
+fn reload_rejects_crl_signed_with_sha1() {
+    let pki = Pki::new();
+    let root = Cert::new(ca("root"), None);
+    let files = pki.files_with_trusted(&[&root], &root.crl(&[]));
     pki.write("root.pem", bundle(&[&root]) + &root.key.serialize_pem());
     pki.write("ca.cnf", "[ca]\ndefault_ca=ca\ndatabase=index\ncrlnumber=number\n");
     pki.write("index", "");
     pki.write("number", "01\n");
     let args = "ca -config ca.cnf -cert root.pem -keyfile root.pem -gencrl -crldays 9 -md sha1 -out sha1.pem";
-    pki.openssl(&openssl, args).unwrap();
+    pki.openssl(args).unwrap();
     check(&pki, &files, "lists.pem", &pki.read("sha1.pem"), "ecdsa-with-SHA1", Some(Severity::Fault));
 }
 

@@ -2,7 +2,7 @@
 //! `examples/device.py` gets and puts messages over a connection that drops at CONFIRM, and each message
 //! arrives exactly once.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers may panic")]
+#![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test helpers may panic")]
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -145,22 +145,16 @@ fn run_device(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .unwrap();
+        .expect("python3 must be on the PATH");
     let (socket, _) = listener.accept().unwrap();
     gateway.serve(socket);
     let output = child.wait_with_output().unwrap();
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
 }
 
+#[suite::tools]
 #[test]
 fn python_device_gets_and_puts_exactly_once() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
-        assert!(!is_ci, "python3 is not installed; tests are not skipped when CI is set");
-        // Write directly, because the test harness would capture `eprintln!`.
-        std::io::stderr().write_all(b"SKIPPED python_device: python3 is not installed\n").unwrap();
-        return;
-    }
     let name = DeviceName::new("DEV00001").unwrap();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
