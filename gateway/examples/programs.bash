@@ -10,7 +10,7 @@ program() {
     *) own=$root/target/release:$root/target/debug ;;
   esac
   PATH=$own:$PATH command -v "$1" && return
-  echo "cannot find $1; install a release, or run cargo build --release -p mqe-gateway -p device-sim" >&2
+  echo "cannot find $1; install a release, or run cargo programs" >&2
   return 1
 }
 

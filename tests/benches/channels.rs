@@ -2,7 +2,7 @@
 //! local queue and a bare TCP round trip in the same run. Then measures many channels at once. Prints results
 //! and ratios, and asserts no timings.
 //!
-//! `cargo bench -p integration-tests --bench channels [-- [exits] [MESSAGES]]`. With `exits`, it measures
+//! `cargo bench -p benchmarks --bench channels [-- [exits] [MESSAGES]]`. With `exits`, it measures
 //! only the cost of idle exits. The data directories are under `TMPDIR`, which must be on a disk for the
 //! results to be meaningful.
 
@@ -17,7 +17,7 @@ use integration_tests::service::Service;
 use integration_tests::wait;
 use mq_wire::{GetOptions, Mqmd, OpenOptions, Persistence, PutOptions};
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-measured");
 const BODY_BYTES: usize = 1024;
 const UNIT_MESSAGES: usize = 50;
 const LATENCY_SAMPLES: usize = 200;

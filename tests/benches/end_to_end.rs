@@ -1,6 +1,6 @@
 //! Measures the path from an application to online devices: its latency, and its rate over a slow link.
 //!
-//! `cargo bench -p integration-tests --bench end_to_end [-- [latency] [slow-link]]`
+//! `cargo bench -p benchmarks --bench end_to_end [-- [latency] [slow-link]]`
 //!
 //! - `latency`: percentiles from put to an online device at 1,000 messages a second.
 //! - `slow-link`: a remote source and its outbox, with added latency to the queue manager.
@@ -24,7 +24,7 @@ use integration_tests::{remote, wait};
 use mq_wire::{OpenOptions, PutOptions, QMgrName};
 use tokio::runtime::Runtime;
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-measured");
 const PARTS: [&str; 2] = ["latency", "slow-link"];
 const DEVICES: usize = 20;
 const APPLICATIONS: usize = 4;

@@ -1,6 +1,6 @@
 //! Measures takeovers and the size of the database. The `compare` benchmark has the mirrored ingest rate.
 //!
-//! `cargo bench -p integration-tests --bench ha [-- [short] [PART]...]`
+//! `cargo bench -p benchmarks --bench ha [-- [short] [PART]...]`
 //!
 //! - `takeover`: the time from a kill until the standby is ready, with 1 million waiting messages, compared
 //!   with ordinary restarts.
@@ -20,7 +20,7 @@ use integration_tests::service::Service;
 use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::wait;
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-measured");
 const PARTS: [&str; 2] = ["takeover", "size"];
 const SCHEMA: &str = "mqe_gate1";
 /// The default duration of the active node's lease.

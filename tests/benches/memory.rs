@@ -1,7 +1,7 @@
 //! Measures the cost of a backlog: resident memory, the time from startup to the first delivery, and disk
 //! space after a drain.
 //!
-//! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [rebuild] [disk]]`
+//! `cargo bench -p benchmarks --bench memory [-- [short] [backlog] [rebuild] [disk]]`
 //!
 //! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12
 //!   GB of disk.
@@ -19,7 +19,7 @@ use integration_tests::service::Service;
 use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::wait;
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-measured");
 const PARTS: [&str; 3] = ["backlog", "rebuild", "disk"];
 const BODY_BYTES: usize = 256;
 const STARTS: usize = 5;

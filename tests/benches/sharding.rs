@@ -1,6 +1,6 @@
 //! Measures a sharded gateway against a single one, and the cost of adding a member.
 //!
-//! `cargo bench -p integration-tests --bench sharding [-- [short] [PART]...]`
+//! `cargo bench -p benchmarks --bench sharding [-- [short] [PART]...]`
 //!
 //! - `hub`: the processor time of a mirrored hub without slots, against that of a mirrored single gateway.
 //! - `members`: each member's processor time and memory with 1, 2 and 4 members.
@@ -31,7 +31,7 @@ fn main() {
     let has = |word: &str| std::env::args().any(|arg| arg == word);
     let is_selected = |part: &str| has(part) || !PARTS.into_iter().any(has);
     let part = if has("short") { 20 } else { 1 };
-    let program = std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-under-test").into());
+    let program = std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-measured").into());
     if is_selected("hub") {
         measure_hub(&program, 2_000 / part);
     }

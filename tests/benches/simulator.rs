@@ -1,6 +1,6 @@
 //! Measures `device-sim` against the gateway that it loads.
 //!
-//! `cargo bench -p integration-tests --bench simulator [-- [cpu] [idle] [large]]`
+//! `cargo bench -p benchmarks --bench simulator [-- [cpu] [idle] [large]]`
 //!
 //! - `cpu`: processor time of both processes for a whole run, for each protocol, at full speed and at a steady rate.
 //! - `idle`: growth of the simulator's peak memory from 1,000 to 9,000 connected devices that have had one request.
@@ -16,8 +16,8 @@ use integration_tests::simulator::Simulator;
 use integration_tests::wait;
 use serde_json::Value;
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-const DEVICE_SIM: &str = env!("CARGO_BIN_EXE_device-sim-under-test");
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-measured");
+const DEVICE_SIM: &str = env!("CARGO_BIN_EXE_device-sim-measured");
 const PROTOCOLS: [&str; 3] = ["native", "mqtt", "http"];
 const ROUNDS: usize = 3;
 

@@ -5,6 +5,8 @@
 //! The project's documents describe the rules. Anything that clippy or rustc can check (`unsafe`, `unwrap`,
 //! missing documentation) is left to them.
 
+#[cfg(test)]
+mod features;
 mod layers;
 mod links;
 mod manifests;

@@ -1,7 +1,7 @@
 //! Compares this build with a baseline build and with other servers, in their default durability settings.
 //! Prints a Markdown table and draws a chart. Asserts no timings.
 //!
-//! `MQE_BASELINE=/path/to/mqe-gateway cargo bench -p integration-tests --bench compare [-- WORD...]`
+//! `MQE_BASELINE=/path/to/mqe-gateway cargo bench -p benchmarks --bench compare [-- WORD...]`
 //!
 //! | Word | Rows |
 //! |---|---|
@@ -123,7 +123,7 @@ fn scaled(count: usize) -> usize {
 }
 
 fn program() -> String {
-    std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-under-test").into())
+    std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-measured").into())
 }
 
 /// Sets up a side for the program under test, and another for the baseline if there is one.

@@ -1,7 +1,7 @@
 //! Measures the gateway with tens of thousands of devices. Compared variants alternate within one run, and
 //! the results are medians. Asserts no timings.
 //!
-//! `cargo bench -p integration-tests --bench devices [-- [short] [PART]...]`
+//! `cargo bench -p benchmarks --bench devices [-- [short] [PART]...]`
 //!
 //! - `idle`: the memory per connected native or MQTT device.
 //! - `storm`: all devices at once compared with 50 at a time, and how fairly they are served.
@@ -28,7 +28,7 @@ use integration_tests::service::Service;
 use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::{fleet_stress, wait};
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-measured");
 const PARTS: [&str; 6] = ["mixed", "idle", "storm", "curve", "tls", "ordeal"];
 /// The number of messages per device in a round.
 const MESSAGES: usize = 10;
@@ -196,7 +196,7 @@ fn run_stress_test(protocol: &str, devices: u64) {
     let (seed, results) = (Seed::new("ordeal"), Path::new(env!("CARGO_TARGET_TMPDIR")));
     let run = fleet_stress::run(
         GATEWAY,
-        env!("CARGO_BIN_EXE_device-sim-under-test"),
+        env!("CARGO_BIN_EXE_device-sim-measured"),
         protocol,
         devices,
         seed.number,

@@ -5,7 +5,7 @@ use mq_client::Connection;
 use mq_wire::{Mqod, OpenOptions};
 
 pub(crate) fn run(connections: usize) {
-    let mut service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
+    let mut service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-measured"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let options = service.connect_options("DEV.APP.SVRCONN");
     let connect = |count: usize| {

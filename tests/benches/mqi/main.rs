@@ -10,7 +10,7 @@
 //! | `idle` | The memory and threads of 1,000 connections with an open queue |
 //! | `remote` | An open, put and close with 20,000 remote queue definitions, against 10 definitions |
 //!
-//! `cargo bench -p integration-tests --bench mqi [-- [--short] [PART]...]`. All parts run if none is named.
+//! `cargo bench -p benchmarks --bench mqi [-- [--short] [PART]...]`. All parts run if none is named.
 //! `--short` uses a tenth of the messages. The data directory is under `TMPDIR`.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "benchmarks panic on failure")]
@@ -55,7 +55,7 @@ fn main() {
 
 /// Starts a service that runs the MQSC `script` at startup.
 fn service(script: &str) -> Service {
-    let service = Service::prepare(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
+    let service = Service::prepare(env!("CARGO_BIN_EXE_mqe-gateway-measured"));
     let file = service.folder().join("bench.mqsc");
     std::fs::write(&file, script).unwrap();
     let mut service = service.with_args(&["--mqsc", &file.display().to_string()]);

@@ -18,7 +18,7 @@ const QUEUE: &str = "DEV.QUEUE.1";
 const JAVA_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn run() {
-    let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
+    let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-measured"));
     let (put_sizes, get_sizes) = sizes(&service);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let handle = app.open(QUEUE, "", OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT).unwrap();
@@ -49,7 +49,7 @@ pub(crate) fn run_java() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop-bench");
     std::fs::create_dir_all(&folder).unwrap();
     let java = Java::prepare(&folder);
-    let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
+    let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-measured"));
     let (put_sizes, get_sizes) = java_sizes(&java, &service);
     let (put_echo, get_echo) = (start_echo_server(put_sizes), start_echo_server(get_sizes));
     let numbers = [service.mq().port().into(), put_echo.port().into(), put_sizes.request, put_sizes.response]

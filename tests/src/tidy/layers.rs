@@ -20,7 +20,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("pg-mirror", &["mqe-tls", "store"]),
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
-    ("test-features", &["mqe"]),
+    ("benchmarks", &["device-sim", "integration-tests", "mq-client", "mq-wire", "mqe-exits", "mqe-gateway"]),
     ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
     ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls", "mqe-version", "user-input"]),
     ("mqe-fuzz", &["mq-channel", "mq-wire", "mqe", "mqsc", "store"]),
@@ -279,22 +279,5 @@ mod tests {
         check("stamp", "exits/examples/stamp/", &["mqe-exits"], None);
         check("stamp", "exits/examples/stamp/", &["qmgr"], Some("qmgr"));
         check(TESTS, "tests/", &["qmgr", "mq-client"], None);
-    }
-
-    /// Runs `cargo tree`, because the result depends on features, which `MAY_USE` does not cover.
-    #[test]
-    fn devices_and_exits_do_not_link_the_store() {
-        for package in ["mqe-device", "mqe-exits"] {
-            let output = std::process::Command::new(env!("CARGO"))
-                .args(["tree", "--frozen", "--edges", "normal", "--prefix", "none", "--package", package])
-                .env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION")
-                .current_dir(env!("CARGO_MANIFEST_DIR"))
-                .output()
-                .unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            let tree = String::from_utf8(output.stdout).unwrap();
-            let has = |name| tree.lines().any(|line| line.split(' ').next() == Some(name));
-            assert!(has("mq-wire") && !has("store") && !has("sled"), "{tree}");
-        }
     }
 }

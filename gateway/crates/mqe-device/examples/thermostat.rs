@@ -2,7 +2,8 @@
 //! keeps working without a network, and may lose power at any time.
 //!
 //! ```sh
-//! cargo run -p mqe-device --example thermostat -- 127.0.0.1:7414 DEV00007 state /sys/class/thermal/thermal_zone0/temp
+//! cargo programs
+//! target/debug/examples/thermostat 127.0.0.1:7414 DEV00007 state /sys/class/thermal/thermal_zone0/temp
 //! echo 21.5 | mqe-gateway amqsput 'SETPOINT%DEV00007' GATE1 --reply-to DEV.QUEUE.2
 //! mqe-gateway amqsget DEV.QUEUE.1
 //! ```

@@ -4,7 +4,7 @@
 //! that shows the attribute's effect, or gives the reason that it has none, taken from `attributes.txt` in
 //! this directory.
 //!
-//! Regenerate the page with `MQE_UPDATE=1 cargo test -p mqsc references`.
+//! Regenerate the page with `MQE_UPDATE=1 cargo test -p mqe-gateway -p mqsc references`.
 
 // Test helpers may panic, like the tests themselves.
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
@@ -225,7 +225,7 @@ fn references_cover_every_attribute() {
     let written = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         written == page,
-        "gateway/docs/reference/attributes.md is out of date; run `MQE_UPDATE=1 cargo test -p mqsc references`"
+        "gateway/docs/reference/attributes.md is out of date; run `MQE_UPDATE=1 cargo test -p mqe-gateway -p mqsc references`"
     );
 }
 

@@ -1,5 +1,7 @@
 //! Measures the chain's overhead: messages per second through `destination-rewrite` in batches of 50,
-//! compared with calling its rule directly on a copy of the same bytes. Run with `cargo bench -p mqe-exits`.
+//! compared with calling its rule directly on a copy of the same bytes.
+//!
+//! `cargo bench -p benchmarks --bench chain`
 //!
 //! The benchmark prints these results, but does not assert them:
 //! - the cost per message of threads, guards, limits, retained originals and statistics;
