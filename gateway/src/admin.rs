@@ -16,6 +16,7 @@ pub(crate) mod metrics;
 mod oidc;
 mod operators;
 pub(crate) mod params;
+mod post_query;
 mod relay;
 mod router;
 mod serve;

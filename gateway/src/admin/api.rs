@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::access::note;
+use super::post_query::BodyOptions;
 use super::router::{Shared, public_routes};
 use super::{API, AdminService, NOTE_HEADER, OPERATOR_HEADER, RequestContext};
 use crate::schema::{Problem, Role, problem};
@@ -172,14 +173,11 @@ impl<S: AdminService> ApiBuilder<S> {
             "required": true,
             "content": { "application/json": { "schema": self.schemas.subschema_for::<B>() } },
         });
+        let options = BodyOptions::new(B::json_schema(&mut self.schemas).as_value());
         self.add((path, id), Some(bytes_max), operation, move |context, request| {
+            let query_check = options.check_query(request.uri().query().unwrap_or_default());
             Box::pin(async move {
-                if request.uri().query().is_some_and(|query| !query.is_empty()) {
-                    // Otherwise `?dry_run=true` would be taken for the real request.
-                    return Err(Problem::malformed(
-                        "this route has no query parameters; its options are in the body",
-                    ));
-                }
+                query_check?;
                 let request = refuse_array(request).await?;
                 let body = Json::from_request(request, &()).await;
                 let Json(body) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;

@@ -189,6 +189,35 @@ async fn only_monitoring_routes_are_public() {
 }
 
 #[tokio::test]
+async fn post_ignores_query_unless_it_names_an_option() {
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
+    let check = async |route: &str, body: &str, queries: &str, status: &str| {
+        let length = body.len();
+        let headers = format!(
+            "Authorization: Bearer {TOKEN}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n"
+        );
+        for query in queries.split(' ') {
+            let response =
+                server.request_with_body(&format!("POST /v1/{route}?{query}"), &headers, body).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{route}?{query}: {response}");
+        }
+    };
+
+    let unrelated = "_=1799024400 t=1&ts=2 sid=3 api-version=1 node=4 service=5 tag=dry_run 0.58 %FF=% &&=";
+    let dry_runs = "dry_run=true _=1&dry-run dryRun=All DRY%5FRUN=1 dry_rnu=1 dry=1 options%5Bdry_run%5D=1 \
+                    v=1?dry_run v=1;dry_run";
+    for (route, body, options) in [
+        ("store/backup", r#"{"to":"/backup"}"#, "to=/other TO%5B%5D=/other incremental incrmental=true"),
+        ("operate", r#"{"do":"reload-exits"}"#, "do=pause device=DEV1 devise=DEV1"),
+    ] {
+        check(route, body, unrelated, "200").await;
+        check(route, body, dry_runs, "400").await;
+        check(route, body, options, "400").await;
+    }
+    server.shut_down().await;
+}
+
+#[tokio::test]
 async fn backup_requires_token_and_absolute_path() {
     let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\nContent-Type: application/json\r\n");
