@@ -42,6 +42,7 @@ mod command_line;
 mod core;
 mod dead_letters;
 mod device;
+mod erased;
 mod ha;
 mod message_dump;
 mod mq;

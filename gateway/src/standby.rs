@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::erased::boxed;
 use crate::net::{self, AcceptedConnection, Certificates, Listener, Pipe, SocketKind};
 use crate::settings::{Config, DeviceListener, DeviceProtocol};
 use crate::{clock, device, mq};
@@ -71,7 +72,7 @@ pub(crate) async fn refuse(
             }
         };
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        tracker.spawn(net::accept(listener, kind, connections, tracker.clone(), stop.clone(), serve));
+        tracker.spawn(boxed(net::accept(listener, kind, connections, tracker.clone(), stop.clone(), serve)));
     };
     listen(listeners.mq, mq, certificates.mq.clone());
     for (settings, listener) in listeners.devices {

@@ -5,6 +5,8 @@ use std::io;
 
 use tokio::task::JoinError;
 
+use crate::erased::Erased;
+
 /// Fills `bytes` with cryptographically secure random data.
 pub(crate) fn random(bytes: &mut [u8]) -> io::Result<()> {
     #[cfg(test)]
@@ -26,6 +28,11 @@ pub(crate) fn host_name() -> String {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
+    let result = run_blocking(Box::new(move || Erased::new(work()))).await?;
+    Ok(result.into_inner())
+}
+
+async fn run_blocking(work: Box<dyn FnOnce() -> Erased + Send>) -> Result<Erased, JoinError> {
     #[cfg(test)]
     if turmoil::in_simulation() {
         // Run it as an ordinary task, so that the simulation stays deterministic for a given seed.

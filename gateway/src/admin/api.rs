@@ -20,6 +20,7 @@ use super::access::note;
 use super::post_query::BodyOptions;
 use super::router::{Shared, public_routes};
 use super::{API, AdminService, NOTE_HEADER, OPERATOR_HEADER, RequestContext};
+use crate::erased::boxed;
 use crate::schema::{Problem, Role, problem};
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
@@ -181,8 +182,9 @@ impl<S: AdminService> ApiBuilder<S> {
                 let request = refuse_array(request).await?;
                 let body = Json::from_request(request, &()).await;
                 let Json(body) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
-                let task = context.tracker.clone().spawn(handler(context, body));
-                Ok(Json(task.await.map_err(Problem::unavailable)??).into_response())
+                let tracker = context.tracker.clone();
+                let task = boxed(async move { Ok(Json(handler(context, body).await?).into_response()) });
+                tracker.spawn(task).await.map_err(Problem::unavailable)?
             })
         })
     }

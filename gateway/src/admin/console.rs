@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::router::Shared;
 use super::token::same_token;
+use crate::erased::boxed;
 use crate::schema::{HaReport, Problem, Role};
 use action::ActionOutcome;
 use api_client::ApiClient;
@@ -99,7 +100,7 @@ pub(super) fn router(
 ) -> Router {
     let (history, cache) = (Arc::new(History::default()), Arc::new(Cache::default()));
     let sampler = Arc::clone(&history).record(Arc::clone(&shared.backend), Arc::clone(&cache));
-    shared.tracker.spawn(stop.clone().run_until_cancelled_owned(sampler));
+    shared.tracker.spawn(boxed(stop.clone().run_until_cancelled_owned(sampler)));
     // A proxy may end the browser's TLS.
     let console_url = shared.provider.as_ref().and_then(|provider| provider.console_url());
     let sessions = Sessions::new(port, is_tls || console_url.is_some_and(|url| url.starts_with("https:")));
@@ -289,7 +290,7 @@ impl Console {
                     let work = self.stop.clone().run_until_cancelled_owned(async move {
                         job.run(api, &shared, &session.credential).await;
                     });
-                    let _ = tokio::time::timeout(JOB_WAIT_MAX, self.shared.tracker.spawn(work)).await;
+                    let _ = tokio::time::timeout(JOB_WAIT_MAX, self.shared.tracker.spawn(boxed(work))).await;
                 }
                 if !job.is_finished() {
                     return Ok(open_job(id));

@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 use super::params::BACKUP;
 use super::{API, AdminService, MQ_UPGRADE, Provider, RequestContext, metrics};
 use crate::audit::Entry;
+use crate::erased::boxed;
 use crate::net::Stream;
 use crate::schema::{Problem, Role};
 
@@ -131,12 +132,12 @@ async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) 
     // As for any operation, continue if the audit trail cannot be written. The entry is then in the log.
     let _ = shared.backend.audit().record(Entry::new(context.actor, AUDIT_ACTION, Value::Null)).await;
     let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
-    shared.tracker.spawn(async move {
+    shared.tracker.spawn(boxed(async move {
         if let Some(stream) = upgrade.await.ok().and_then(into_stream) {
             // A connection to the admin socket has no address.
             backend.serve_mq(stream, peer.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()));
         }
-    });
+    }));
     Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)])
         .into_response())
 }

@@ -26,6 +26,7 @@ use super::relay::gather;
 use super::router::{Shared, monitoring_router, router};
 use super::socket::LocalPeer;
 use super::{AdminService, AdminSocket, ApiBuilder, Provider, console};
+use crate::erased::boxed;
 use crate::schema::Problem;
 use crate::settings::Admin;
 
@@ -163,10 +164,10 @@ async fn accept_loop<C, A, S>(
         match accepted {
             Ok(accepted) => {
                 let connection = serve(accepted);
-                tracker.spawn(async move {
+                tracker.spawn(boxed(async move {
                     connection.await;
                     drop(permit);
-                });
+                }));
             }
             Err(error) => {
                 tracing::warn!(%error, "the admin listener could not accept a connection");

@@ -10,6 +10,7 @@ use tracing::Instrument;
 
 use super::{ChannelServer, outbound};
 use crate::core::{ChannelCommand, ChannelStarterRequest, Command, Lane, MqscResult};
+use crate::erased::boxed;
 
 pub(crate) struct ChannelStarter {
     pub(crate) server: Arc<ChannelServer>,
@@ -52,7 +53,8 @@ impl ChannelStarter {
         match request {
             ChannelStarterRequest::Request(ChannelRequest::Start { run, kind, name, attributes }) => {
                 let span = tracing::info_span!("channel", %name);
-                self.tracker.spawn(outbound::start(server, run, kind, name, attributes).instrument(span));
+                self.tracker
+                    .spawn(boxed(outbound::start(server, run, kind, name, attributes).instrument(span)));
             }
             ChannelStarterRequest::Request(ChannelRequest::Stop { run, at_once }) => {
                 server.running.stop(run, at_once);
@@ -61,7 +63,7 @@ impl ChannelStarter {
                 server.clients.disconnect(channel, address);
             }
             ChannelStarterRequest::Ping { name, plan, bytes, responder, result } => {
-                self.tracker.spawn(async move {
+                self.tracker.spawn(boxed(async move {
                     let pinged = outbound::ping(&server, name.channel(), &plan.attributes, bytes).await;
                     let result = match pinged {
                         Ok(()) => result,
@@ -73,7 +75,7 @@ impl ChannelStarter {
                     };
                     // Ignore the error, because the requester may have disconnected.
                     drop(responder.send(result));
-                });
+                }));
             }
         }
     }

@@ -22,7 +22,10 @@ use super::storage::durable::{DurabilityWatcher, NotDurable};
 use super::watch;
 use crate::audit::Audit;
 use crate::core::{AdminCommand, MqCommand};
+use crate::erased::{Erased, boxed};
 use crate::schema::Problem;
+
+type ErasedChange = Box<dyn FnOnce(&mut Core, &mut Turn) -> Erased + Send + Sync>;
 
 /// The core's shared state, which is replaced by each in-process recovery.
 #[derive(Debug)]
@@ -143,10 +146,18 @@ impl CoreHandle {
     /// be quick.
     pub(crate) async fn query<T: Send + 'static>(
         &self,
-        read: impl Fn(&Core) -> T + Clone + Send + Sync + 'static,
+        read: impl Fn(&Core) -> T + Send + Sync + 'static,
     ) -> Result<T, Stopped> {
+        let result = self.query_erased(Arc::new(move |core| Erased::new(read(core)))).await?;
+        Ok(result.into_inner())
+    }
+
+    async fn query_erased(
+        &self,
+        read: Arc<dyn Fn(&Core) -> Erased + Send + Sync>,
+    ) -> Result<Erased, Stopped> {
         self.call_with_retry(|responder| {
-            let read = read.clone();
+            let read = Arc::clone(&read);
             Command::Admin(AdminCommand::Query(StateQuery(Box::new(move |core| {
                 reply(responder, read(core));
             }))))
@@ -160,6 +171,12 @@ impl CoreHandle {
         &self,
         change: impl FnOnce(&mut Core, &mut Turn) -> T + Send + Sync + 'static,
     ) -> Result<(T, Position), Stopped> {
+        let (result, position) =
+            self.update_erased(Box::new(move |core, turn| Erased::new(change(core, turn)))).await?;
+        Ok((result.into_inner(), position))
+    }
+
+    async fn update_erased(&self, change: ErasedChange) -> Result<(Erased, Position), Stopped> {
         self.call(Lane::Control, |responder| {
             Command::Admin(AdminCommand::Update(StateUpdate(Box::new(move |core, turn| {
                 reply(responder, (change(core, turn), core.position(turn)));
@@ -284,7 +301,7 @@ impl Drop for DisconnectGuard {
         if let Some(closed) = self.closed.take() {
             let core = Arc::clone(&self.core);
             // A failure means that the core has stopped, so it can be ignored.
-            tokio::spawn(async move { core.send(Lane::Control, closed).await });
+            tokio::spawn(boxed(async move { core.send(Lane::Control, closed).await }));
         }
     }
 }

@@ -30,6 +30,7 @@ use crate::core::{
     self, BodyBudget, Command, CoreHandle, DeviceCommand, DownloadCommand, DownloadReport, DownloadSource,
     Lane, MemoryPermit,
 };
+use crate::erased::boxed;
 use crate::net::{DESCRIPTORS, DescriptorPermit, SocketKind};
 
 /// The bounds of a chunk's size. It shrinks on a slow link, so that the memory that waits for one stays small.
@@ -287,7 +288,7 @@ impl Drop for Download {
             let report = command(DownloadCommand::Report { report: self.take_report(), step: None });
             let core = Arc::clone(&self.link.core);
             // A failure means that the core has stopped, and its counts with it.
-            runtime.spawn(async move { core.send(Lane::Request, report).await });
+            runtime.spawn(boxed(async move { core.send(Lane::Request, report).await }));
         }
     }
 }

@@ -25,6 +25,7 @@ use super::signals::{SignalRequest, Signals};
 use super::sockets::PersistentSockets;
 use super::{ExitReason, Invocation, Sockets, listeners, systemd};
 use crate::admin::{self, Endpoints, Stage, StandbyAdmin};
+use crate::erased::boxed;
 use crate::settings::Config;
 use crate::{standby, system};
 
@@ -60,7 +61,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
     let sockets = Arc::new(PersistentSockets::bind(&state.config())?);
     let _maintenance = maintenance::start(Arc::clone(&state))?;
     let watchdog_state = Arc::clone(&state);
-    runtime.spawn(systemd::feed_watchdog_unless(move || watchdog_state.is_serving()));
+    runtime.spawn(boxed(systemd::feed_watchdog_unless(move || watchdog_state.is_serving())));
     for is_first in std::iter::once(true).chain(std::iter::repeat(false)) {
         let active;
         (watcher, active) =
@@ -226,15 +227,15 @@ async fn refuse_clients(
     let monitoring = if is_first { monitoring? } else { state.tolerate(monitoring) };
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(listener) = monitoring {
-        tasks.spawn(Arc::clone(&admin).serve_monitoring(listener, stop.clone()));
+        tasks.spawn(boxed(Arc::clone(&admin).serve_monitoring(listener, stop.clone())));
     }
     let (node, optional) = (state.report().own.node, sockets.optional_addresses()?);
     let Sockets { mq, devices, admin: listener } = sockets;
     if let Some(listener) = listener {
         let socket = listeners::open_admin_socket(directory).ok();
-        tasks.spawn(admin.serve(listener, socket, certificates.admin.clone(), stop.clone()));
+        tasks.spawn(boxed(admin.serve(listener, socket, certificates.admin.clone(), stop.clone())));
     }
-    tasks.spawn(Arc::clone(&certificates).poll(stop.clone()));
+    tasks.spawn(boxed(Arc::clone(&certificates).poll(stop.clone())));
     systemd::ready();
     tracing::info!(node, "standby");
     super::print_role_line(&format!("standby node={node}"), &endpoints.listeners, &optional, directory);

@@ -16,6 +16,7 @@ use super::{Client, RETRY_DELAY, Shard};
 use crate::clock;
 use crate::core::sharding::{MemberName, Presence, Upstream, UpstreamEntry, UpstreamOutcome};
 use crate::core::{CoreHandle, write_body_file};
+use crate::erased::boxed;
 use crate::schema::blocking::destination;
 use crate::schema::{Blocked, BlockingMessage};
 use crate::source::{DesiredState, SourceControl, State, stop_or_pause_requested};
@@ -49,7 +50,7 @@ async fn drain_all(shard: &Arc<Shard>, control: &Arc<SourceControl>) {
     loop {
         let topology = shard.topology();
         for member in topology.members.iter().filter(|member| running.insert(member.name)) {
-            tasks.spawn(Drain::new(shard, member.name, control).run());
+            tasks.spawn(boxed(Drain::new(shard, member.name, control).run()));
         }
         tokio::select! {
             biased;

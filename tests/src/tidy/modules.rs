@@ -38,7 +38,7 @@ const GATEWAY: &[&[&str]] = &[
     &["net", "audit", "users", "telemetry", "supervisor"],
     &["report"],
     &["settings", "schema", "clock", "system", "command_line", "message_dump", "refusal"],
-    &["program", "rights"],
+    &["erased", "program", "rights"],
 ];
 
 /// Finds imports in non-test code from the same or a higher layer.

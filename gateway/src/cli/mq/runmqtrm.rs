@@ -20,6 +20,7 @@ use self::monitor::Monitor;
 use self::program::LaunchOptions;
 use super::connect::{ADMIN_CHANNEL, ToolConnectArgs};
 use crate::cli::block_on;
+use crate::erased::boxed;
 use crate::remote::{Backoff, is_shutdown};
 use crate::settings::Log;
 use crate::{clock, telemetry};
@@ -138,12 +139,12 @@ fn cancel_on_signal() -> anyhow::Result<CancellationToken> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let stop = CancellationToken::new();
     let on_signal = stop.clone();
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
         on_signal.cancel();
-    });
+    }));
     Ok(stop)
 }

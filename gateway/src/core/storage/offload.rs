@@ -16,6 +16,7 @@ use crate::clock::{self, ClockReading};
 use crate::core::command::Command;
 use crate::core::event_loop::{Core, Turn};
 use crate::core::lanes::Lane;
+use crate::erased::boxed;
 use crate::system;
 
 /// The maximum number of devices in one job.
@@ -227,10 +228,10 @@ impl Core {
         done: impl FnOnce(Option<T>) -> LoadResult + Send + 'static,
     ) {
         let sender = self.sender();
-        self.loader.jobs.spawn(async move {
+        self.loader.jobs.spawn(boxed(async move {
             let result = system::blocking(work).await.ok();
             // Ignore a failed send: if the core has stopped or restarted, the result is not needed.
             let _ = sender.send(Lane::Control, Command::LoadResult(done(result))).await;
-        });
+        }));
     }
 }

@@ -35,6 +35,7 @@ use crate::device::core_connection::Refusal;
 use crate::device::download::DownloadLink;
 use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
+use crate::erased::boxed;
 use crate::net::{MemoryReservation, PartialMessage, SenderKind, UploadError};
 use crate::settings::QueueAddress;
 
@@ -373,7 +374,7 @@ async fn read_body(device: &Device, mut body: Body) -> Result<(Bytes, Option<Mem
     let server = &device.sessions.server;
     let limit = device.put_bytes_max as usize;
     let too_large = |rest| {
-        tokio::spawn(discard(rest, server.write_stall));
+        tokio::spawn(boxed(discard(rest, server.write_stall)));
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"))
     };
     let expected = body.size_hint().exact().map_or(Ok(limit), usize::try_from);
@@ -390,7 +391,7 @@ async fn read_body(device: &Device, mut body: Body) -> Result<(Bytes, Option<Mem
             }
             Err(error) => {
                 if error == UploadError::NoMemory {
-                    tokio::spawn(discard(body, server.write_stall));
+                    tokio::spawn(boxed(discard(body, server.write_stall)));
                 }
                 return Err(Refusal::from(error).into());
             }

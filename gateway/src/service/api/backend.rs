@@ -19,6 +19,7 @@ use crate::admin::{AdminService, BackupError, Operators, RelayedRequest, last_ba
 use crate::audit::{Actor, Audit};
 use crate::clock;
 use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, InspectCommand, OutboxCommand};
+use crate::erased::boxed;
 use crate::mq::{self, MqServer};
 use crate::net::{AcceptedConnection, OpeningOrder, Pipe, Stream};
 use crate::schema::server::DiskReport;
@@ -190,7 +191,7 @@ impl AdminService for Backend {
             exposed: false,
             permit: None,
         };
-        self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
+        self.tasks.tracker.spawn(boxed(mq::serve(Arc::clone(&self.mq_server), accepted)));
     }
 }
 
@@ -254,7 +255,7 @@ impl Backend {
         let node = self.ha().map(|ha| ha.own.node);
         let origin = self.origin.clone();
         // The copy runs to completion even if the client disconnects.
-        let copied = tokio::task::spawn_blocking(move || {
+        let copied = crate::system::blocking(move || {
             let snapshot = Snapshot::from_ticket(ticket, &directory, time_ms)?;
             let copied = backup_target::ensure_visible(&request).and_then(|()| {
                 backup_target::ensure_same_store(&directory, &request, || Some(origin))?;

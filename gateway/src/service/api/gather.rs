@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use super::backend::Backend;
 use crate::admin::RelayedRequest;
 use crate::core::sharding::{MemberName, Presence};
+use crate::erased::{Erased, boxed};
 use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, Scope};
 use crate::sharding::{Client, Shard};
 
@@ -224,11 +225,14 @@ impl Members {
             let this = self.clone();
             let target = target(member);
             let body = body.clone();
-            calls.spawn(async move { (index, (member, this.call(member, &target, body.as_ref()).await)) });
+            calls.spawn(boxed(async move {
+                let answer = this.call::<T>(member, &target, body.as_ref()).await;
+                (index, Erased::new((member, answer)))
+            }));
         }
         let mut answers = calls.join_all().await;
         answers.sort_by_key(|(index, _)| *index);
-        let mut answers = Vec::from_iter(answers.into_iter().map(|(_, answer)| answer));
+        let mut answers = Vec::from_iter(answers.into_iter().map(|(_, answer)| answer.into_inner()));
         if let Some(member) = last {
             answers.push((member, self.call(member, &target(member), body.as_ref()).await));
         }

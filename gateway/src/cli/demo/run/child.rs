@@ -61,12 +61,12 @@ impl Service {
     /// Sends a GET request to the admin API and parses the response.
     pub(super) async fn get<T: serde::de::DeserializeOwned>(&self, route: String) -> anyhow::Result<T> {
         let service = ServiceArgs::with_address(self.admin.clone(), &data(&self.directory));
-        Ok(serde_json::from_str(&tokio::task::spawn_blocking(move || service.get_json(&route)).await??)?)
+        Ok(serde_json::from_str(&crate::system::blocking(move || service.get_json(&route)).await??)?)
     }
 
     pub(super) async fn operate(&self, operation: Operation) -> anyhow::Result<()> {
         let service = ServiceArgs::with_address(self.admin.clone(), &self.data());
-        tokio::task::spawn_blocking(move || service.post_operation(&operation)).await?.map(drop)
+        crate::system::blocking(move || service.post_operation(&operation)).await?.map(drop)
     }
 
     pub(super) async fn wait_for_dead_letters(&self, count: u64) -> anyhow::Result<()> {

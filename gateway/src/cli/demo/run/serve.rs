@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::GATEWAY;
 use super::child::Service;
 use crate::admin::Operators;
+use crate::erased::boxed;
 use crate::schema::{Grant, Intake, Operation, Role};
 use crate::settings::DEFAULT_FILE;
 
@@ -61,13 +62,13 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     start_rollout(&mut application).await?;
 
     let mut tasks = JoinSet::new();
-    tasks.spawn(put_orders(application, devices));
+    tasks.spawn(boxed(put_orders(application, devices)));
     for queue in [REPLY_QUEUE, EVENTS_QUEUE] {
-        tasks.spawn(consume(Connection::connect(&service.connect_options()?).await?, queue));
+        tasks.spawn(boxed(consume(Connection::connect(&service.connect_options()?).await?, queue)));
     }
     for number in 0..devices {
         let state = directory.path().join("devices").join(device_name(number));
-        tasks.spawn(connect_periodically(service.devices.clone(), number, state));
+        tasks.spawn(boxed(connect_periodically(service.devices.clone(), number, state)));
     }
     println!(
         "{devices} simulated devices connect from time to time, take their orders and reply.\n\

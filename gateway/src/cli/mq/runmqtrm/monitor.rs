@@ -15,6 +15,7 @@ use super::program::{LaunchError, LaunchOptions, start, trigger_message};
 use crate::clock;
 use crate::core::{DeadLetter, dead_letter_message_with_appl_name};
 use crate::dead_letters::dead_letter_queue;
+use crate::erased::boxed;
 
 /// The MQWI_UNLIMITED wait interval.
 const WAIT_UNLIMITED: i32 = -1;
@@ -93,7 +94,7 @@ impl Monitor {
                 if self.dlq_with_failed_trigger == Some(message.q_name) {
                     self.dlq_with_failed_trigger = None;
                 }
-                tokio::spawn(wait_for_exit(child, message, permit));
+                tokio::spawn(boxed(wait_for_exit(child, message, permit)));
             }
             Err(cause) if cause.is_temporary() => {
                 tracing::warn!(why = %cause, "temporary failure to start the program; retrying");
