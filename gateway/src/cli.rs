@@ -207,11 +207,11 @@ impl Cli {
             Some(custom) => definition().display_name(&custom.name),
             None => definition(),
         };
-        let (mut command, args) = links::command_line(named, args);
+        let (command, args) = links::command_line(named, args);
         let args = Vec::from_iter(mq::authority::escape_revocations(args));
-        let matches = user_input::args::parse(command.clone(), args.clone())
-            .map_err(|error| slips::add_hint(error, &args))?;
-        let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+        let matches =
+            user_input::args::parse(command, args.clone()).map_err(|error| slips::add_hint(error, &args))?;
+        let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut definition()))?;
         let subcommands = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
         let only_prints = subcommands.last().is_some_and(|(name, matches)| {
             let is_dry_run = matches!(matches.try_get_one::<bool>("dry_run"), Ok(Some(true)));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request, State};
 use axum::response::{IntoResponse, Response};
@@ -23,7 +23,10 @@ use super::{API, AdminService, NOTE_HEADER, OPERATOR_HEADER, RequestContext};
 use crate::erased::boxed;
 use crate::schema::{Problem, Role, problem};
 
+const JSON: &str = "application/json";
+
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+type Handler<S> = Arc<dyn Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync>;
 
 /// A route whose handler's types are erased, so that axum's generic code is compiled only once.
 struct Route<S> {
@@ -31,7 +34,11 @@ struct Route<S> {
     /// The maximum size of the body of a POST, or `None` for a GET.
     body_bytes_max: Option<usize>,
     access: Access,
-    handler: Arc<dyn Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync>,
+    id: &'static str,
+    summary: String,
+    /// Adds the schemas of the handler's types to its OpenAPI operation.
+    describe: fn(&mut SchemaGenerator, &mut Value),
+    handler: Handler<S>,
 }
 
 /// The operators who may use a route. By default, a GET needs any role and a POST the admin role, and both are refused to a
@@ -56,6 +63,10 @@ enum Reach {
 }
 
 impl Access {
+    fn new(role: Role, action: &'static str) -> Self {
+        Self { role, reach: Reach::Refused, action }
+    }
+
     pub(crate) fn needs(&mut self, role: Role) -> &mut Self {
         self.role = role;
         self
@@ -101,23 +112,12 @@ impl Access {
 /// Collects the routes of the service `S`.
 pub(crate) struct ApiBuilder<S> {
     routes: Vec<Route<S>>,
-    paths: Value,
-    schemas: SchemaGenerator,
 }
 
 impl<S: AdminService> ApiBuilder<S> {
     /// Returns a builder with the routes that `declare` adds.
     pub(super) fn new(declare: fn(&mut Self)) -> Self {
-        let mut settings = SchemaSettings::draft2020_12();
-        settings.definitions_path = "/components/schemas".into();
-        let mut api = Self { routes: Vec::new(), paths: json!({}), schemas: settings.into_generator() };
-        for route in public_routes() {
-            let id = route.path.trim_matches('/').replace('/', "-");
-            let mut operation =
-                operation(&id, route.summary, route.content_type, json!({ "type": "string" }));
-            operation["security"] = json!([]);
-            api.paths[route.path]["get"] = operation;
-        }
+        let mut api = Self { routes: Vec::new() };
         declare(&mut api);
         api
     }
@@ -136,11 +136,13 @@ impl<S: AdminService> ApiBuilder<S> {
         A: Serialize + JsonSchema + 'static,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let response_schema = self.schemas.subschema_for::<A>().to_value();
-        let mut operation = operation(id, summary, "application/json", response_schema);
-        operation["parameters"] =
-            [self.parameters::<P>("path"), self.parameters::<Q>("query")].concat().into();
-        self.add((path, id), None, operation, move |context, request| {
+        let describe = |schemas: &mut SchemaGenerator, operation: &mut Value| {
+            *response_schema(operation, JSON) = schemas.subschema_for::<A>().to_value();
+            let path = parameters(P::json_schema(schemas).as_value(), "path");
+            let query = parameters(Q::json_schema(schemas).as_value(), "query");
+            operation["parameters"] = [path, query].concat().into();
+        };
+        let handler: Handler<S> = Arc::new(move |context, request| {
             Box::pin(async move {
                 let (mut parts, _) = request.into_parts();
                 let path = Path::from_request_parts(&mut parts, &()).await;
@@ -149,6 +151,15 @@ impl<S: AdminService> ApiBuilder<S> {
                 let Query(query) = query.map_err(|error| Problem::new(error.status(), error.body_text()))?;
                 Ok(Json(handler(context, path, query).await?).into_response())
             })
+        });
+        self.add(Route {
+            path: format!("{API}{path}"),
+            body_bytes_max: None,
+            access: Access::new(Role::ReadOnly, id),
+            id,
+            summary: summary.to_owned(),
+            describe,
+            handler,
         })
     }
 
@@ -167,16 +178,14 @@ impl<S: AdminService> ApiBuilder<S> {
         A: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let response_schema = self.schemas.subschema_for::<A>().to_value();
-        let mut operation = operation(id, summary, "application/json", response_schema);
-        operation["requestBody"] = json!({
-            "description": format!("At most {bytes_max} bytes."),
-            "required": true,
-            "content": { "application/json": { "schema": self.schemas.subschema_for::<B>() } },
-        });
-        let options = BodyOptions::new(B::json_schema(&mut self.schemas).as_value());
-        self.add((path, id), Some(bytes_max), operation, move |context, request| {
-            let query_check = options.check_query(request.uri().query().unwrap_or_default());
+        let describe = |schemas: &mut SchemaGenerator, operation: &mut Value| {
+            *response_schema(operation, JSON) = schemas.subschema_for::<A>().to_value();
+            operation["requestBody"]["content"][JSON]["schema"] = schemas.subschema_for::<B>().to_value();
+        };
+        let options =
+            LazyLock::new(|| BodyOptions::new(B::json_schema(&mut SchemaGenerator::default()).as_value()));
+        let handler: Handler<S> = Arc::new(move |context, request| {
+            let query_check = request.uri().query().map_or(Ok(()), |query| options.check_query(query));
             Box::pin(async move {
                 query_check?;
                 let request = refuse_array(request).await?;
@@ -186,6 +195,15 @@ impl<S: AdminService> ApiBuilder<S> {
                 let task = boxed(async move { Ok(Json(handler(context, body).await?).into_response()) });
                 tracker.spawn(task).await.map_err(Problem::unavailable)?
             })
+        });
+        self.add(Route {
+            path: format!("{API}{path}"),
+            body_bytes_max: Some(bytes_max),
+            access: Access::new(Role::Admin, id),
+            id,
+            summary: summary.to_owned(),
+            describe,
+            handler,
         })
     }
 
@@ -209,12 +227,31 @@ impl<S: AdminService> ApiBuilder<S> {
     }
 
     /// Returns the OpenAPI document.
-    pub(super) fn into_openapi(mut self) -> Value {
-        for Route { path, body_bytes_max, access, .. } in &self.routes {
-            let operation = &mut self.paths[path][if body_bytes_max.is_some() { "post" } else { "get" }];
-            operation["x-role"] = json!(access.role);
-            operation["x-limited-role"] = json!(access.reach);
+    pub(super) fn into_openapi(self) -> Value {
+        let mut settings = SchemaSettings::draft2020_12();
+        settings.definitions_path = "/components/schemas".into();
+        let mut schemas = settings.into_generator();
+        let mut paths = json!({});
+        for route in public_routes() {
+            let id = route.path.trim_matches('/').replace('/', "-");
+            let mut operation = operation(&id, route.summary);
+            *response_schema(&mut operation, route.content_type) = json!({ "type": "string" });
+            operation["security"] = json!([]);
+            paths[route.path]["get"] = operation;
         }
+
+        for route in self.routes {
+            let mut operation = operation(route.id, &route.summary);
+            if let Some(bytes_max) = route.body_bytes_max {
+                operation["requestBody"] =
+                    json!({ "description": format!("At most {bytes_max} bytes."), "required": true });
+            }
+            (route.describe)(&mut schemas, &mut operation);
+            operation["x-role"] = json!(route.access.role);
+            operation["x-limited-role"] = json!(route.access.reach);
+            paths[route.path][if route.body_bytes_max.is_some() { "post" } else { "get" }] = operation;
+        }
+
         let description = format!(
             "Within {API}, fields, routes and operations are only ever added; clients should ignore \
              unknown ones. The {OPERATOR_HEADER} header is recorded in the audit trail as a claimed name, \
@@ -225,49 +262,38 @@ impl<S: AdminService> ApiBuilder<S> {
         let problem = json!({
             "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 403: the role does not allow it. \
                  404: not found. 409: refused. 503: retry the request; an operation may already have been applied.",
-            "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<Problem>() } },
+            "content": { problem::CONTENT_TYPE: { "schema": schemas.subschema_for::<Problem>() } },
         });
         json!({
             "openapi": "3.1.0",
             "info": { "title": "mqe-gateway admin API", "version": "1", "description": description },
             "security": [{ "token": [] }],
-            "paths": self.paths,
+            "paths": paths,
             "components": {
-                "schemas": self.schemas.take_definitions(true),
+                "schemas": schemas.take_definitions(true),
                 "responses": { "Problem": problem },
                 "securitySchemes": { "token": token },
             },
         })
     }
 
-    fn add(
-        &mut self,
-        (path, action): (&str, &'static str),
-        body_bytes_max: Option<usize>,
-        operation: Value,
-        handler: impl Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync + 'static,
-    ) -> &mut Access {
-        let path = format!("{API}{path}");
-        self.paths[&path][if body_bytes_max.is_some() { "post" } else { "get" }] = operation;
-        let role = if body_bytes_max.is_some() { Role::Admin } else { Role::ReadOnly };
-        let access = Access { role, reach: Reach::Refused, action };
+    fn add(&mut self, route: Route<S>) -> &mut Access {
         let index = self.routes.len();
-        self.routes.push(Route { path, body_bytes_max, access, handler: Arc::new(handler) });
+        self.routes.push(route);
         &mut self.routes[index].access
     }
+}
 
-    /// Returns one OpenAPI parameter for each field of `T`.
-    fn parameters<T: JsonSchema>(&mut self, location: &str) -> Vec<Value> {
-        let schema = T::json_schema(&mut self.schemas).to_value();
-        let is_required =
-            |name: &str| schema["required"].as_array().is_some_and(|all| all.contains(&name.into()));
-        let parameter = |(name, field): (&String, &Value)| {
-            let mut field = field.clone();
-            let description = field.as_object_mut().and_then(|field| field.remove("description"));
-            json!({ "name": name, "in": location, "required": is_required(name), "description": description, "schema": field })
-        };
-        schema["properties"].as_object().into_iter().flatten().map(parameter).collect()
-    }
+/// Returns one OpenAPI parameter for each field of a struct's schema.
+fn parameters(schema: &Value, location: &str) -> Vec<Value> {
+    let is_required =
+        |name: &str| schema["required"].as_array().is_some_and(|all| all.contains(&name.into()));
+    let parameter = |(name, field): (&String, &Value)| {
+        let mut field = field.clone();
+        let description = field.as_object_mut().and_then(|field| field.remove("description"));
+        json!({ "name": name, "in": location, "required": is_required(name), "description": description, "schema": field })
+    };
+    schema["properties"].as_object().into_iter().flatten().map(parameter).collect()
 }
 
 /// Returns the OpenAPI document of the routes that `declare` adds.
@@ -287,12 +313,16 @@ async fn refuse_array(request: Request) -> Result<Request, Problem> {
     Ok(Request::from_parts(parts, body.into()))
 }
 
-fn operation(id: &str, summary: &str, kind: &str, response_schema: Value) -> Value {
+fn response_schema<'a>(operation: &'a mut Value, content_type: &str) -> &'a mut Value {
+    &mut operation["responses"]["200"]["content"][content_type]["schema"]
+}
+
+fn operation(id: &str, summary: &str) -> Value {
     json!({
         "operationId": id,
         "summary": summary,
         "responses": {
-            "200": { "description": "Successful response.", "content": { kind: { "schema": response_schema } } },
+            "200": { "description": "Successful response." },
             "default": { "$ref": "#/components/responses/Problem" },
         },
     })

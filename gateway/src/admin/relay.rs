@@ -82,7 +82,7 @@ impl LocalApi {
         Self(LazyLock::new(Box::new(move || {
             let declared = ApiBuilder::new(declare).router(&backend);
             let shared = Shared::without_logins(backend, bounds.request_time_max);
-            router(&Arc::new(shared), declared, Value::Null)
+            router(&Arc::new(shared), declared, || Value::Null)
         })))
     }
 

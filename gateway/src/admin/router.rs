@@ -75,10 +75,16 @@ fn public_router() -> Router<Arc<Shared>> {
 }
 
 /// Returns the API's router without authentication. Each request must already carry its `AuthenticatedOperator` extension.
-pub(super) fn router(shared: &Arc<Shared>, routes: Router<Arc<Shared>>, openapi: Value) -> Router {
+pub(super) fn router(
+    shared: &Arc<Shared>,
+    routes: Router<Arc<Shared>>,
+    openapi: impl FnOnce() -> Value + Send + 'static,
+) -> Router {
+    // The document is large, and most gateways are never asked for it.
+    let openapi = Arc::new(std::sync::LazyLock::new(openapi));
     routes
         .merge(public_router())
-        .route("/openapi.json", get(async move || Json(openapi)))
+        .route("/openapi.json", get(async move || Json(Value::clone(&openapi))))
         .route(&format!("{API}{}", MQ_UPGRADE.0), get(upgrade_to_mq))
         .fallback(route_not_found)
         .method_not_allowed_fallback(async || {

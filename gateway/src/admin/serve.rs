@@ -89,7 +89,7 @@ pub(crate) async fn serve_api<S: AdminService>(
     let declared = builder.router(&backend);
     let shared =
         Arc::new(Shared { tracker: tracker.clone(), token, operators, provider, backend, request_time_max });
-    let api = router(&shared, declared, builder.into_openapi())
+    let api = router(&shared, declared, || builder.into_openapi())
         .layer(from_fn_with_state(Arc::clone(&shared), gather));
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
     let local = serve_admin_socket(socket, routes.clone(), tracker.clone(), stop.clone());
