@@ -69,7 +69,8 @@ fn memory_folder() -> Option<TempDir> {
 /// Returns a command that does not run as root, and that receives SIGQUIT when the thread that started it
 /// exits.
 pub fn unprivileged_command(program: impl AsRef<Path>, folder: &Path) -> Command {
-    let mut command = Command::new("setpriv");
+    // With a bare name and another PATH, the standard library would fork this large process.
+    let mut command = Command::new(tools::program("setpriv"));
     if rustix::process::geteuid().is_root() {
         command.args([&format!("--reuid={NOBODY}"), &format!("--regid={NOBODY}"), "--clear-groups"]);
     }

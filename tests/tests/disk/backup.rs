@@ -112,7 +112,9 @@ fn online_backup_contains_acknowledged_messages() {
         eprintln!("backup {round}: {} messages must be in it; {report}", required.len());
         assert!(required.len() > 5, "{required:?}");
         assert_eq!(report["files_kept"] != 0, round > 0, "{report:#}");
-        uids.push(assert_restores(&service.folder().join("backup"), &required, &ledger));
+        // Otherwise the backlog would grow for as long as the restore takes.
+        let backup = service.folder().join("backup");
+        uids.push(service.process().while_suspended(|| assert_restores(&backup, &required, &ledger)));
     }
     stop_putters.store(true, Ordering::Relaxed);
     queue_putter.join().unwrap();

@@ -7,7 +7,7 @@ mod websocket;
 mod with_mqtt;
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use integration_tests::linked::{app, get_texts};
@@ -220,7 +220,11 @@ fn errors_have_status_and_reason() {
         ("GET /v1/devices/DEV:1/messages/next", "A: b", 403, "another id"),
         ("GET /v1/status", "A: b", 404, "openapi.json"),
     ] {
-        let response = call(&service, request, &[&bearer, header], "");
+        let stream = begin_request(&service, request, &[&bearer, header], "");
+        // After its response, the gateway would wait for the rest of an oversized body.
+        stream.peek(&mut [0]).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        let response = read_response(stream);
         assert!(response.status == status && response.body.contains(text), "{request}: {response:?}");
     }
     assert_eq!(
@@ -238,7 +242,7 @@ fn temporary_put_failures_are_retryable() {
     let put = || call(&service, "POST queues/DEV.QUEUE.1", &[], "kept");
     assert_eq!(put().status, 201);
     let broken = begin_request(&service, "POST queues/DEV.QUEUE.1", &["Content-Length: 100"], "half");
-    broken.shutdown(std::net::Shutdown::Write).unwrap();
+    broken.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_response(broken).status, 408);
     run_tool(&service, &["devices", "disable", "DEV-1"]);
     let response = put();

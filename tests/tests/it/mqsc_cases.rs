@@ -186,7 +186,7 @@ fn check_attributes(
         return Ok(());
     }
     let object = if name.is_empty() { noun.to_owned() } else { format!("{noun}('{name}')") };
-    let displayed = run_mqsc_command(service, &format!("DISPLAY {object} ALL"));
+    let (displayed, _) = service.try_mqsc(&format!("DISPLAY {object} ALL"));
     for (keyword, value) in attributes {
         let item = match value {
             Value::Bool(true) => keyword.clone(),
@@ -207,12 +207,6 @@ fn check_attributes(
         }
     }
     Ok(())
-}
-
-fn run_mqsc_command(service: &Service, command: &str) -> String {
-    let file = service.folder().join("one.mqsc");
-    std::fs::write(&file, format!("{command}\n")).unwrap();
-    runmqsc(service, &file).out
 }
 
 fn check_second_run(session: &RunmqscOutput, expected: &Value, file: &str, failures: &mut Vec<String>) {

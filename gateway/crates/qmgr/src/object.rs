@@ -458,7 +458,9 @@ mod tests {
             let text = Value::Text("it's \u{fc}".to_owned());
             attributes.set(Attribute::DESCR, text.clone());
             attributes.set(Attribute::SENDEXIT, Value::List(vec![text, Value::Int(-1), Value::Flag(true)]));
-            let names = Value::List(vec![Value::Name(ObjectName(Chars::truncated("A"))); 256]);
+            // Truncating at every byte takes quadratic time, so only one kind has the longest list.
+            let count = if *kind == ObjectKind::AliasQueue { 256 } else { 2 };
+            let names = Value::List(vec![Value::Name(ObjectName(Chars::truncated("A"))); count]);
             attributes.set(Attribute::NAMES, names);
             let definition = Definition {
                 kind: *kind,

@@ -18,7 +18,7 @@ fn waiting_poll(service: &Service) -> TcpStream {
 fn abandoned_poll_takes_no_message() {
     let service = start("");
     let mut poll = waiting_poll(&service);
-    poll.shutdown(std::net::Shutdown::Write).unwrap();
+    poll.shutdown(Shutdown::Write).unwrap();
     assert_eq!(poll.read(&mut [0]).unwrap(), 0);
     // The session handles this request after the end of the poll.
     assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);

@@ -75,7 +75,7 @@ fn broken_chunked_upload_is_reported() {
     let service = start("");
     let broken = begin_request(&service, "POST queues/Q", &["Transfer-Encoding: chunked"], "5\r\na");
     wait::until("the login", Duration::from_secs(60), || service.device("DEV-1"));
-    broken.shutdown(std::net::Shutdown::Write).unwrap();
+    broken.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_response(broken).status, 408);
     wait_for_device_details(&service, "DEV-1", "broken off");
 }

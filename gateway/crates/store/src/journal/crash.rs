@@ -108,8 +108,11 @@ fn find_failing_seed(bug: Bug) -> Option<u64> {
     // Few seeds find these bugs, so start with one that is known to.
     let first = match bug {
         Bug::CheckpointNotResynced => 39,
-        Bug::IndexUnchecked => 76,
-        Bug::SummariesUnchecked => 16,
+        Bug::IndexUnchecked => 125,
+        Bug::SummariesUnchecked => 28,
+        Bug::KeysInWriteOrder => 13,
+        Bug::SentStepNotSynced => 8,
+        Bug::FooterSegmentUnchecked | Bug::SummaryKeptOnLoad => 7,
         _ => 1,
     };
     let found = (first..2000).chain(1..first).find(|seed| {
