@@ -117,11 +117,13 @@ async fn disconnect_at_every_byte(cut: fn(u64) -> DisconnectPoint) {
     assert!(at > 200, "the exchange has only {at} bytes");
 }
 
+#[suite::long]
 #[tokio::test]
 async fn survives_disconnect_at_every_sent_byte() {
     disconnect_at_every_byte(DisconnectPoint::Up).await;
 }
 
+#[suite::long]
 #[tokio::test]
 async fn survives_disconnect_at_every_received_byte() {
     disconnect_at_every_byte(DisconnectPoint::Down).await;

@@ -156,6 +156,7 @@ fn retry_restores_original_message() {
     assert!(rules[2].put(&letter).is_err(), "the message has no reply-to queue");
 }
 
+#[suite::long]
 #[test]
 fn parses_ten_megabyte_table() {
     let rule = format!("DESTQ(A.QUEUE.*) REASON(MQRC_Q_FULL) ACTION(RETRY){:500}\n", "");

@@ -229,6 +229,7 @@ fn all_seeds_satisfy_model() {
     }
 }
 
+#[suite::long]
 #[test]
 fn same_seed_gives_identical_run() {
     for seed in 1..=if is_full_run() { 50 } else { 2 } {

@@ -11,7 +11,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mq-channel", &["mq-wire"]),
     ("mqsc", &["mq-wire"]),
     ("user-input", &[]),
-    ("suite", &[]),
+    (SUITE, &[]),
     ("mqe-version", &[]),
     ("mqe-exits", &["mq-wire", "user-input"]),
     ("mqe-tls", &["user-input"]),
@@ -50,6 +50,9 @@ const EXAMPLES: (&str, &[&str]) = ("exits/examples/", &["mq-wire", "mqe-exits", 
 
 /// The package that may use all others.
 const TESTS: &str = "integration-tests";
+
+/// The package whose attributes any test may use.
+const SUITE: &str = "suite";
 
 /// The packages that must not use I/O, clocks or randomness.
 const PURE: &[&str] = &["mq-channel", "mq-wire", "mqe", "mqsc", "qmgr"];
@@ -152,6 +155,7 @@ fn check_source(owner: &Package, packages: &[Package], file: &File) -> Vec<Strin
         let allowed = allowed_dependencies(owner).unwrap_or_default();
         if let Some(used) = used
             && owner.name != TESTS
+            && used.name != SUITE
             && !allowed.contains(&used.name.as_str())
         {
             report(path, &format!("is of a layer that {} does not see", owner.name));

@@ -28,11 +28,13 @@ enum Step {
     Confirmation(u32),
 }
 
+#[suite::long]
 #[test]
 fn survives_fault_with_data_in_flight() {
     check_faults_at(Step::Message(1), 0);
 }
 
+#[suite::long]
 #[test]
 fn survives_fault_with_confirm_request_in_flight() {
     check_faults_at(Step::Message(2), 1);
@@ -43,6 +45,7 @@ fn survives_fault_after_receiver_commit() {
     check_faults_at(Step::Confirmation(1), 2);
 }
 
+#[suite::long]
 #[test]
 fn survives_fault_after_sender_commit() {
     check_faults_at(Step::Message(3), 3);
@@ -99,6 +102,7 @@ fn check_faults_at(step: Step, rotation: usize) {
     }
 }
 
+#[suite::long]
 #[test]
 fn channel_chain_delivers_exactly_once_across_kills() {
     let seed = Seed::new("crash_channels");

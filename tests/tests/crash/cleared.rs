@@ -35,6 +35,7 @@ fn assert_resumes(mut world: RemoteFixture, expected: &[&str], case: &str) {
     assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{case}: one sync message for each direction");
 }
 
+#[suite::long]
 #[test]
 fn prepared_batch_resolves_without_sync_message() {
     for committed in [true, false] {
@@ -46,6 +47,7 @@ fn prepared_batch_resolves_without_sync_message() {
 
 /// Only an operator can find out whether the puts in flight were committed. The gateway must not guess,
 /// because that could lose or duplicate them (exactly-once.md#device-to-mq).
+#[suite::long]
 #[test]
 fn outbox_without_sync_message_waits_for_operator() {
     for (committed, decision) in [(true, "drained"), (false, "again")] {
@@ -90,6 +92,7 @@ fn cleared_transmission_queue_causes_no_duplicates() {
     assert_resumes(world, &["two"], "first message removed, and the sync queue cleared");
 }
 
+#[suite::long]
 #[test]
 fn expired_prepared_batch_does_not_block_source() {
     let short_lived = Mqmd { expiry: 10, ..persistent() };

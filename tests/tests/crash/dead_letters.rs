@@ -20,6 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of dead letters waiting when a handler starts, enough for several units of work.
 const BACKLOG: u64 = 400;
 
+#[suite::long]
 #[test]
 fn handler_retries_exactly_once_across_kills() {
     let seed = Seed::new("crash_dead_letters");

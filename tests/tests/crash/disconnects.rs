@@ -104,6 +104,7 @@ fn ambiguous_commit_outcome_is_looked_up() {
 
 /// The connection breaks around MQCMIT, with the request or its reply lost, and breaks again at each step of
 /// the recovery.
+#[suite::long]
 #[test]
 fn disconnect_during_recovery_delivers_exactly_once() {
     let mut rounds = Scenario::new("wait_seconds = 1\nbatch_messages_max = 2");

@@ -75,6 +75,7 @@ fn disconnect_and_retry(world: &RemoteFixture, kind: &str, held: &HeldSegment, c
     });
 }
 
+#[suite::long]
 #[test]
 fn source_waits_for_half_open_connection() {
     let mut world = RemoteFixture::new(LONG_WAIT);
@@ -99,6 +100,7 @@ fn source_waits_for_half_open_connection() {
 
 /// Neither a sync message locked by an unfinished unit of work nor a browse without a reply may be mistaken
 /// for a cleared sync queue.
+#[suite::long]
 #[test]
 fn half_open_source_recovery_delivers_exactly_once() {
     let mut world = RemoteFixture::new(LONG_WAIT);
@@ -125,6 +127,7 @@ fn half_open_source_recovery_delivers_exactly_once() {
 
 /// The connection stays open, but the queue manager does not respond. An operator can stop the source without
 /// waiting, and delivery remains exactly once.
+#[suite::long]
 #[test]
 fn hung_recovery_can_be_stopped() {
     let mut world = RemoteFixture::new(LONG_WAIT);
@@ -177,6 +180,7 @@ fn half_open_outbox_connection_causes_no_duplicates() {
     assert_eq!(world.app.drain("DEV.QUEUE.1").len(), 0);
 }
 
+#[suite::long]
 #[test]
 fn half_open_outbox_recovery_causes_no_duplicates() {
     let mut world = RemoteFixture::new(LONG_WAIT);

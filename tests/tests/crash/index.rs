@@ -59,6 +59,7 @@ fn drain_contents(data: &Path) -> Value {
     serde_json::json!({ "devices": devices, "queues": queues, "pulled": pulled })
 }
 
+#[suite::long]
 #[test]
 fn index_newer_than_journal_is_ignored() {
     let folder = folder();
@@ -144,6 +145,7 @@ fn delivers_from_sled_after_restart() {
     assert_eq!(service.status()["area"]["rebuilds"], 0, "no load has scanned the journal");
 }
 
+#[suite::long]
 #[test]
 fn offloaded_message_expires() {
     let mut service = Service::start(GATEWAY);

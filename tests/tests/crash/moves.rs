@@ -112,6 +112,7 @@ fn move_survives_fault_at_any_frame() {
     }
 }
 
+#[suite::long]
 #[test]
 fn abandoned_move_survives_fault_at_any_frame() {
     let mut peers = Peers::start(GATEWAY);

@@ -122,6 +122,7 @@ fn put_and_packet_id_commit_atomically() {
     assert_queue(&service, &["one"]);
 }
 
+#[suite::long]
 #[test]
 fn pubrec_for_duplicate_waits_for_commit() {
     let mut service = service(&[]);

@@ -18,6 +18,7 @@ fn remote_source_delivers_exactly_once_across_kills() {
     run_with_kills(Seed::new("crash_remote"), "");
 }
 
+#[suite::long]
 #[test]
 fn pipelined_gets_deliver_exactly_once_across_kills() {
     run_with_kills(Seed::new("crash_pipelined"), "pipelined_gets = true");

@@ -16,6 +16,7 @@ use crate::{DEVICE_SIM, GATEWAY};
 
 const TIMEOUT: Duration = Duration::from_secs(240);
 
+#[suite::long]
 #[test]
 fn native_fleet_survives_all_faults_and_kills() {
     let (seed, results) = (Seed::new("ordeal"), process::folder());
@@ -43,6 +44,7 @@ fn native_fleet_survives_all_faults_and_kills() {
     }
 }
 
+#[suite::long]
 #[test]
 fn mixed_fleet_survives_all_faults_and_kills() {
     let (seed, results) = (Seed::new("mixed ordeal"), process::folder());
@@ -52,6 +54,7 @@ fn mixed_fleet_survives_all_faults_and_kills() {
 }
 
 /// Fairness depends on timing, so it is not asserted here. The `devices` benchmark prints it.
+#[suite::long]
 #[test]
 fn mass_reconnect_uses_bounded_memory() {
     const BACKLOG: usize = 2;
@@ -72,6 +75,7 @@ fn mass_reconnect_uses_bounded_memory() {
     assert_eq!(service.status()["area"]["ends"]["delivered"], numbers.len() * BACKLOG);
 }
 
+#[suite::long]
 #[test]
 fn killed_simulator_resumes_without_duplicate_replies() {
     let service = Service::start(GATEWAY);
@@ -118,6 +122,7 @@ fn duty_cycle_devices_reconnect_repeatedly() {
     assert!(count(&report["devices"]["sessions"]) > 20, "{}", report["devices"]);
 }
 
+#[suite::long]
 #[test]
 fn simulator_adapts_to_low_descriptor_limit() {
     let service = Service::start(GATEWAY);

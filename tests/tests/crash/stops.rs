@@ -45,6 +45,7 @@ fn graceful_stop_mid_batch_delivers_exactly_once() {
     });
 }
 
+#[suite::long]
 #[test]
 fn immediate_stop_mid_batch_delivers_exactly_once() {
     check_stop_at_each_step(|world, held| {
@@ -56,6 +57,7 @@ fn immediate_stop_mid_batch_delivers_exactly_once() {
     });
 }
 
+#[suite::long]
 #[test]
 fn source_stop_mid_batch_delivers_exactly_once() {
     check_stop_at_each_step(|world, held| {

@@ -13,6 +13,7 @@ use integration_tests::{remote, tools, wait};
 use crate::world::{RemoteFixture, TIMEOUT};
 use crate::{DEVICE_SIM, GATEWAY};
 
+#[suite::long]
 #[test]
 fn source_waits_for_uncommitted_transaction() {
     for commits in [true, false] {

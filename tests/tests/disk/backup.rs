@@ -90,6 +90,7 @@ fn store_identity(uid: &str) -> &str {
     uid.rsplit_once(|letter: char| !letter.is_ascii_alphanumeric()).expect("two parts").0
 }
 
+#[suite::long]
 #[test]
 fn online_backup_contains_acknowledged_messages() {
     let mut service = Service::prepare(GATEWAY).with_config(CONFIG);

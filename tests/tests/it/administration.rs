@@ -96,6 +96,7 @@ fn ignstate_makes_state_commands_idempotent() {
     assert!(out.contains("2 valid MQSC commands could not be processed."), "{out}");
 }
 
+#[suite::long]
 #[test]
 fn displays_and_filters_thousands_of_queues() {
     let count = tools::count(20_000, 3_000);

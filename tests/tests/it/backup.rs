@@ -264,6 +264,7 @@ fn offline_commands_are_read_only_and_report_corruption() {
     assert!(stderr.contains(&command), "{stderr}");
 }
 
+#[suite::long]
 #[test]
 fn ids_are_not_used_again_after_a_restore() {
     let mut service = Service::start(GATEWAY);

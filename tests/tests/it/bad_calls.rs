@@ -392,6 +392,7 @@ fn run_good_client(options: &ConnectOptions, stop: &AtomicBool) -> usize {
     rounds
 }
 
+#[suite::long]
 #[test]
 fn bad_calls_do_not_affect_other_clients() {
     let seed = Seed::new("bad_calls");

@@ -58,6 +58,7 @@ fn selectors_combine() {
     assert_eq!(in_state(&service, "paused"), "VAN1 VAN2");
 }
 
+#[suite::long]
 #[test]
 fn bulk_action_is_durable_and_replayed() {
     let mut service = start("");

@@ -58,6 +58,7 @@ fn retry_reports_real_outcome() {
     assert_eq!(service.problems(), "");
 }
 
+#[suite::long]
 #[test]
 fn concurrent_retries_store_each_letter_once() {
     let service = with_refused_messages(1_200);
@@ -167,6 +168,7 @@ fn letter_without_destination_needs_redirect() {
     );
 }
 
+#[suite::long]
 #[test]
 fn returned_backlog_keeps_its_order() {
     let service = start("[devices]\nonboarding = 'listed'\nlisted = ['PUMP7']");

@@ -225,6 +225,7 @@ fn lists_of_devices_can_be_piped_after_a_removal() {
 }
 
 /// The gateway examines 4,096 copies in one step, and lists 2,000.
+#[suite::long]
 #[test]
 fn summary_of_many_copies_counts_each_once() {
     let gateway = start(&[]);

@@ -178,6 +178,7 @@ fn accepts_all_encodings_and_line_endings() {
     }
 }
 
+#[suite::long]
 #[test]
 fn rejects_oversized_files_with_bounded_memory() {
     let (service, commands) = file_commands();
@@ -190,6 +191,7 @@ fn rejects_oversized_files_with_bounded_memory() {
     }
 }
 
+#[suite::long]
 #[test]
 fn reads_configuration_sized_for_million_devices() {
     let service = Service::prepare(GATEWAY);

@@ -120,6 +120,7 @@ fn assert_pulls(device: &Device, texts: &[&str]) {
     }
 }
 
+#[suite::long]
 #[test]
 fn peer_link_skips_unavailable_nodes() {
     let [standby, frozen] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());

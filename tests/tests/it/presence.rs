@@ -144,6 +144,7 @@ fn last_state_survives_full_queue_and_kill() {
     assert_eq!((gateway.depth(QUEUE), gateway.problems().contains("presence")), (0, false));
 }
 
+#[suite::long]
 #[test]
 fn full_remote_queue_leaves_outbox_to_devices() {
     let mut hq = remote::queue_manager(GATEWAY);

@@ -164,6 +164,7 @@ fn retires_inactive_devices_and_returns_messages() {
     assert!(std::fs::read_to_string(service.data().join("audit.jsonl")).unwrap().contains("retirement"));
 }
 
+#[suite::long]
 #[test]
 fn frequent_restarts_do_not_postpone_retirement() {
     let mut service = Service::prepare(GATEWAY).with_config("[devices]\nretire_after_seconds = 3");

@@ -206,6 +206,7 @@ fn stopped_source_keeps_messages_until_started() {
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "down");
 }
 
+#[suite::long]
 #[test]
 fn source_reconnects_only_to_same_qmgr() {
     let (mut hq, gateway) = start_hq_and_gateway("", "");

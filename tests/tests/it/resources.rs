@@ -39,6 +39,7 @@ fn overfill(service: &Service, app: &mut Mq, count: usize) {
     service.wait_until_transferred();
 }
 
+#[suite::long]
 #[test]
 fn unwritable_log_does_not_stop_service() {
     let closed = "exec 2> >(true); wait $!";

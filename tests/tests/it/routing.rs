@@ -209,6 +209,7 @@ fn cod_report_waits_while_queues_are_inhibited() {
     assert_eq!(crate::ibm_mq::receive(&mut app(&service), queues[0], 1)[0].md.feedback, Feedback::COD);
 }
 
+#[suite::long]
 #[test]
 fn status_lists_stalled_channel_and_outbox() {
     let mut pair = QueueManagerPair::new(GATEWAY);

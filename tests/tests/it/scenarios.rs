@@ -123,6 +123,7 @@ fn retail_day_is_exact_across_kills() {
     }
 }
 
+#[suite::long]
 #[test]
 fn logistics_shift_is_exact_across_kills() {
     for shards in tools::sample([1, 2], 1, 2) {
@@ -130,6 +131,7 @@ fn logistics_shift_is_exact_across_kills() {
     }
 }
 
+#[suite::long]
 #[test]
 fn shop_update_report_shows_the_bad_links() {
     let read = |name| fs::read_to_string(format!("{SCENARIOS}/{name}")).unwrap();
@@ -195,6 +197,7 @@ fn devices_only_finds_gaps_duplicates_and_disorder() {
     );
 }
 
+#[suite::long]
 #[test]
 fn undelivered_messages_are_not_called_lost() {
     let outcome = |report: Value, way: &str, name: &str| {
@@ -243,6 +246,7 @@ fn download_outlasts_a_short_time_online() {
     assert_eq!(Simulator::run(DEVICE_SIM, &start(""), scenario, "").report(0)["down"]["delivered"], 3);
 }
 
+#[suite::long]
 #[test]
 fn slow_download_is_not_a_stall() {
     let scenario = "duration = '1s'\n[[devices]]\ncount = 1\nlink = { speed = '80kbit/s' }\n\

@@ -47,6 +47,7 @@ fn assert_shared(gateway: &mut Service, length: usize, waiting: u64, dead_letter
     gateway.restart();
 }
 
+#[suite::long]
 #[test]
 fn retried_dead_letters_share_their_body() {
     for length in LENGTHS {
@@ -91,6 +92,7 @@ fn returned_and_parked_copies_share_their_body() {
 }
 
 /// The limit has space for the shared body and one more message.
+#[suite::long]
 #[test]
 fn delivered_messages_do_not_count_towards_limit() {
     for length in LENGTHS {

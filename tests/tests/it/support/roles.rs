@@ -208,6 +208,7 @@ fn every_route_obeys_every_role() {
     check_roles(&start(&[LISTED]));
 }
 
+#[suite::long]
 #[test]
 fn every_route_of_a_sharded_gateway_obeys_every_role() {
     let shards = Shards::start(GATEWAY, Layout { members: 2, config: LISTED, ..Layout::default() });

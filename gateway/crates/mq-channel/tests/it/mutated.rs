@@ -61,6 +61,7 @@ fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [
     assert!(server.is_finished() && server.poll_timeout().is_none());
 }
 
+#[suite::long]
 #[test]
 fn server_survives_corrupted_bytes() {
     for file in FILES {

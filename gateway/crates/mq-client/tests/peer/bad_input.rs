@@ -138,6 +138,7 @@ fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
     understood
 }
 
+#[suite::long]
 #[test]
 fn client_survives_truncated_and_corrupted_segments() {
     let now = Instant::now();

@@ -127,6 +127,7 @@ fn recovers_million_messages() {
 }
 
 /// Prints the memory used by a million messages that are accepted in ten rounds over all devices.
+#[suite::long]
 #[test]
 fn accepts_million_messages() {
     let mut area = recover(&devices(), 2);

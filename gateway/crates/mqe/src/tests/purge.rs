@@ -130,6 +130,7 @@ fn advance(pair: &mut Pair, at: usize) {
 }
 
 /// Crashes before and after each round of syncs, and again while the restarted gateway continues the purge.
+#[suite::long]
 #[test]
 fn purge_survives_crash_at_any_point() {
     for (first, second) in (0..9).flat_map(|first| (0..6).map(move |second| (first, second))) {

@@ -88,6 +88,7 @@ fn crashes_lose_no_acknowledged_data() {
 }
 
 /// Each bug must be found within 2,000 seeds. Set `PLANTED` to a bug's name to test only that bug.
+#[suite::long]
 #[test]
 fn each_injected_bug_is_detected() {
     let selected = std::env::var("PLANTED").ok();

@@ -153,6 +153,7 @@ impl World {
     }
 }
 
+#[suite::long]
 #[test]
 fn takeovers_lose_no_acknowledged_data() {
     let (mut total, mut promotions) = (Coverage::default(), Vec::new());

@@ -93,6 +93,7 @@ fn identifies_damaged_file(error: &StoreError) -> bool {
             .any(|part| text.contains(part) || text.contains("data directory"))
 }
 
+#[suite::long]
 #[test]
 fn flipped_bytes_are_reported_or_harmless() {
     let rig = small_store();

@@ -425,6 +425,7 @@ fn is_sampled(bytes: &[u8], at: usize) -> bool {
         || bytes[at.saturating_sub(8)..bytes.len().min(at + 8)].iter().any(|byte| *byte != 0)
 }
 
+#[suite::long]
 #[test]
 fn flipped_bit_is_rejected_or_harmless() {
     let store = small_store();
