@@ -14,8 +14,21 @@ concurrency:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        # Every step of `.ci/run`. Jobs with the same build share a cache, which one of them saves.
+        include:
+          - { steps: format clippy rustdoc, cache: check, saves: true }
+          - { steps: lint packages manual clients, cache: sources, saves: true }
+          - { steps: demo tests, cache: test, saves: true }
+          - { steps: long, cache: test }
+          - { steps: java browser, cache: test }
+          - { steps: postgres root, cache: test }
+          - { steps: tools, cache: test }
+    name: ${{ matrix.steps }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     container:
       # The script installs Debian's packages as root, and the tests create namespaces and mounts.
       image: rust:1.95-bookworm
@@ -27,4 +40,15 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: ${{ matrix.cache }}
+          save-if: ${{ matrix.saves == true && github.ref == 'refs/heads/main' }}
+      - run: .ci/run ${{ matrix.steps }}
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() && matrix.cache == 'test' }}
+        with:
+          name: times of ${{ matrix.steps }}
+          path: target/test-times.tsv
+      - name: Keep the installed tools out of the cache, which would store them incompletely
+        run: rm -rf target/tools target/lint

@@ -27,6 +27,22 @@ fn finds_every_package() {
     assert!(files.iter().filter(|file| file.is_rust()).count() > 40);
 }
 
+#[test]
+fn gate_and_workflow_run_every_suite() {
+    let files = workspace().unwrap();
+    let words = |path: &str, start: &str, end: char| -> BTreeSet<&str> {
+        let text = &files.iter().find(|file| file.path == path).unwrap().text;
+        text.split(start).skip(1).flat_map(|rest| rest.split(end).next().unwrap().split(' ')).collect()
+    };
+    let gate = words(".ci/run", "\ngate=(", ')');
+    assert_eq!(words(".github/workflows/ci.yml", "{ steps: ", ','), gate);
+
+    let used = files.iter().flat_map(|file| words(&file.path, "\n#[suite::", ']')).collect();
+    let suites = words(".cargo/config.toml", "\ntest-", ' ');
+    assert_eq!(suites, used);
+    assert_eq!(&suites - &gate, BTreeSet::from(["patroni"]), "only `.ci/soak` runs Patroni");
+}
+
 /// Checks that `exactly-once.md` names no test that was removed or renamed, because readers rely on its table
 /// of rules and tests.
 #[test]
@@ -42,9 +58,11 @@ fn tests_named_in_exactly_once_page_exist() {
     let names: Vec<&str> =
         table.lines().filter(|line| line.starts_with('|')).flat_map(backticked_spans).collect();
     assert!(names.len() > 20, "{names:?}");
+    let definitions =
+        files.iter().filter(|file| file.is_rust()).flat_map(|file| file.text.split("fn ").skip(1));
+    let functions: BTreeSet<&str> = definitions.filter_map(|rest| rest.split('(').next()).collect();
     for name in names {
-        let definition = format!("fn {name}(");
-        assert!(files.iter().any(|file| file.is_rust() && file.text.contains(&definition)), "{name}");
+        assert!(functions.contains(name), "{name}");
     }
 }
 
