@@ -1,6 +1,8 @@
 //! State written by a released version loads without loss. Each fixture in `tests/fixtures` has a README that
 //! describes its contents.
 
+mod release_04cff139;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
