@@ -30,7 +30,8 @@ impl Build {
         };
         let has_dev_dependencies = match verb {
             "build" | "run" => words.iter().any(is_dev_target),
-            "test" if !is_release => true,
+            // Optimised unit tests need the test features, but end-to-end tests must run the programs as released.
+            "test" if !is_release || words.contains(&"integration-tests") => true,
             "bench" => true,
             _ => return None,
         };

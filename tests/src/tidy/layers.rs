@@ -12,6 +12,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mqsc", &["mq-wire"]),
     ("user-input", &[]),
     (SUITE, &[]),
+    ("test-features", &[]),
     ("mqe-version", &[]),
     ("mqe-exits", &["mq-wire", "user-input"]),
     ("mqe-tls", &["user-input"]),
