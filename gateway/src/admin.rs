@@ -47,6 +47,7 @@ pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endp
 pub(crate) use last_use::LastUse;
 pub(crate) use oidc::Provider;
 pub(crate) use operators::{Operators, Time};
+pub(crate) use post_query::BodyOptions;
 pub(crate) use relay::{LocalApi, RelayedRequest};
 pub use serve::AdminBounds;
 pub(crate) use serve::{AccessConfig, serve_api, serve_monitoring};

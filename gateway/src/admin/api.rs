@@ -182,8 +182,7 @@ impl<S: AdminService> ApiBuilder<S> {
             *response_schema(operation, JSON) = schemas.subschema_for::<A>().to_value();
             operation["requestBody"]["content"][JSON]["schema"] = schemas.subschema_for::<B>().to_value();
         };
-        let options =
-            LazyLock::new(|| BodyOptions::new(B::json_schema(&mut SchemaGenerator::default()).as_value()));
+        let options = LazyLock::new(BodyOptions::of::<B>);
         let handler: Handler<S> = Arc::new(move |context, request| {
             let query_check = request.uri().query().map_or(Ok(()), |query| options.check_query(query));
             Box::pin(async move {

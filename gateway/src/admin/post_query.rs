@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::Value;
 
 use crate::schema::Problem;
@@ -12,18 +13,22 @@ use crate::settings::nearest;
 const SIMILAR_LENGTH_MIN: usize = 4;
 
 /// The names of the options in a route's body.
-pub(super) struct BodyOptions(BTreeSet<String>);
+pub(crate) struct BodyOptions(BTreeSet<String>);
 
 impl BodyOptions {
+    pub(crate) fn of<B: JsonSchema>() -> Self {
+        Self::new(B::json_schema(&mut SchemaGenerator::default()).as_value())
+    }
+
     /// Collects the fields from the JSON Schema of a struct, or of all variants of an enum.
-    pub(super) fn new(schema: &Value) -> Self {
+    fn new(schema: &Value) -> Self {
         let variants = schema["oneOf"].as_array().into_iter().flatten();
         let objects = variants.chain([schema]).filter_map(|object| object["properties"].as_object());
         Self(objects.flat_map(|fields| fields.keys().cloned()).collect())
     }
 
     /// Fails if a parameter names or nearly names an option, or a dry run on any route.
-    pub(super) fn check_query(&self, query: &str) -> Result<(), Problem> {
+    pub(crate) fn check_query(&self, query: &str) -> Result<(), Problem> {
         // A script that appends to a URL may use the wrong separator.
         let query = query.replace(['?', ';'], "&");
         let parameters: Vec<(String, String)> =

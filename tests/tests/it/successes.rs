@@ -8,7 +8,9 @@ use std::process::{Command, Output};
 use integration_tests::linked::app;
 use integration_tests::mq::as_dead_letter;
 use integration_tests::service::Service;
+use integration_tests::shards::{Layout, Shards};
 use mq_wire::{Mqmd, Reason};
+use serde_json::json;
 
 use crate::groups::{DEVICES, NORTH, fails, start, succeeds};
 use crate::{GATEWAY, run_tool};
@@ -69,26 +71,56 @@ fn commands_report_what_they_leave_undone() {
     gateway.wait_until_problem("LISTENER(BUSY) could not be started");
 }
 
+/// Posts to the admin API, and returns the whole response.
+fn post(gateway: &Service, route: &str, body: &str) -> String {
+    let token = fs::read_to_string(gateway.data().join("admin.token")).unwrap();
+    let mut socket = TcpStream::connect(gateway.admin()).unwrap();
+    let head = format!("Host: localhost\r\nAuthorization: Bearer {}\r\nConnection: close", token.trim());
+    let content = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
+    socket
+        .write_all(format!("POST /v1/{route} HTTP/1.1\r\n{head}\r\n{content}\r\n\r\n{body}").as_bytes())
+        .unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
+    response
+}
+
 #[test]
 fn misplaced_dry_run_is_refused() {
     let gateway = start(&[DEVICES]);
     app(&gateway).put_one("DEV.QUEUE.1", "", "kept").unwrap();
-    let token = fs::read_to_string(gateway.data().join("admin.token")).unwrap();
     for (route, body) in [
         ("mqsc", r#"{"command":"CLEAR QLOCAL(DEV.QUEUE.1)","dry_run":true}"#),
         ("mqsc?dry_run=true", r#"{"command":"CLEAR QLOCAL(DEV.QUEUE.1)"}"#),
         ("operate", r#"{"do":"reload-exits","dry_run":true}"#),
         ("operate?dry_run=true", r#"{"do":"reload-exits"}"#),
     ] {
-        let mut socket = TcpStream::connect(gateway.admin()).unwrap();
-        let head = format!("Host: localhost\r\nAuthorization: Bearer {}\r\nConnection: close", token.trim());
-        let content = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
-        socket
-            .write_all(format!("POST /v1/{route} HTTP/1.1\r\n{head}\r\n{content}\r\n\r\n{body}").as_bytes())
-            .unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).unwrap();
+        let response = post(&gateway, route, body);
         assert!(["400", "422"].contains(&&response[9..12]), "{route}: {response}");
     }
     assert_eq!(gateway.depth("DEV.QUEUE.1"), 1);
+}
+
+#[test]
+fn hub_passes_on_an_operation_with_an_unrelated_query() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, ..Layout::default() });
+    shards.add(1);
+    let hub = &shards[0];
+    let tills = Vec::from_iter((0..100).map(|number| format!("TILL{number}")));
+    succeeds(hub, &format!("devices add {}", tills.join(" ")), "");
+    let device = tills.iter().find(|name| shards.owner(name) == 1).unwrap();
+    let pause = json!({ "do": "pause-device", "device": device });
+    let resume = json!({ "operations": [{ "do": "resume-device", "device": device }] });
+
+    for (route, body, status, is_paused) in [
+        ("operate?dry_run", &pause, "400", false),
+        ("operate/dry-run?_=1", &pause, "200", false),
+        ("operate?_=1", &pause, "200", true),
+        ("operate/batch?dry_run", &resume, "400", true),
+        ("operate/batch?_=1", &resume, "200", false),
+    ] {
+        let response = post(hub, route, &body.to_string());
+        assert_eq!(&response[9..12], status, "{route}: {response}");
+        assert_eq!(shards[1].device(device).unwrap()["paused"], is_paused, "{route}");
+    }
 }

@@ -14,13 +14,14 @@ use bytes::Bytes;
 use mqe::slots::Slot;
 use mqe::{DeviceId, DeviceName};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::backend::Backend;
-use crate::admin::RelayedRequest;
+use crate::admin::{BodyOptions, RelayedRequest};
 use crate::core::sharding::{MemberName, Presence};
 use crate::erased::{Erased, boxed};
 use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, Scope};
@@ -71,13 +72,20 @@ impl<'a> Route<'a> {
             (false, ["park"]) => Self::Parked,
             (false, ["trace", _]) => Self::Trace,
             (false, ["events"]) => Self::Events,
-            (true, _) if !query.is_empty() => return None,
+            // The hub's own route refuses these.
+            (true, ["operate"] | ["operate", "dry-run"]) if names_option::<Operation>(query) => return None,
+            (true, ["operate", "batch"]) if names_option::<BatchRequest>(query) => return None,
             (true, ["operate"]) => Self::Operate { is_dry_run: false },
             (true, ["operate", "dry-run"]) => Self::Operate { is_dry_run: true },
             (true, ["operate", "batch"]) => Self::Batch,
             _ => return None,
         })
     }
+}
+
+/// Returns whether the query of a POST has an option that belongs in its body.
+fn names_option<B: JsonSchema>(query: &str) -> bool {
+    !query.is_empty() && BodyOptions::of::<B>().check_query(query).is_err()
 }
 
 pub(super) fn concerns_members(target: &str, is_post: bool) -> bool {
