@@ -177,6 +177,8 @@ fn message_that_crashes_client_is_isolated() {
         let service = start("");
         send(&service, "DEV1", &["poison", "innocent"]);
         let first_message = |attempt: &u32| {
+            // A delivery does not count if this connection takes over before the last one has closed.
+            wait_until_offline(&service);
             let mut client = match is_clean || *attempt == 0 {
                 true => Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce),
                 false => Client::connect(&service, connect("DEV1", false), true),
