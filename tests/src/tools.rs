@@ -50,14 +50,14 @@ pub fn require_python_modules(modules: &str) {
 #[track_caller]
 pub fn require(is_available: bool, tool: &str) {
     // The harness names a test's thread after the test. Benchmarks run on the main thread.
-    if let Some(test) = std::thread::current().name() {
-        let is_allowed = test == "main" || test.ends_with("_suite");
-        assert!(is_allowed, "this test needs {tool}; give it an attribute such as #[suite::tools]");
-    }
-    assert!(
-        is_available,
-        "this test needs {tool}; as root, `.ci/run SUITE` installs a suite's tools and runs it"
-    );
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("main");
+    let Some((_, suite)) = test.strip_suffix("_suite").and_then(|name| name.rsplit_once('_')) else {
+        assert!(test == "main", "this test needs {tool}; give it an attribute such as #[suite::tools]");
+        assert!(is_available, "this needs {tool}");
+        return;
+    };
+    assert!(is_available, "this test needs {tool}; as root, `.ci/run {suite}` installs it");
 }
 
 /// Returns the path of a program that a benchmark compares with, or reports that it is missing.
@@ -86,7 +86,7 @@ mod tests {
 
     #[suite::tools]
     #[test]
-    #[should_panic = "needs no-such-program on the PATH; as root"]
+    #[should_panic = "needs no-such-program on the PATH; as root, `.ci/run tools`"]
     fn missing_tool_fails() {
         program("no-such-program");
     }
