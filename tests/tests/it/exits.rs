@@ -227,7 +227,9 @@ fn refused_reload_states_its_cause_once() {
 
 #[test]
 fn panic_does_not_reveal_a_secret() {
-    let mut gateway = Service::prepare(GATEWAY).with_config(&BY_FILE.replace('}', ", key_file = 'key' }"));
+    // With RUST_BACKTRACE set, logging the panic can take longer than the default time limit.
+    let config = BY_FILE.replace('}', ", key_file = 'key' }\ntime_limit_ms = 60000");
+    let mut gateway = Service::prepare(GATEWAY).with_config(&config);
     instruct(&gateway, "key", "hush-hush");
     instruct(&gateway, "GATE1", "panic");
     gateway.restart();
