@@ -5,7 +5,8 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -34,16 +35,19 @@ pub(crate) struct SharedCopy {
     cursor: Option<OperationCursor>,
     /// The expected length of the file.
     bytes: u64,
+    /// The node's own trail, positioned after the lines that the database is known to have had.
+    own_trail: Option<File>,
 }
 
 impl SharedCopy {
     pub(crate) fn new(directory: &Path, audit_file_bytes_max: u64) -> Self {
         let bytes_max = (audit_file_bytes_max * FILES_MAX).min(BYTES_MAX);
-        Self { directory: directory.to_owned(), bytes_max, cursor: None, bytes: 0 }
+        Self { directory: directory.to_owned(), bytes_max, cursor: None, bytes: 0, own_trail: None }
     }
 
-    /// Appends the database's new lines to the copy. Reconciles the two instead the first time, after an error,
-    /// when either has lost lines, and when the trail is too large.
+    /// Appends the database's new lines to the copy, and uploads this node's new lines that are not among them.
+    /// Reconciles everything instead the first time, after an error, when either has lost lines, and when the
+    /// trail is too large.
     pub(crate) fn update(&mut self, database: &Database) -> anyhow::Result<()> {
         let path = self.directory.join(SHARED_TRAIL_FILE);
         let is_usable =
@@ -51,19 +55,47 @@ impl SharedCopy {
         let Some(mut cursor) = self.cursor.take().filter(|_| is_usable) else {
             return self.reconcile(database);
         };
+        let Some(mut own) = self.read_own_lines()? else { return self.reconcile(database) };
         let Some(lines) = database.operations_after(&mut cursor)? else { return self.reconcile(database) };
+
         if !lines.is_empty() {
             let (text, mut file) = (to_text(&lines), File::options().append(true).open(path)?);
             file.write_all(text.as_bytes())?;
             file.sync_data()?;
             self.bytes += text.len() as u64;
         }
+
+        // The cursor cannot show that a later line was refused or lost.
+        let mut seen: HashSet<String> = lines.into_iter().map(|line| line.text).collect();
+        own.retain(|line| seen.insert(line.text.clone()));
+        database.add_operations(&own)?;
         self.cursor = Some(cursor);
         Ok(())
     }
 
+    /// Returns the shared lines that this node has written since the last call, or `None` if it has begun a new file.
+    fn read_own_lines(&mut self) -> io::Result<Option<Vec<OperationLine>>> {
+        let open = self.own_trail.as_ref().map(File::metadata).transpose()?;
+        let current = File::open(self.directory.join(ACTIONS_FILE)).and_then(|file| file.metadata());
+        if open.map(|file| file.ino()) != current.ok().map(|file| file.ino()) {
+            return Ok(None);
+        }
+
+        let mut bytes = Vec::new();
+        if let Some(trail) = &mut self.own_trail {
+            trail.read_to_end(&mut bytes)?;
+            let unfinished = bytes.iter().rev().take_while(|byte| **byte != b'\n').count();
+            trail.seek_relative(-(unfinished as i64))?;
+        }
+        Ok(Some(String::from_utf8_lossy(&bytes).lines().filter_map(shared_line).collect()))
+    }
+
     /// Gives both the database and the copy every line that either of them or this node's own trail has.
     fn reconcile(&mut self, database: &Database) -> anyhow::Result<()> {
+        self.own_trail = File::open(self.directory.join(ACTIONS_FILE)).ok();
+        // The lines so far are read below.
+        self.own_trail.take_if(|trail| trail.seek(SeekFrom::End(0)).is_err());
+
         let mut cursor = OperationCursor::default();
         let stored = read_table(database, &mut cursor)?;
         let mut lines = stored.clone();

@@ -144,9 +144,11 @@ fn shared_trail_is_required_repaired_and_bounded() {
     assert_eq!(login_error(&nodes[0], hello("PUMP7", "first")), None);
     assert!(refuse_line("done").contains("it was done, but"));
 
-    cluster.sql(0, "ALTER TABLE mqe_gate1.operation DROP CONSTRAINT fault; TRUNCATE mqe_gate1.operation");
+    cluster.sql(0, "ALTER TABLE mqe_gate1.operation DROP CONSTRAINT fault");
     let revocations =
         r#"SELECT count(*) FROM mqe_gate1.operation WHERE line LIKE '%revoke-device","outcome":"done"%'"#;
+    cluster.wait_until_sql(0, revocations, "1");
+    cluster.sql(0, "TRUNCATE mqe_gate1.operation");
     cluster.wait_until_sql(0, revocations, "1");
 
     for number in 0..60 {
