@@ -114,7 +114,7 @@ async fn serve(
     let (mut core, mut parts) = start_core(&config, exit_names(&invocation.registry), open, lease).await?;
     parts.node = term.map(|term| Arc::clone(&term.state));
     parts.node.iter().for_each(|node| parts.core.audit().share_in(Arc::clone(&node.audit_database)));
-    core.start_history(&config).context("cannot start the message history")?;
+    core.storage.start_history(&config).context("cannot start the message history")?;
     let registry = &invocation.registry;
     let chain = parts.start_chain(registry).await?;
     let rule = undelivered_rule(&config, registry)?;
@@ -309,12 +309,12 @@ pub(crate) async fn start_core_with_store(
         outboxes: outboxes.clone(),
         default_source: config.device_puts(),
         presence: crate::core::PresenceSettings::from_config(config),
-        device_rights: crate::core::DeviceRights::from_config(config),
+        device_rights: crate::core::DeviceRights::from_config(config).into(),
         serving: Arc::clone(&serving),
         exits: Some(Arc::clone(&chain)),
         exit_state: Arc::default(),
         lease,
-        topology: topology_sender,
+        topology: topology_sender.into(),
         state_factory: Arc::new(state_factory.clone()),
     };
     let (core, identity) = Core::start(store, recovered, durable, wiring).await?;

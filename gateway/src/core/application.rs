@@ -10,11 +10,12 @@ use mq_wire::{
 use qmgr::{CallId, Connect, ConnectionKind, GetRequest, OpenRequest, Reply, Rights, Verb};
 use tokio::sync::mpsc;
 
-use super::command::{Command, MqReply, MqResponse};
-use super::handle::{CoreHandle, DisconnectGuard};
-use super::lanes::Lane;
-use super::storage::bodies::BodyBudget;
-use crate::core::MqCommand;
+use crate::core::bodies::BodyBudget;
+use crate::core::clients::{MqReply, MqResponse};
+use crate::core::command::Command;
+use crate::core::dispatch::MqCommand;
+use crate::core::handle::{CoreHandle, DisconnectGuard};
+use crate::core::lanes::Lane;
 
 /// An in-process MQ connection that makes one call at a time.
 ///

@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use mq_wire::{ChannelName, LastBatch, Luwid, QMgrName, Reason};
+use mq_wire::{ChannelName, LastBatch, QMgrName, Reason};
 use mqsc::{Name, Refusal};
 use qmgr::{
     AutoDefinition, ChannelBatch, ChannelEndReason, ChannelInstanceId, ChannelMessage, ChannelRequest,
@@ -19,9 +19,11 @@ use qmgr::{
 use store::{Id, Position};
 use tokio::sync::oneshot;
 
-use super::command::{LockedBody, MqscResult};
-use super::event_loop::{Core, Turn, reply};
 use crate::clock;
+use crate::core::messages::MqscResult;
+use crate::core::storage::Storage;
+use crate::core::turn::{LockedBody, NextMessages, NextMessagesResponder, Turn, reply};
+use crate::core::unit::stores::Stores;
 use crate::schema::{ChannelsReport, ProblemKind, Remedy, StatusReport, human};
 
 /// A command from a channel task, or from the task that starts channels.
@@ -130,25 +132,6 @@ pub(crate) enum ChannelCommand {
 /// The outcome for an undeliverable message, or `None` if its batch had already failed.
 pub(crate) type DisposalResult = Option<Result<Disposal, DisposalError>>;
 
-/// The reply channel for [`ChannelCommand::Next`].
-pub(crate) type NextMessagesResponder = oneshot::Sender<Result<Option<NextMessages>, Reason>>;
-
-/// The next messages of a channel's batch.
-#[derive(Debug)]
-pub(crate) struct NextMessages {
-    pub(crate) luwid: Luwid,
-    /// The sequence number that precedes the first message in `messages` that belongs to the batch.
-    pub(crate) previous_sequence: u32,
-    /// The messages, each with whether it is persistent.
-    pub(crate) messages: Vec<(LockedBody, bool)>,
-    /// Whether there is nothing more to add now, because the batch is full or the queue is empty.
-    pub(crate) is_last: bool,
-    /// Whether the batch is full.
-    pub(crate) is_batch_full: bool,
-    /// The position that must be durable before the partner is asked to confirm the batch.
-    pub(crate) after_durable: Position,
-}
-
 /// A request from the core to the task that starts channels.
 #[derive(Debug)]
 pub(crate) enum ChannelStarterRequest {
@@ -165,13 +148,21 @@ pub(crate) enum ChannelStarterRequest {
 }
 
 /// The channels that are waiting for messages.
-pub(super) type WaitingChannels = HashMap<ChannelInstanceId, NextMessagesResponder>;
+#[derive(Debug, Default)]
+pub(super) struct WaitingChannels {
+    requests: HashMap<ChannelInstanceId, NextMessagesResponder>,
+}
 
-impl Core {
-    pub(super) fn handle_channel_command(&mut self, command: ChannelCommand, turn: &mut Turn) {
+impl WaitingChannels {
+    pub(super) fn handle_channel_command(
+        &mut self,
+        command: ChannelCommand,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
         let now = turn.qmgr_now();
         let Turn { batch, mq_effects: out, .. } = turn;
-        let manager = &mut self.queue_manager;
+        let manager = &mut stores.queue_manager;
         match command {
             ChannelCommand::EnableStarts => manager.serve_channels(),
             ChannelCommand::Open { run, responder } => {
@@ -201,10 +192,10 @@ impl Core {
             }
             ChannelCommand::Next { run, traffic, responder } => {
                 manager.channel_traffic(run, traffic);
-                self.next_messages(run, responder, turn);
+                self.next_messages(run, responder, stores, turn);
             }
             ChannelCommand::CancelNext { run } => {
-                if let Some(responder) = self.channels.remove(&run) {
+                if let Some(responder) = self.requests.remove(&run) {
                     reply(responder, Ok(None));
                 }
             }
@@ -239,8 +230,8 @@ impl Core {
             }
             ChannelCommand::Reset { run, sequence } => manager.channel_was_reset(run, sequence, batch),
             ChannelCommand::Ended { run, ending } => {
-                self.channels.remove(&run);
-                self.queue_manager.channel_ended(now, run, ending, batch, out);
+                self.requests.remove(&run);
+                stores.queue_manager.channel_ended(now, run, ending, batch, out);
             }
             ChannelCommand::GetPingPlan { name, responder } => {
                 reply(responder, manager.channel_in_doubt(name));
@@ -254,41 +245,18 @@ impl Core {
         }
     }
 
-    /// Adds channel statistics to a status report, and lists the channels that hold up messages as problems.
-    pub(super) fn add_channel_status(&self, report: &mut StatusReport) {
-        const LISTED_CHANNELS_MAX: usize = 10;
-        let ChannelSummary { active, retrying, stopped, undelivered } = self.queue_manager.channel_summary();
-        report.channels = ChannelsReport {
-            active: active as u64,
-            retrying: retrying.len() as u64,
-            stopped: stopped.len() as u64,
-            message_retries: undelivered.retries,
-            dead_letters: undelivered.dead_letters,
-            discarded: undelivered.discarded,
-            dropped: undelivered.dropped,
-            backed_out: undelivered.backed_out,
-        };
-        let stopped = stopped.iter().filter(|(_, waiting)| *waiting > 0).map(|(name, waiting)| {
-            let waiting = human::count(waiting, "message");
-            let fact = format!("channel {name} is STOPPED with {waiting} waiting; see the log for the cause");
-            Remedy::StartChannel { name: name.to_string() }.advise(fact, ", then run ", "")
-        });
-        let retrying = retrying.iter().map(|(name, at)| {
-            let seconds = at.saturating_duration_since(clock::instant()).as_secs();
-            format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
-        });
-        report.add_problems(
-            ProblemKind::Channel,
-            stopped.chain(retrying.map(Into::into)).take(LISTED_CHANNELS_MAX),
-        );
-    }
-
     /// Fetches a channel's next messages, or keeps the request until some arrive.
-    fn next_messages(&mut self, run: ChannelInstanceId, responder: NextMessagesResponder, turn: &mut Turn) {
-        match self.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
+    fn next_messages(
+        &mut self,
+        run: ChannelInstanceId,
+        responder: NextMessagesResponder,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        match stores.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
             Ok(Some(next)) => turn.channels.push((responder, next)),
             Ok(None) => {
-                self.channels.insert(run, responder);
+                self.requests.insert(run, responder);
             }
             Err(reason) => reply(responder, Err(reason)),
         }
@@ -296,49 +264,73 @@ impl Core {
 
     /// Assigns the messages that arrived in this event loop iteration to the channels that are waiting for
     /// messages.
-    pub(super) fn dispatch_to_waiting_channels(&mut self, turn: &mut Turn) {
-        if self.channels.is_empty() {
+    pub(super) fn dispatch_to_waiting_channels(&mut self, stores: &mut Stores, turn: &mut Turn) {
+        if self.requests.is_empty() {
             return;
         }
-        for run in self.queue_manager.ready_channels() {
-            if let Some(responder) = self.channels.remove(&run) {
-                self.next_messages(run, responder, turn);
+        for run in stores.queue_manager.ready_channels() {
+            if let Some(responder) = self.requests.remove(&run) {
+                self.next_messages(run, responder, stores, turn);
             }
         }
     }
+}
 
-    /// Sends the fetched messages to their channel tasks. The batch must have been submitted, so that the
-    /// bodies are readable.
-    pub(super) fn reply_to_channels(
-        &self,
-        batches: Vec<(NextMessagesResponder, ChannelBatch)>,
-        after_durable: Position,
-    ) {
-        for (responder, next) in batches {
-            let ChannelBatch {
-                luwid,
-                before: previous_sequence,
-                messages,
-                last: is_last,
-                full: is_batch_full,
-            } = next;
-            let messages = messages.into_iter().map(|locked| {
-                let body = LockedBody {
-                    body: self.store().body(locked.id, locked.place),
-                    length: locked.body_length as usize,
-                    expiry_ms: locked.expiry_ms,
-                };
-                (body, locked.persistent)
-            });
-            let next = NextMessages {
-                luwid,
-                previous_sequence,
-                messages: messages.collect(),
-                is_last,
-                is_batch_full,
-                after_durable,
+/// Adds channel statistics to a status report, and lists the channels that hold up messages as problems.
+pub(super) fn add_channel_status(report: &mut StatusReport, stores: &Stores) {
+    const LISTED_CHANNELS_MAX: usize = 10;
+    let ChannelSummary { active, retrying, stopped, undelivered } = stores.queue_manager.channel_summary();
+    report.channels = ChannelsReport {
+        active: active as u64,
+        retrying: retrying.len() as u64,
+        stopped: stopped.len() as u64,
+        message_retries: undelivered.retries,
+        dead_letters: undelivered.dead_letters,
+        discarded: undelivered.discarded,
+        dropped: undelivered.dropped,
+        backed_out: undelivered.backed_out,
+    };
+    let stopped = stopped.iter().filter(|(_, waiting)| *waiting > 0).map(|(name, waiting)| {
+        let waiting = human::count(waiting, "message");
+        let fact = format!("channel {name} is STOPPED with {waiting} waiting; see the log for the cause");
+        Remedy::StartChannel { name: name.to_string() }.advise(fact, ", then run ", "")
+    });
+    let retrying = retrying.iter().map(|(name, at)| {
+        let seconds = at.saturating_duration_since(clock::instant()).as_secs();
+        format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
+    });
+    report.add_problems(
+        ProblemKind::Channel,
+        stopped.chain(retrying.map(Into::into)).take(LISTED_CHANNELS_MAX),
+    );
+}
+
+/// Sends the fetched messages to their channel tasks. The batch must have been submitted, so that the
+/// bodies are readable.
+pub(super) fn reply_to_channels(
+    batches: Vec<(NextMessagesResponder, ChannelBatch)>,
+    after_durable: Position,
+    storage: &Storage,
+) {
+    for (responder, next) in batches {
+        let ChannelBatch { luwid, before: previous_sequence, messages, last: is_last, full: is_batch_full } =
+            next;
+        let messages = messages.into_iter().map(|locked| {
+            let body = LockedBody {
+                body: storage.store().body(locked.id, locked.place),
+                length: locked.body_length as usize,
+                expiry_ms: locked.expiry_ms,
             };
-            reply(responder, Ok(Some(next)));
-        }
+            (body, locked.persistent)
+        });
+        let next = NextMessages {
+            luwid,
+            previous_sequence,
+            messages: messages.collect(),
+            is_last,
+            is_batch_full,
+            after_durable,
+        };
+        reply(responder, Ok(Some(next)));
     }
 }

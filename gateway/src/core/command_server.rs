@@ -6,12 +6,16 @@ use std::sync::Arc;
 use mq_wire::{QName, Reason, UserId};
 use mqsc::{Display, DisplayedObject, Outcome};
 use qmgr::{DisplayCursor, LockOwner, PutIdentity, TransactionalPut};
-use store::{BodyFile, Commit, Id, Position};
+use store::{BodyFile, Id, Position};
 use tokio::sync::oneshot;
 
-use super::command::{DeadLetter, LockedBody};
-use super::event_loop::{Core, LockReply, Turn, reply};
-use crate::core::BatchLimits;
+use crate::core::messages::BatchLimits;
+use crate::core::placement::Placement;
+use crate::core::storage::Storage;
+use crate::core::turn::{LockReply, Turn, reply};
+use crate::core::undelivered::letter::DeadLetter;
+use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
 
 /// The result of one step of a DISPLAY.
 #[derive(Debug)]
@@ -41,145 +45,121 @@ pub(crate) struct ReplaceMessages {
     pub(crate) dead_letter_on_refusal: bool,
 }
 
-impl Core {
-    /// Locks the next messages on `queue`, or the next command messages if it is `None`.
-    pub(super) fn lock_next_messages(
-        &mut self,
-        queue: Option<QName>,
-        lock_owner: LockOwner,
-        limits: BatchLimits,
-        responder: LockReply,
-        turn: &mut Turn,
-    ) {
-        let BatchLimits { messages_max, bytes_max } = limits;
-        let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
-        let locked = match queue {
-            Some(queue) => manager.lock_next(now, &queue, lock_owner, messages_max, bytes_max),
-            None => manager.next_commands(now, lock_owner, messages_max, bytes_max),
+/// Locks the next messages on `queue`, or the next command messages if it is `None`.
+pub(super) fn lock_next_messages(
+    queue: Option<QName>,
+    lock_owner: LockOwner,
+    limits: BatchLimits,
+    responder: LockReply,
+    storage: &Storage,
+    stores: &mut Stores,
+    turn: &mut Turn,
+) {
+    let BatchLimits { messages_max, bytes_max } = limits;
+    let (now, manager) = (turn.qmgr_now(), &mut stores.queue_manager);
+    let locked = match queue {
+        Some(queue) => manager.lock_next(now, &queue, lock_owner, messages_max, bytes_max),
+        None => manager.next_commands(now, lock_owner, messages_max, bytes_max),
+    };
+    storage.reply_with_locked_messages(locked, responder, turn);
+}
+
+/// Runs commands until `should_stop` matches an outcome. Returns the outcomes and the position at which
+/// they are durable.
+pub(super) fn run_script(
+    commands: &[mqsc::Command],
+    should_stop: fn(&Outcome) -> bool,
+    storage: &Storage,
+    stores: &mut Stores,
+    turn: &mut Turn,
+) -> (Vec<Outcome>, Position) {
+    let mut outcomes = Vec::with_capacity(commands.len());
+    for command in commands {
+        if outcomes.last().is_some_and(should_stop) {
+            break;
+        }
+        outcomes.push(stores.queue_manager.run(
+            turn.qmgr_now(),
+            command,
+            &mut turn.batch,
+            &mut turn.mq_effects,
+        ));
+    }
+    (outcomes, storage.position(turn))
+}
+
+/// Runs one step of a DISPLAY.
+pub(super) fn display_step(
+    display: &Arc<Display>,
+    user: Option<UserId>,
+    after: Option<DisplayCursor>,
+    responder: oneshot::Sender<DisplayPage>,
+    storage: &Storage,
+    stores: &mut Stores,
+    turn: &Turn,
+) {
+    if let (Some(user), None) = (user, &after)
+        && let Err(refusal) = stores.queue_manager.may_run(user, &mqsc::Command::Display((**display).clone()))
+    {
+        let refusal = Some(refusal);
+        return reply(
+            responder,
+            DisplayPage { objects: Vec::new(), next_cursor: None, after_durable: None, refusal },
+        );
+    }
+    if after.is_none() {
+        stores.queue_manager.raise_display_event(user, display);
+    }
+    let (mut objects, after) = stores.queue_manager.display(turn.qmgr_now(), display, after);
+    if let Some(user) = user {
+        objects = stores.queue_manager.filter_visible(user, objects);
+    }
+    let after_durable = Some(storage.position(turn));
+    reply(responder, DisplayPage { objects, next_cursor: after, after_durable, refusal: None });
+}
+
+/// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and
+/// changes nothing.
+pub(super) fn replace_messages(
+    exchange: ReplaceMessages,
+    placement: &mut Placement,
+    storage: &Storage,
+    stores: &mut Stores,
+    turn: &mut Turn,
+) -> Result<Position, Reason> {
+    let ReplaceMessages { lock_owner, to_delete, putter, requested_by, puts, dead_letter_on_refusal } =
+        exchange;
+    let mut unit = Unit::begin(stores, turn);
+
+    let mut outcome = Ok(());
+    for (put, file) in puts {
+        let copy = put.clone();
+        let manager = &mut unit.stores.queue_manager;
+        let allowed = requested_by.map_or(Ok(()), |user| manager.may_put_for(user, put.queue, put.q_mgr));
+        let result = allowed.and_then(|()| unit.put(&putter, put, file.clone()));
+        let Err(reason) = result else { continue };
+        let TransactionalPut { queue, q_mgr, md, body } = copy;
+        outcome = match dead_letter_on_refusal {
+            true => unit.put_dead_letter_only(DeadLetter {
+                reason,
+                queue,
+                q_mgr,
+                md,
+                body,
+                file,
+                explanation: None,
+            }),
+            false => Err(reason),
         };
-        self.reply_with_locked_messages(locked, responder, turn);
-    }
-
-    /// Responds with the locked messages. Bodies come from the open batch if necessary, so that a task
-    /// draining a queue does not wait for a sync between its batches.
-    pub(super) fn reply_with_locked_messages(
-        &self,
-        locked: Result<Vec<qmgr::LockedMessage>, Reason>,
-        responder: LockReply,
-        turn: &mut Turn,
-    ) {
-        match locked {
-            // Messages relocated by compaction are readable only after the batch is submitted.
-            Ok(locked) if turn.has_relocations => turn.pending_lock_replies.push((responder, locked)),
-            Ok(locked) => {
-                let body = |locked: qmgr::LockedMessage| LockedBody {
-                    body: turn
-                        .batch
-                        .body(locked.id)
-                        .unwrap_or_else(|| self.store.body(locked.id, locked.place)),
-                    length: locked.body_length as usize,
-                    expiry_ms: locked.expiry_ms,
-                };
-                reply(responder, Ok(locked.into_iter().map(body).collect()));
-            }
-            Err(reason) => reply(responder, Err(reason)),
+        if outcome.is_err() {
+            break;
         }
     }
-
-    /// Runs commands until `should_stop` matches an outcome. Returns the outcomes and the position at which
-    /// they are durable.
-    pub(super) fn run_script(
-        &mut self,
-        commands: &[mqsc::Command],
-        should_stop: fn(&Outcome) -> bool,
-        turn: &mut Turn,
-    ) -> (Vec<Outcome>, Position) {
-        let mut outcomes = Vec::with_capacity(commands.len());
-        for command in commands {
-            if outcomes.last().is_some_and(should_stop) {
-                break;
-            }
-            outcomes.push(self.queue_manager.run(
-                turn.qmgr_now(),
-                command,
-                &mut turn.batch,
-                &mut turn.mq_effects,
-            ));
-        }
-        (outcomes, self.position(turn))
+    if let Err(reason) = outcome {
+        unit.back_out(placement);
+        return Err(reason);
     }
-
-    /// Runs one step of a DISPLAY.
-    pub(super) fn display_step(
-        &mut self,
-        display: &Arc<Display>,
-        user: Option<UserId>,
-        after: Option<DisplayCursor>,
-        responder: oneshot::Sender<DisplayPage>,
-        turn: &Turn,
-    ) {
-        if let (Some(user), None) = (user, &after)
-            && let Err(refusal) =
-                self.queue_manager.may_run(user, &mqsc::Command::Display((**display).clone()))
-        {
-            let refusal = Some(refusal);
-            return reply(
-                responder,
-                DisplayPage { objects: Vec::new(), next_cursor: None, after_durable: None, refusal },
-            );
-        }
-        if after.is_none() {
-            self.queue_manager.raise_display_event(user, display);
-        }
-        let (mut objects, after) = self.queue_manager.display(turn.qmgr_now(), display, after);
-        if let Some(user) = user {
-            objects = self.queue_manager.filter_visible(user, objects);
-        }
-        let after_durable = Some(self.position(turn));
-        reply(responder, DisplayPage { objects, next_cursor: after, after_durable, refusal: None });
-    }
-
-    /// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and
-    /// changes nothing.
-    pub(super) fn replace_messages(
-        &mut self,
-        exchange: ReplaceMessages,
-        turn: &mut Turn,
-    ) -> Result<Position, Reason> {
-        let ReplaceMessages { lock_owner, to_delete, putter, requested_by, puts, dead_letter_on_refusal } =
-            exchange;
-        let unit = turn.batch.new_unit();
-        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let mut outcome = Ok(());
-        for (put, file) in puts {
-            let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-            let copy = put.clone();
-            let manager = &mut self.queue_manager;
-            let allowed = requested_by.map_or(Ok(()), |user| manager.may_put_for(user, put.queue, put.q_mgr));
-            let result = allowed.and_then(|()| {
-                manager.put_in_unit_with_file(now, &putter, put, file.clone(), &mut commit, batch)
-            });
-            let Err(reason) = result else { continue };
-            let TransactionalPut { queue, q_mgr, md, body } = copy;
-            outcome = match dead_letter_on_refusal {
-                true => self.put_dead_letter_only(
-                    DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None },
-                    &mut commit,
-                    turn,
-                ),
-                false => Err(reason),
-            };
-            if outcome.is_err() {
-                break;
-            }
-        }
-        if let Err(reason) = outcome {
-            self.queue_manager.unit_dropped(unit, &mut turn.batch);
-            return Err(reason);
-        }
-        self.queue_manager.take_locked(lock_owner, &to_delete, &mut commit);
-        turn.batch.commit(commit);
-        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq_effects);
-        Ok(turn.batch.position())
-    }
+    unit.stores.queue_manager.take_locked(lock_owner, &to_delete, &mut unit.record);
+    unit.commit(placement);
+    Ok(storage.position(turn))
 }

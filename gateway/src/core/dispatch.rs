@@ -6,14 +6,16 @@ mod mq;
 mod objects;
 mod source;
 
-pub(crate) use admin::AdminCommand;
-pub(crate) use device::DeviceCommand;
-pub(crate) use mq::MqCommand;
-pub(crate) use objects::ObjectCommand;
-pub(crate) use source::SourceCommand;
+use crate::core::command::Command;
+use crate::core::event_loop::Core;
+use crate::core::outboxes::handle_outbox_command;
+use crate::core::turn::Turn;
 
-use super::command::Command;
-use super::event_loop::{Core, Turn};
+pub(crate) use self::admin::AdminCommand;
+pub(crate) use self::device::DeviceCommand;
+pub(crate) use self::mq::MqCommand;
+pub(crate) use self::objects::ObjectCommand;
+pub(crate) use self::source::SourceCommand;
 
 impl Core {
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
@@ -38,21 +40,40 @@ impl Core {
             Command::Object(command) => self.handle_object_command(command, turn),
             Command::Admin(command) => self.handle_admin_command(command, turn),
             Command::Jms(command) => self.handle_jms_command(command, turn),
-            Command::MessageChannel(command) => self.handle_channel_command(command, turn),
-            Command::Session(command) => self.handle_session_command(command, turn),
-            Command::Peer(command) => self.handle_peer_command(command, turn),
-            Command::Outbox { command } => self.handle_outbox_command(command, turn),
+            Command::MessageChannel(command) => {
+                self.channels.handle_channel_command(command, &mut self.stores, turn)
+            }
+            Command::Session(command) => self.devices.handle_session_command(
+                command,
+                &mut self.placement,
+                &self.storage,
+                &mut self.stores,
+                turn,
+            ),
+            Command::Peer(command) => self.devices.handle_peer_command(
+                command,
+                &self.placement,
+                &mut self.storage,
+                &mut self.stores,
+                turn,
+            ),
+            Command::Outbox { command } => {
+                handle_outbox_command(command, &mut self.remotes, &mut self.placement, &mut self.stores, turn)
+            }
             Command::LoadResult(done) => {
-                self.on_load_result(done, turn);
+                self.storage.on_load_result(done, &mut self.stores, turn);
                 self.run_pending_inspections(turn);
             }
-            Command::Damaged { id, description } => self.record_damaged(id, description),
+            Command::Due(due) => {
+                self.releases.perform_all(due, &mut self.placement, &mut self.storage, &mut self.stores, turn)
+            }
+            Command::Damaged { id, description } => self.storage.record_damaged(id, description),
             Command::Inspect(inspection) => self.inspect(inspection, turn),
             Command::Quiesce => {
-                self.queue_manager.quiesce(&mut turn.mq_effects);
+                self.stores.queue_manager.quiesce(&mut turn.mq_effects);
             }
             Command::Stopping => {
-                self.queue_manager.stopping(&mut turn.mq_effects);
+                self.stores.queue_manager.stopping(&mut turn.mq_effects);
             }
             Command::Stop => self.stopped = true,
         }

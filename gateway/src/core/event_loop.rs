@@ -1,288 +1,82 @@
 //! `Core` and its event loop. Each iteration, or *turn*, applies the pending commands, submits the batch and
 //! dispatches the responses.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use mq_wire::Reason;
-use mqe::area::{Area, AreaEffect};
-use mqe::outbox::Outbox;
-use qmgr::{CallId, ConnId, Effect, QueueManager};
-use store::{Batch, Id, Location, Position, Store, StoreError};
-use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
+use mqe::area::AreaEffect;
+use store::StoreError;
 
-use super::channels::{self};
-use super::command::{Command, DeviceOutput, LockedBody, MqResponse};
-use super::delivery::dropped_reports::DroppedReports;
-use super::delivery::outbox::{NextBatch, OutboxTargets};
-use super::delivery::remote::RemoteStates;
-use super::delivery::tokens::ReplyTokens;
-use super::devices::blocked::BlockedPuts;
-use super::devices::moving::PeerLinks;
-use super::handle::{CoreHandle, Generation};
-use super::lanes::{self, LaneSender, Lanes};
-use super::operator::scan::DeviceScans;
-use super::presence::Presence;
-use super::sharding::Sharding;
-use super::storage::downtime::LastWrite;
-use super::storage::durable::DurabilityWatcher;
-use super::storage::enrolment_times::EnrolmentTimes;
-use super::storage::history::CHUNK_EVENTS;
-use super::storage::offload::{OffloadStats, QueueLoader};
-use super::storage::read_first::PendingReads;
-use super::storage::recovery::{ProcessState, RecoveredState, RecoveryStats, StateMachines};
-use super::storage::space::SpaceMonitor;
-use super::storage::uptime::Uptime;
-use super::watch;
-use super::wiring::CoreContext;
-use crate::clock::{self, ClockReading};
-use crate::net::DESCRIPTORS;
+use crate::clock;
+use crate::core::admission::remote::RemoteStates;
+use crate::core::channels::{WaitingChannels, reply_to_channels};
+use crate::core::clients::MqClients;
+use crate::core::command::Command;
+use crate::core::copies::Copies;
+use crate::core::devices::Devices;
+use crate::core::exit_state::Holder;
+use crate::core::handle::{CoreHandle, Generation};
+use crate::core::lanes::{LaneSender, Lanes};
+use crate::core::operator::incidents::collect_incidents;
+use crate::core::operator::inspect::Inspector;
+use crate::core::operator::kept::KeptChanges;
+use crate::core::operator::scan::DeviceScans;
+use crate::core::outboxes::reply_to_outboxes;
+use crate::core::placement::Placement;
+use crate::core::presence::Presence;
+use crate::core::recovery::ProcessState;
+use crate::core::releases::Releases;
+use crate::core::reports::PendingReports;
+use crate::core::storage::Storage;
+use crate::core::storage::history::CHUNK_EVENTS;
+use crate::core::storage::read_first::PendingReads;
+use crate::core::summaries::Summaries;
+use crate::core::turn::{LockedBody, Turn, reply};
+use crate::core::unit::stores::Stores;
+use crate::core::wiring::CoreContext;
 
 /// The size at which a batch is submitted even while the previous one is still being written.
 const BATCH_BYTES_FULL: usize = 1024 * 1024;
-
 /// The maximum number of commands in one event loop iteration, so that a backlog does not delay responses.
 const TURN_COMMANDS_MAX: usize = 1024;
-
 /// The maximum number of batches at the committer: one being written, and a full one waiting.
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
-
-/// The maximum number of damaged messages kept for `status`.
-const DAMAGED_MAX: usize = 100;
-
 /// The time for which a batch stays open if no response depends on it, as with puts under syncpoint and
 /// non-persistent messages. A sync costs about as much as twenty round trips. A commit submits the batch
 /// immediately.
 const BATCH_LINGER: Duration = Duration::from_millis(3);
 
-/// The interval for store maintenance, in which the store may take a checkpoint.
-pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The state of the core task: the queue manager, the device store, the journal and the connections that wait
-/// for their responses.
+/// Connects the parts of the core task (architecture.md#the-core).
 #[derive(Debug)]
 pub(crate) struct Core {
-    pub(super) store: Box<dyn Store>,
-    pub(crate) queue_manager: QueueManager,
-    pub(super) area: Area,
-    pub(super) tokens: ReplyTokens,
+    pub(crate) storage: Storage,
+    pub(crate) stores: Stores,
+    pub(crate) presence: Presence,
+    pub(crate) placement: Placement,
     pub(super) remotes: RemoteStates,
-    pub(super) outbox: Outbox,
-    pub(super) targets: OutboxTargets,
+    pub(super) copies: Copies,
+    pub(super) summaries: Summaries,
+    pub(super) releases: Releases,
+    pub(super) reports: PendingReports,
+    pub(crate) devices: Devices,
+    pub(super) clients: MqClients,
+    pub(super) reads: PendingReads,
+    pub(super) channels: WaitingChannels,
+    pub(super) inspector: Inspector,
+    pub(super) device_scans: DeviceScans,
+    pub(super) kept: KeptChanges,
     /// The receiving half of the command queues, until [`Core::run`] takes it.
     pub(super) lanes: Option<Lanes<Command>>,
-    generation: Arc<Generation>,
-    durable: DurabilityWatcher,
-    pub(super) mq: HashMap<ConnId, mpsc::UnboundedSender<MqResponse>>,
-    /// Responses that are waiting for their positions to become durable. Keeping them here wakes a connection
-    /// once for each response, and only for its own.
-    pub(super) waiting_replies: Vec<(ConnId, MqResponse)>,
-    /// The durable position when `waiting_replies` was last checked.
-    pub(super) replies_checked_at: Position,
-    /// The position of the last submitted batch.
-    submitted: Position,
-    pub(super) dropped_reports: DroppedReports,
-    pub(super) blocked_puts: BlockedPuts,
-    pub(super) exit_state: super::exit_state::ExitState,
-    pub(super) kept: super::operator::kept::KeptChanges,
-    pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<DeviceOutput>>>,
-    pub(super) last_maintenance: Instant,
-    last_write: LastWrite,
-    pub(super) enrolment_times: EnrolmentTimes,
-    pub(super) presence: Presence,
-    pub(super) uptime: Uptime,
-    /// The durable position, and the last time that it advanced or no batch was in flight.
-    pub(super) last_sync_progress: (Position, Instant),
-    clock_jumps_seen: u64,
+    pub(super) generation: Arc<Generation>,
+    pub(super) clock_jumps_seen: u64,
     pub(super) stopped: bool,
-    pub(super) space: SpaceMonitor,
-    pub(super) device_scans: DeviceScans,
-    pub(super) inspector: super::operator::inspect::Inspector,
-    pub(super) password_checks: super::devices::passwords::PasswordChecks,
-    pub(super) recent_logins: super::devices::recent_logins::RecentLogins,
-    pub(super) loader: QueueLoader,
-    /// Whether the store could serve loads at the last check.
-    pub(super) index_is_ready: bool,
-    pub(super) reads: PendingReads,
-    /// The reason why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted
-    /// it.
-    pub(super) dead_letter_refusal: Option<Reason>,
-    /// The message whose pending report or dead letter was refused last, and why.
-    pub(super) last_report_refusal: Option<(Id, Reason)>,
-    /// The message that is being copied to a group, so that not every step reads it.
-    pub(super) cached_original: Option<(Id, store::ShareableRecord)>,
-    /// Closes when the last message to be dead-lettered or retried has been read and queued for the core.
-    pub(super) last_returned_read: Option<oneshot::Receiver<()>>,
-    pub(super) copy_exits: super::delivery::copies::CopyExits,
-    pub(super) releases: super::delivery::releases::Releases,
-    pub(super) summary_scan: Option<super::delivery::control::SummaryScan>,
-    /// The last summary that could not be put, and the reason.
-    pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
-    /// The message channels that are waiting for messages.
-    pub(super) channels: channels::WaitingChannels,
-    pub(super) links: PeerLinks,
-    /// `None` unless this is the hub or a member of a sharded gateway.
-    pub(super) sharding: Option<Sharding>,
     pub(super) context: CoreContext,
     pub(super) process: ProcessState,
 }
 
-/// The reply channel for a lock request.
-pub(super) type LockReply = oneshot::Sender<Result<Vec<LockedBody>, Reason>>;
-
-/// A pending response to an outbox task: the reply channel, the batch number, the entries (each with its
-/// ordering key and whether a device awaits it), and the time when deferred entries are retried.
-pub(super) type PendingOutboxReply =
-    (oneshot::Sender<NextBatch>, u64, Vec<(Id, Location, u64, bool)>, Option<Instant>);
-
-/// The output of one event loop iteration: the open batch, and the responses to send when it is submitted.
-#[derive(Debug)]
-pub(crate) struct Turn {
-    pub(super) now: ClockReading,
-    pub(super) batch: Batch,
-    pub(super) mq_effects: Vec<Effect>,
-    /// The number of effects in `mq` that were already checked and must wait for the batch.
-    mq_effects_checked: usize,
-    pub(super) area_effects: Vec<AreaEffect>,
-    /// Lock requests to respond to after the batch is submitted, when the bodies are readable.
-    pub(super) pending_lock_replies: Vec<(LockReply, Vec<qmgr::LockedMessage>)>,
-    /// Messages to send to channel tasks after the batch is submitted.
-    pub(super) channels: Vec<(channels::NextMessagesResponder, qmgr::ChannelBatch)>,
-    /// Entries to send to outbox tasks after the batch is submitted.
-    pub(super) outbox: Vec<PendingOutboxReply>,
-    /// The asynchronous puts. Their responses are not held here, because the connection's next response waits
-    /// for the disk instead.
-    pub(super) async_puts: HashSet<(ConnId, CallId)>,
-    /// The time when the batch was opened.
-    opened_at: Instant,
-    /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for
-    /// [`BATCH_LINGER`].
-    pub(super) urgent: bool,
-    /// Whether compaction relocated messages in this batch. They are readable only after it is submitted.
-    pub(super) has_relocations: bool,
-}
-
-impl Turn {
-    pub(super) fn qmgr_now(&self) -> qmgr::Now {
-        qmgr::Now { wall_ms: self.now.wall_ms, instant: self.now.instant }
-    }
-
-    pub(super) fn mqe_now(&self) -> mqe::Now {
-        mqe::Now { wall_ms: self.now.wall_ms, instant: self.now.instant }
-    }
-}
-
 impl Core {
-    /// Creates the core from the state recovered at startup.
-    pub(super) fn new(state: RecoveredState, durable: DurabilityWatcher, wiring: CoreContext) -> Self {
-        Self::new_generation(state, durable, wiring, None)
-    }
-
-    /// Creates the core from recovered state. After an in-process recovery, the previous core's process state
-    /// is reused.
-    pub(super) fn new_generation(
-        state: RecoveredState,
-        durable: DurabilityWatcher,
-        context: CoreContext,
-        process: Option<ProcessState>,
-    ) -> Self {
-        let RecoveredState {
-            store,
-            state_machines: StateMachines { queue_manager, area, outbox, sharding, .. },
-            tokens,
-            remotes,
-            targets,
-            last_write,
-            enrolment_times,
-            presence,
-            uptime,
-            dropped_reports,
-            blocked_puts,
-            exit_state,
-            kept,
-            ..
-        } = state;
-        let (sender, lanes) = lanes::lanes();
-        let space = SpaceMonitor::new();
-        let generation = Arc::new(Generation {
-            lanes: sender,
-            durable: durable.clone(),
-            journal_failed: CancellationToken::new(),
-            body_files: store.body_files(),
-            disk_space: space.subscribe(),
-            audit: context.audit.clone(),
-            lease: context.lease.clone(),
-            exit_state: Arc::clone(&context.exit_state),
-            starts_services: queue_manager.starts_services(),
-        });
-        let now = clock::instant();
-        let process = process.unwrap_or_else(|| ProcessState {
-            generations: watch::channel(Arc::clone(&generation)).0,
-            started: now,
-            last_park_reason: None,
-            damaged: BTreeMap::new(),
-            incidents: Default::default(),
-            recoveries: RecoveryStats::default(),
-            offload_stats: OffloadStats::default(),
-            history: None,
-            apply_us: store::Histogram::default(),
-        });
-        process.generations.update(|latest| *latest = Arc::clone(&generation));
-        context.topology.update(|latest| sharding.iter().for_each(|it| *latest = Arc::clone(it.topology())));
-        Self {
-            store,
-            queue_manager,
-            area,
-            tokens,
-            remotes,
-            outbox,
-            targets: targets.retain_configured(&context.outboxes),
-            lanes: Some(lanes),
-            generation,
-            durable,
-            mq: HashMap::new(),
-            waiting_replies: Vec::new(),
-            replies_checked_at: Position::default(),
-            submitted: Position::default(),
-            dropped_reports,
-            blocked_puts,
-            exit_state,
-            kept,
-            devices: HashMap::new(),
-            last_maintenance: now,
-            last_write,
-            enrolment_times,
-            presence,
-            uptime,
-            last_sync_progress: (Position::default(), now),
-            clock_jumps_seen: clock::accepted_jump_count(),
-            stopped: false,
-            space,
-            device_scans: DeviceScans::new(),
-            inspector: Default::default(),
-            password_checks: Default::default(),
-            recent_logins: Default::default(),
-            loader: QueueLoader::default(),
-            index_is_ready: true,
-            reads: PendingReads::new(),
-            dead_letter_refusal: None,
-            last_report_refusal: None,
-            cached_original: None,
-            last_returned_read: None,
-            copy_exits: Default::default(),
-            releases: Default::default(),
-            summary_scan: None,
-            last_summary_refusal: None,
-            channels: channels::WaitingChannels::default(),
-            links: PeerLinks::default(),
-            sharding,
-            context,
-            process,
-        }
-    }
-
     /// Returns a handle through which other tasks send commands.
     pub(crate) fn handle(&self) -> CoreHandle {
         CoreHandle::new(self.process.generations.receiver())
@@ -299,9 +93,9 @@ impl Core {
         while !self.stopped {
             // The linger timer is needed only if no response is pending and the committer is idle. Otherwise
             // the completion of the previous batch wakes the loop.
-            let lingers = |turn: &&Turn| turn.mq_effects.is_empty() && self.store.in_flight() == 0;
+            let lingers = |turn: &&Turn| turn.mq_effects.is_empty() && self.storage.store.in_flight() == 0;
             let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.opened_at + BATCH_LINGER);
-            let offload = if turn.is_none() { self.next_offload() } else { None };
+            let offload = if turn.is_none() { self.storage.next_offload(&self.stores) } else { None };
             let timeout = [self.next_timeout(), linger_until, offload].into_iter().flatten().min();
             // While a full batch waits for the committer, new commands stay queued.
             let full = turn.as_ref().is_some_and(|turn| turn.batch.bytes() >= BATCH_BYTES_FULL);
@@ -309,10 +103,10 @@ impl Core {
                 biased;
                 () = &mut notified => notified.set(notifier.notified()),
                 ready = lanes.ready(), if !full => if !ready { break },
-                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || ((self.has_summary_work() || self.has_merge_work()) && !full) => {}
+                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || ((self.summaries.has_summary_work(&self.stores) || self.placement.has_merge_work()) && !full) => {}
                 () = alarm.sleep_until(timeout) => {}
             }
-            if let Some(error) = self.durable.failure() {
+            if let Some(error) = self.generation.durable.failure() {
                 // Cancel before the command queues close, so that a task that finds them closed can see the
                 // cause.
                 self.generation.journal_failed.cancel();
@@ -321,12 +115,14 @@ impl Core {
             let fresh = turn.is_none();
             let mut current = turn.take().unwrap_or_else(|| self.begin_turn());
             current.now = clock::now();
-            self.area.set_wall_clock(current.now.wall_ms);
-            self.check_disk_space();
+            current.disk_space = self.storage.store().room();
+            current.is_serving = self.context.serving.load(Ordering::Acquire);
+            self.stores.area.set_wall_clock(current.now.wall_ms);
+            self.storage.check_disk_space(&mut self.stores);
             // Compact first in a new batch, so that a backlog of commands cannot starve compaction.
             let compacted = fresh && notifier.take_wakeup_request();
             if compacted {
-                self.compact(&mut current);
+                self.storage.compact(&mut self.stores, &mut current);
             }
             let mut applied = 0;
             while applied < TURN_COMMANDS_MAX && current.batch.bytes() < BATCH_BYTES_FULL && !self.stopped {
@@ -338,24 +134,30 @@ impl Core {
             }
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
-            self.step_presence(&mut current);
-            self.step_releases(&mut current);
-            self.step_summaries(&mut current);
-            self.step_sharding(&mut current);
-            self.dispatch_to_waiting_channels(&mut current);
+            self.presence.step_presence(&mut self.placement, &mut self.stores, &mut current);
+            self.releases.step_releases(
+                &mut self.placement,
+                &mut self.presence,
+                &self.storage,
+                &mut self.stores,
+                &mut current,
+            );
+            self.summaries.step_summaries(&mut self.placement, &mut self.stores, &mut current);
+            self.placement.step_sharding(&self.presence, &mut self.stores, &mut current);
+            self.channels.dispatch_to_waiting_channels(&mut self.stores, &mut current);
             // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
                 && current.batch.bytes() < BATCH_BYTES_FULL
                 && (maintained || notifier.take_wakeup_request())
             {
-                self.compact(&mut current);
+                self.storage.compact(&mut self.stores, &mut current);
             }
             if applied > 0 {
                 self.process.apply_us.add((clock::instant() - current.now.instant).as_micros() as u64);
             }
             turn = self.submit_if_ready(current);
             // Respond after the submit, so that sending overlaps with the write.
-            self.send_durable_replies();
+            self.clients.send_durable_replies(&self.storage);
         }
         if let Some(turn) = turn {
             self.submit(turn);
@@ -365,32 +167,31 @@ impl Core {
 
     /// Closes the store cleanly. May block.
     pub(crate) fn close(mut self) -> anyhow::Result<()> {
-        self.offload_all();
-        self.record_history(1);
-        self.process.history.into_iter().for_each(super::storage::history::HistoryRecorder::close);
-        Ok(self.store.close()?)
+        Ok(self.storage.close(&mut self.stores)?)
     }
 
     fn run_area_timers(&mut self, turn: &mut Turn) {
-        let queue = self.queue_manager.dead_letter_queue();
-        let letters =
-            queue.and_then(|queue| self.queue_manager.messages_after(turn.qmgr_now(), queue, None).ok());
+        let queue = self.stores.queue_manager.dead_letter_queue();
+        let letters = queue
+            .and_then(|queue| self.stores.queue_manager.messages_after(turn.qmgr_now(), queue, None).ok());
         // The gateway does not know what the dead-letter queue of a remote source holds.
         let may_exist = letters.into_iter().flatten().next().is_some() || !self.context.outboxes.is_empty();
-        self.area.set_dead_letters(may_exist);
-        self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
+        self.stores.area.set_dead_letters(may_exist);
+        self.stores.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
     }
 
     pub(super) fn begin_turn(&mut self) -> Turn {
-        self.measure_stored_bytes();
-        self.area.suspend_tracking(!self.is_store_upgraded());
+        self.storage.measure_stored_bytes(&mut self.stores);
+        self.stores.area.suspend_tracking(!self.storage.is_store_upgraded());
         let now = clock::now();
         Turn {
             now,
+            disk_space: self.storage.store().room(),
+            is_serving: self.context.serving.load(Ordering::Acquire),
             opened_at: now.instant,
             urgent: false,
             has_relocations: false,
-            batch: self.store.begin(),
+            batch: self.storage.store.begin(),
             mq_effects: Vec::new(),
             mq_effects_checked: 0,
             area_effects: Vec::new(),
@@ -414,7 +215,7 @@ impl Core {
             );
             *mq_effects_checked = mq_effects.len();
         }
-        let in_flight = self.store.in_flight();
+        let in_flight = self.storage.store.in_flight();
         let free = in_flight == 0
             || (turn.batch.bytes() >= BATCH_BYTES_FULL && in_flight < BATCHES_IN_FLIGHT_MAX)
             || turn.batch.is_empty();
@@ -431,7 +232,7 @@ impl Core {
             return None;
         }
         if !turn.has_relocations {
-            self.begin_reads();
+            self.reads.begin_reads(&self.storage, &self.stores);
         }
         Some(turn)
     }
@@ -448,45 +249,58 @@ impl Core {
             async_puts,
             ..
         } = turn;
-        self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
-        self.last_write.save(now.wall_ms, &mut batch);
-        self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
-        self.handle_notices(&mut batch);
-        self.collect_incidents();
+        self.stores.dropped_reports.collect(&mut self.stores.queue_manager, &mut batch);
+        self.devices.handle_notices(&mut batch, &self.placement, &mut self.stores);
+        collect_incidents(&mut self.devices, &mut self.process.incidents, &mut self.stores);
         let position = batch.position();
-        self.space.needs_measuring |= !batch.is_empty();
-        let latest = self.store.submit(batch);
-        self.submitted = latest;
-        self.reply_to_links(now.instant, latest);
-        self.load_and_offload(now);
-        self.record_history(CHUNK_EVENTS);
+        let latest = self.storage.submit(batch, &self.stores.area, now.wall_ms);
+        self.devices.reply_to_links(now.instant, latest, &self.storage, &self.stores);
+        self.storage.load_and_offload(now, &mut self.stores);
+        self.storage.record_history(CHUNK_EVENTS, &mut self.stores);
         for effect in mq_effects {
             self.dispatch_mq_effect(effect, &async_puts);
         }
         for effect in area_effects {
-            self.dispatch_area_effect(effect);
+            match effect {
+                AreaEffect::Owes { id, place, device, owed } => {
+                    self.reports.read_for_pending_report(
+                        id,
+                        device,
+                        owed,
+                        self.storage.store.body(id, place),
+                        &mut self.copies,
+                        &self.storage,
+                    );
+                }
+                effect => self.devices.dispatch_area_effect(
+                    effect,
+                    &self.placement,
+                    &self.storage,
+                    &mut self.stores,
+                ),
+            }
         }
         for (responder, locked) in locked {
             let bodies = locked.into_iter().map(|locked| LockedBody {
-                body: self.store.body(locked.id, locked.place),
+                body: self.storage.store.body(locked.id, locked.place),
                 length: locked.body_length as usize,
                 expiry_ms: locked.expiry_ms,
             });
             // The requester may have exited during shutdown, which also ends its locks.
             reply(responder, Ok(bodies.collect()));
         }
-        self.reply_to_channels(channels, position);
-        self.reply_to_outboxes(outbox, latest);
+        reply_to_channels(channels, position, &self.storage);
+        reply_to_outboxes(outbox, latest, &self.storage);
         self.reply_to_inspections();
-        self.begin_reads();
+        self.reads.begin_reads(&self.storage, &self.stores);
         self.begin_scans();
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        let maintain = Some(self.last_maintenance + MAINTENANCE_INTERVAL);
+        let maintain = Some(self.storage.next_maintenance());
         [
-            self.queue_manager.poll_timeout(),
-            self.area.poll_timeout(),
+            self.stores.queue_manager.poll_timeout(),
+            self.stores.area.poll_timeout(),
             self.presence.poll_timeout(),
             self.releases.poll_timeout(),
             maintain,
@@ -500,68 +314,40 @@ impl Core {
     fn handle_timeouts(&mut self, turn: &mut Turn) -> bool {
         let now = turn.now.instant;
         let due = |timeout: Option<Instant>| timeout.is_some_and(|timeout| timeout <= now);
-        if due(self.queue_manager.poll_timeout()) {
-            self.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
+        if due(self.stores.queue_manager.poll_timeout()) {
+            self.stores.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
         }
-        if due(self.area.poll_timeout()) {
+        if due(self.stores.area.poll_timeout()) {
             self.run_area_timers(turn);
         }
-        let maintain = now >= self.last_maintenance + MAINTENANCE_INTERVAL;
+        let maintain = now >= self.storage.next_maintenance();
         if maintain || self.stopped {
-            self.area.save_last_seen(&mut turn.batch);
+            self.stores.area.save_last_seen(&mut turn.batch);
         }
         if maintain {
-            self.last_maintenance = now;
             // The copying may be blocked for a long time.
-            self.cached_original = None;
-            self.record_history(1);
-            self.maintain_exit_state(turn.now.wall_ms, &mut turn.batch);
-            DESCRIPTORS.set_segments(self.store.stat().segments);
-            if self.store.in_flight() == 0 || self.store.durable() != self.last_sync_progress.0 {
-                self.last_sync_progress = (self.store.durable(), now);
-            }
+            self.copies.clear_cache();
+            self.storage.record_history(1, &mut self.stores);
+            let is_awaited = |holder| match holder {
+                Holder::Entry(id) => self.stores.outbox.has(id),
+                Holder::Unit(unit) => self.remotes.is_prepared(unit),
+            };
+            self.stores.exit_state.maintain(is_awaited, turn.disk_space, turn.now.wall_ms, &mut turn.batch);
             let jumps = clock::accepted_jump_count();
             if std::mem::replace(&mut self.clock_jumps_seen, jumps) != jumps {
                 // Run the device store's timers now, so that it does not pause its sweep for a clock jump
                 // that was just held back or accepted.
                 self.run_area_timers(turn);
-                self.area.resume_sweep();
+                self.stores.area.resume_sweep();
             }
-            let since = now.duration_since(self.process.started);
-            self.store.maintain(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+            self.storage.maintain(now, self.process.started);
         }
         maintain
-    }
-
-    /// Records that a stored message is unreadable. It is logged only once, because every retry fails in the
-    /// same way.
-    pub(super) fn record_damaged(&mut self, id: Id, description: String) {
-        let damaged = &mut self.process.damaged;
-        if damaged.len() < DAMAGED_MAX && !damaged.contains_key(&id) {
-            tracing::error!(what = description, "cannot read a stored message");
-            damaged.insert(id, description);
-        }
-    }
-
-    /// Returns the position at which all changes so far are durable. An empty batch is never written, so its
-    /// own position must not be awaited.
-    pub(super) fn position(&self, turn: &Turn) -> Position {
-        if turn.batch.is_empty() { self.submitted } else { turn.batch.position() }
-    }
-
-    pub(super) fn store(&self) -> &dyn Store {
-        &*self.store
     }
 
     pub(super) fn sender(&self) -> LaneSender<Command> {
         self.generation.lanes.for_connection()
     }
-}
-
-/// Sends a response to a task. A dropped receiver is ignored, because it means a closed connection or a
-/// shutdown.
-pub(super) fn reply<T>(responder: oneshot::Sender<T>, value: T) {
-    drop(responder.send(value));
 }
 
 /// The MAXMSGL for a channel that does not set one, which is the queue manager's limit.

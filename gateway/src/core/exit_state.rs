@@ -24,15 +24,14 @@ use bytes::{Buf, BufMut, Bytes};
 use mqe_exits::{StateKey, StateWrite};
 use store::{Batch, Commit, DiskSpace, Id, KeyedChange, Recovered, UnitId};
 
-pub(crate) use attempt::{ExitAttempt, StateUse};
-use entry::Entry;
-pub(crate) use pages::KeyRange;
-use reservations::Reservation;
-pub(crate) use shared::SharedState;
-use table::Table;
-
-use super::event_loop::{Core, Turn};
+use self::entry::Entry;
+use self::reservations::Reservation;
+use self::table::Table;
 use crate::clock;
+
+pub(crate) use self::attempt::{ExitAttempt, StateUse};
+pub(crate) use self::pages::KeyRange;
+pub(crate) use self::shared::SharedState;
 
 const LOG_PREFIX: &[u8] = b"gX";
 const HELD_PREFIX: &[u8] = b"gY";
@@ -179,8 +178,53 @@ impl ExitState {
         self.held.remove(&Holder::Unit(unit));
     }
 
+    /// Removes some expired keys, shortens the logs, and unlocks the keys whose outbox entry takes too long or has gone without an outcome.
+    pub(super) fn maintain(
+        &mut self,
+        is_awaited: impl Fn(Holder) -> bool,
+        disk_space: DiskSpace,
+        now_ms: u64,
+        batch: &mut Batch,
+    ) {
+        let mut commit = Commit::default();
+
+        for holder in Vec::from_iter(self.held.keys().copied().filter(|holder| !is_awaited(*holder))) {
+            // A salvage renumbers the entries, which are still put. An older version commits a unit without its writes.
+            self.decide(holder, true, &mut commit, now_ms);
+        }
+        self.release_overdue(&mut commit, now_ms);
+        let mut tables = self.shared.tables();
+        for table in tables.values_mut() {
+            let pages = STEP_PAGES.max(table.pages().count() / UPKEEP_STEPS);
+            table.sweep(pages, now_ms);
+            // A rewrite takes space before it frees any, and the reserve is for draining.
+            if disk_space == DiskSpace::Enough {
+                table.shorten_log(pages);
+            }
+        }
+        save(&mut tables, &mut commit);
+        batch.commit(commit);
+    }
+
+    /// Removes some keys of an exit that are in `range`. Returns their number, and the start of the remaining range.
+    pub(crate) fn clear(
+        &mut self,
+        exit: &str,
+        range: &KeyRange,
+        now_ms: u64,
+        batch: &mut Batch,
+    ) -> (u64, Option<Vec<u8>>) {
+        let mut tables = self.shared.tables();
+        let Some(table) = tables.get_mut(exit) else { return (0, None) };
+        let cleared = table.clear(range, STEP_PAGES, now_ms);
+        let mut commit = Commit::default();
+        save(&mut tables, &mut commit);
+        batch.commit(commit);
+        cleared
+    }
+
     /// Applies or drops held writes.
-    fn decide(&mut self, holder: Holder, is_accepted: bool, commit: &mut Commit, now_ms: u64) {
+    pub(super) fn decide(&mut self, holder: Holder, is_accepted: bool, commit: &mut Commit, now_ms: u64) {
         let Some(held) = self.held.remove(&holder) else { return };
         commit.remove(holder.key());
         if is_accepted {
@@ -236,68 +280,6 @@ impl ExitState {
             tables.entry(Arc::clone(&key.exit)).or_default().write(write.entry(key), now_ms);
         }
         save(&mut tables, commit);
-    }
-}
-
-impl Core {
-    /// Completes the puts that have waited for these outbox entries, with the state that their exits wrote.
-    pub(super) fn complete_puts(
-        &mut self,
-        entries: &[Id],
-        refused: Option<mq_wire::Reason>,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) {
-        self.area.on_outbox_entries_completed(entries, refused, commit, &turn.batch, &mut turn.area_effects);
-        for entry in entries {
-            self.exit_state.decide(Holder::Entry(*entry), refused.is_none(), commit, turn.now.wall_ms);
-        }
-    }
-
-    /// Drops the writes of a put that has become a dead letter instead of reaching its queue manager.
-    pub(super) fn drop_held_state(&mut self, entry: Id, commit: &mut Commit, now_ms: u64) {
-        self.exit_state.decide(Holder::Entry(entry), false, commit, now_ms);
-    }
-
-    /// Removes some expired keys, shortens the logs, and unlocks the keys whose outbox entry takes too long or has gone without an outcome.
-    pub(super) fn maintain_exit_state(&mut self, now_ms: u64, batch: &mut Batch) {
-        let mut commit = Commit::default();
-        let is_orphaned = |holder: &Holder| match *holder {
-            Holder::Entry(id) => !self.outbox.has(id),
-            Holder::Unit(unit) => !self.remotes.is_prepared(unit),
-        };
-        for holder in Vec::from_iter(self.exit_state.held.keys().copied().filter(is_orphaned)) {
-            // A salvage renumbers the entries, which are still put. An older version commits a unit without its writes.
-            self.exit_state.decide(holder, true, &mut commit, now_ms);
-        }
-        self.exit_state.release_overdue(&mut commit, now_ms);
-        let mut tables = self.exit_state.shared.tables();
-        for table in tables.values_mut() {
-            let pages = STEP_PAGES.max(table.pages().count() / UPKEEP_STEPS);
-            table.sweep(pages, now_ms);
-            // A rewrite takes space before it frees any, and the reserve is for draining.
-            if self.space.disk_space() == DiskSpace::Enough {
-                table.shorten_log(pages);
-            }
-        }
-        save(&mut tables, &mut commit);
-        batch.commit(commit);
-    }
-
-    /// Removes some keys of an exit that are in `range`. Returns their number, and the start of the remaining range.
-    pub(crate) fn clear_exit_state(
-        &mut self,
-        exit: &str,
-        range: &KeyRange,
-        turn: &mut Turn,
-    ) -> (u64, Option<Vec<u8>>) {
-        let mut tables = self.exit_state.shared.tables();
-        let Some(table) = tables.get_mut(exit) else { return (0, None) };
-        let cleared = table.clear(range, STEP_PAGES, turn.now.wall_ms);
-        let mut commit = Commit::default();
-        save(&mut tables, &mut commit);
-        turn.batch.commit(commit);
-        cleared
     }
 }
 

@@ -7,21 +7,26 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use mq_wire::{ChannelName, QMgrName};
 use qmgr::ConnId;
 use store::mirror::Lease;
-use store::{BodyFiles, DiskSpace, Position};
+use store::{BodyFile, BodyFiles, DiskSpace, Position, StoreError};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::command::{ChannelSettings, Command, StateQuery, StateUpdate};
-use super::delivery::outbox::{NameClash, OutboxCommand};
-use super::event_loop::{Core, Turn, reply};
-use super::lanes::{Lane, LaneSender, Stopped};
-use super::storage::durable::{DurabilityWatcher, NotDurable};
-use super::watch;
 use crate::audit::Audit;
-use crate::core::{AdminCommand, MqCommand};
+use crate::core::bodies::write_long_body;
+use crate::core::command::{ChannelSettings, Command, StateQuery, StateUpdate};
+use crate::core::dispatch::{AdminCommand, MqCommand};
+use crate::core::event_loop::Core;
+use crate::core::exit_state::SharedState;
+use crate::core::lanes::{Lane, LaneSender, Stopped};
+use crate::core::outboxes::OutboxCommand;
+use crate::core::placement::sources::NameClash;
+use crate::core::storage::durable::{DurabilityWatcher, NotDurable};
+use crate::core::turn::{Turn, reply};
+use crate::core::watch;
 use crate::erased::{Erased, boxed};
 use crate::schema::Problem;
 
@@ -41,7 +46,7 @@ pub(crate) struct Generation {
     pub(super) starts_services: bool,
     pub(super) audit: Audit,
     pub(super) lease: Option<Arc<Lease>>,
-    pub(super) exit_state: Arc<super::SharedState>,
+    pub(super) exit_state: Arc<SharedState>,
 }
 
 /// A handle for sending commands to the core. Each connection has its own, created with
@@ -104,7 +109,7 @@ impl CoreHandle {
         self.generations.get().journal_failed.is_cancelled()
     }
 
-    pub(crate) fn exit_state(&self) -> &Arc<super::SharedState> {
+    pub(crate) fn exit_state(&self) -> &Arc<SharedState> {
         &self.generation.exit_state
     }
 
@@ -179,7 +184,7 @@ impl CoreHandle {
     async fn update_erased(&self, change: ErasedChange) -> Result<(Erased, Position), Stopped> {
         self.call(Lane::Control, |responder| {
             Command::Admin(AdminCommand::Update(StateUpdate(Box::new(move |core, turn| {
-                reply(responder, (change(core, turn), core.position(turn)));
+                reply(responder, (change(core, turn), core.storage.position(turn)));
             }))))
         })
         .await
@@ -353,5 +358,14 @@ impl From<NotDurable> for Problem {
         Self::unavailable(
             "the journal failed, and the change may or may not have been stored; retry the request",
         )
+    }
+}
+
+/// Writes a large body to a file, before the command that puts it (store.md#bodies). Returns `None` if the
+/// body is small, or if the disk is full, because the core then refuses the put.
+pub(crate) async fn write_body_file(core: &CoreHandle, body: &Bytes) -> Result<Option<BodyFile>, StoreError> {
+    match core.disk_space() {
+        DiskSpace::Short => Ok(None),
+        DiskSpace::Enough => write_long_body(core.body_files(), body).await,
     }
 }

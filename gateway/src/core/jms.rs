@@ -6,10 +6,12 @@ use qmgr::{CallExtras, CallId, ClientSocket, ConnId, SelectorScan, Verb};
 use store::BodyRef;
 use tokio::sync::oneshot;
 
-use super::command::Command;
-use super::event_loop::{Core, Turn, reply};
-use super::lanes::Lane;
-use super::storage::bodies::BodyBudget;
+use crate::core::admission::redrive::handle_mq_call;
+use crate::core::bodies::BodyBudget;
+use crate::core::command::Command;
+use crate::core::event_loop::Core;
+use crate::core::lanes::Lane;
+use crate::core::turn::{Turn, reply};
 use crate::system;
 
 /// A command from an MQ client connection, or from a selector scan for one.
@@ -29,11 +31,11 @@ pub(crate) enum JmsCommand {
 
 impl Core {
     pub(super) fn handle_jms_command(&mut self, command: JmsCommand, turn: &mut Turn) {
-        let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
+        let (now, manager) = (turn.qmgr_now(), &mut self.stores.queue_manager);
         match command {
             JmsCommand::Attached { conn, socket } => manager.connection_attached(conn, socket),
             JmsCommand::Call { conn, call, verb, extras } => {
-                self.handle_mq_call(conn, call, verb, extras, turn);
+                handle_mq_call(conn, call, verb, extras, &self.placement, &mut self.stores, turn);
             }
             JmsCommand::CancelGet { conn, call } => manager.cancel_get(conn, call, &mut turn.mq_effects),
             JmsCommand::Interrupt { by, target, responder } => {
@@ -46,9 +48,12 @@ impl Core {
 
     /// Starts the scans that gets are waiting for. All messages must have been submitted to the store.
     pub(super) fn begin_scans(&mut self) {
-        while let Some(mut scan) = self.queue_manager.next_scan() {
-            let records =
-                scan.messages().iter().map(|message| self.store.body(message.id, message.place)).collect();
+        while let Some(mut scan) = self.stores.queue_manager.next_scan() {
+            let records = scan
+                .messages()
+                .iter()
+                .map(|message| self.storage.store.body(message.id, message.place))
+                .collect();
             let (sender, bodies) = (self.sender(), self.context.bodies.clone());
             self.context.tasks.spawn_job("selector scan", async move {
                 if let Some(scan) = evaluate(scan, records, &bodies).await {

@@ -24,10 +24,13 @@ use tokio::runtime::Runtime;
 
 use self::copy::{LostMessage, StoreCopy};
 use self::fingerprint::{Fingerprint, Fingerprints};
-pub(crate) use self::report::MergeReport;
 use self::report::Outcome;
-use super::CoreHandle;
-use super::event_loop::{Core, Turn};
+use self::write::merge_unit;
+use crate::core::event_loop::Core;
+use crate::core::handle::CoreHandle;
+use crate::core::turn::Turn;
+
+pub(crate) use self::report::MergeReport;
 
 const PREFIX: &[u8] = b"gM";
 /// The number of messages, and the total size of their bodies, at which a unit is committed.
@@ -82,7 +85,7 @@ impl Merger<'_> {
         let tokens = std::mem::take(&mut copy.tokens);
         self.apply(|core, turn| {
             let mut commit = Commit::default();
-            core.tokens.add_all(tokens, &mut commit);
+            core.stores.tokens.add_all(tokens, &mut commit);
             turn.batch.commit(commit);
         })?;
         let mut held = self.held_messages(&copy)?;
@@ -134,10 +137,11 @@ impl Merger<'_> {
     fn held_messages(&self, copy: &StoreCopy) -> anyhow::Result<Fingerprints> {
         let bodies = self.apply(|core, _| {
             // Scanning within the turn keeps compaction from moving a record before its handle is taken.
-            let messages = core.store.entries(OwnerId(0)).for_all_owners().read()?;
+            let messages = core.storage.store.entries(OwnerId(0)).for_all_owners().read()?;
             let bodies = messages.into_iter().map(|message| {
-                let device = device_of_owner(message.owner).and_then(|number| core.area.name_of(number));
-                (core.store.body(message.id, message.place), device)
+                let device =
+                    device_of_owner(message.owner).and_then(|number| core.stores.area.name_of(number));
+                (core.storage.store.body(message.id, message.place), device)
             });
             Ok::<Vec<_>, StoreError>(bodies.collect())
         })??;
@@ -170,7 +174,8 @@ impl Merger<'_> {
 
     fn commit(&self, unit: MergeUnit, report: &mut MergeReport) -> anyhow::Result<()> {
         let key = [PREFIX, &(self.progress.lock().len() as u64).to_be_bytes()].concat();
-        let (outcomes, progress) = self.apply(|core, turn| core.merge_unit(unit, key, turn))?;
+        let (outcomes, progress) =
+            self.apply(|core, turn| merge_unit(unit, key, &mut core.placement, &mut core.stores, turn))?;
         self.progress.lock().extend(progress);
         outcomes.into_iter().for_each(|outcome| report.count(outcome));
         Ok(())

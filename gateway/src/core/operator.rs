@@ -1,23 +1,19 @@
 //! The core's implementation of operator queries and operations.
 
 pub(super) mod delayed;
-pub(super) mod deliveries;
-mod device_ids;
-pub(super) mod diagnose;
+mod deliveries;
+mod diagnose;
 pub(super) mod exposure;
 pub(super) mod groups;
 pub(super) mod incidents;
 pub(super) mod inspect;
 pub(super) mod kept;
 pub(super) mod listing;
-mod name_suggestion;
+mod moves;
 pub(super) mod operate;
 mod predict;
-mod redirect;
-pub(super) mod refusals;
-mod route;
+mod registry;
 pub(super) mod scan;
-mod scope;
 mod states;
 pub(super) mod status;
 pub(super) mod submit;

@@ -4,25 +4,22 @@ mod backlog;
 mod message;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_wire::{Mqmd, QMgrName, Reason};
+use mqe::DeviceId;
 use mqe::area::DisconnectReason;
-use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::slots::SlotSet;
-use mqe::{DeviceId, DeviceMessage, DeviceName};
-use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{Commit, DiskSpace, Id, Recovered};
 
-use super::delivery::transfer::gateway_put_identity;
-use super::event_loop::{Core, Turn};
-use super::sharding::{Queue, Upstream};
-use super::to_mq_even_if_expired;
+use self::backlog::{Backlog, Observation, State};
+
+use crate::core::turn::Turn;
+use crate::core::unit::stores::Stores;
+use crate::core::unit::{Participant, Unit};
 use crate::schema::{PresenceReport, human};
 use crate::settings::{Config, QueueAddress};
-use backlog::{Backlog, Observation, State};
 
 /// The maximum number of events in one step. With the interval, it limits their share of the core's time.
 const STEP_EVENTS_MAX: usize = 100;
@@ -31,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The time in an outbox after which `status` reports the events as waiting.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// An upper bound on the size of an event's outbox entry.
-const ENTRY_BYTES_MAX: u64 = 1_536;
+pub(super) const ENTRY_BYTES_MAX: u64 = 1_536;
 /// Events use at most one in this many of an outbox's free places, so that devices can still put.
 const OUTBOX_SHARE: usize = 4;
 
@@ -52,8 +49,43 @@ impl PresenceSettings {
     }
 }
 
+/// The slots of a store that has only some of the devices.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SlotState {
+    pub(super) version: u64,
+    /// The last sequence number that a previous owner of these slots has used.
+    pub(super) sequence: u64,
+    pub(super) arriving: SlotSet,
+}
+
+/// Takes the events to their queue.
+pub(super) trait EventSink: Participant {
+    fn gateway_name(&self) -> QMgrName;
+
+    /// Returns the outbox that takes the events for a queue, if any, and their address from there.
+    fn route_event(
+        &self,
+        address: QueueAddress,
+        stores: &Stores,
+    ) -> Result<(Option<String>, QueueAddress), Reason>;
+
+    /// Puts an event, and returns its outbox entry if it has one.
+    fn put_event(
+        &self,
+        source: Option<&str>,
+        address: QueueAddress,
+        md: Mqmd,
+        body: Bytes,
+        unit: &mut Unit<'_>,
+    ) -> Result<Option<Id>, Reason>;
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Presence {
+pub(crate) struct Presence {
+    settings: PresenceSettings,
+    slots: Option<SlotState>,
+    /// The devices in arriving slots. Their events wait, because the old owner's last ones must come first.
+    held: BTreeSet<u32>,
     backlog: Backlog,
     /// The queue for which the backlog is up to date.
     queue: Option<QueueAddress>,
@@ -66,20 +98,6 @@ pub(super) struct Presence {
     sent: u64,
     /// The version of the topology for which the held events were last checked.
     topology_version: u64,
-}
-
-impl Presence {
-    pub(super) fn recover(recovered: &Recovered) -> Self {
-        let mut presence = Self::default();
-        for (key, value) in &recovered.keyed {
-            presence.backlog.recover(key, value);
-        }
-        presence
-    }
-
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_step.filter(|_| self.backlog.device_count() > 0)
-    }
 }
 
 /// The effect of the slots on an observation of a device.
@@ -117,71 +135,98 @@ impl IdleDevices {
     }
 }
 
-impl Core {
+impl Presence {
+    pub(super) fn recover(recovered: &Recovered) -> Self {
+        let mut presence = Self::default();
+        for (key, value) in &recovered.keyed {
+            presence.backlog.recover(key, value);
+        }
+        presence
+    }
+
+    pub(super) fn configure(&mut self, settings: PresenceSettings) {
+        self.settings = settings;
+    }
+
+    pub(super) fn set_slots(&mut self, slots: SlotState) {
+        self.slots = Some(slots);
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_step.filter(|_| self.backlog.device_count() > 0)
+    }
+
     /// Turns the changes of this iteration into events, and puts some if a step is due.
-    pub(super) fn step_presence(&mut self, turn: &mut Turn) {
-        let settings = self.context.presence;
+    pub(super) fn step_presence(
+        &mut self,
+        placement: &mut impl EventSink,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
         let now = turn.now.instant;
         // A tool that opens a stopped store sends nothing, and neither does a service that is closing its
         // connections. The next start reports the difference.
-        let queue = settings.queue.filter(|_| self.context.serving.load(Ordering::Acquire));
-        self.observe_changes(queue, turn);
+        let queue = self.settings.queue.filter(|_| turn.is_serving);
+        self.observe_changes(queue, stores, turn);
         let Some(queue) = queue else { return };
-        if let Some(sharding) = &mut self.sharding {
-            self.presence.backlog.raise_sequence(sharding.presence_sequence());
-            for number in sharding.take_held_events(&mut self.presence.topology_version) {
-                self.observe_presence(number, None, turn);
+        if let Some(slots) = self.slots
+            && slots.version != self.topology_version
+        {
+            self.topology_version = slots.version;
+            self.backlog.raise_sequence(slots.sequence);
+            for number in std::mem::take(&mut self.held) {
+                self.observe_presence(number, None, stores, turn);
             }
         }
-        while let Some(number) = self.presence.idle.first_due(now) {
-            self.observe_presence(number, Some(DisconnectReason::Idle), turn);
+        while let Some(number) = self.idle.first_due(now) {
+            self.observe_presence(number, Some(DisconnectReason::Idle), stores, turn);
         }
-        if self.presence.backlog.device_count() > 0 && self.presence.next_step.is_none_or(|at| at <= now) {
-            let refusal = self.put_events(queue, turn).err();
-            if let Some(reason) = refusal.filter(|_| refusal != self.presence.refusal) {
+        if self.backlog.device_count() > 0 && self.next_step.is_none_or(|at| at <= now) {
+            let refusal = self.put_events(queue, placement, stores, turn).err();
+            if let Some(reason) = refusal.filter(|_| refusal != self.refusal) {
                 tracing::warn!(%queue, %reason, "cannot put presence events yet");
             }
-            self.presence.refusal = refusal;
-            self.presence.next_step = Some(now + refusal.map_or(STEP_INTERVAL, |_| RETRY_DELAY));
+            self.refusal = refusal;
+            self.next_step = Some(now + refusal.map_or(STEP_INTERVAL, |_| RETRY_DELAY));
         }
     }
 
     /// Stores the enrolments and removals in these slots that are yet to be announced, because the next member does not
     /// announce them. Call it before the slots begin to move.
-    pub(super) fn keep_unannounced(&mut self, slots: &SlotSet, turn: &mut Turn) {
-        self.observe_changes(self.context.presence.queue, turn);
+    pub(super) fn keep_unannounced(&mut self, slots: &SlotSet, stores: &mut Stores, turn: &mut Turn) {
+        self.observe_changes(self.settings.queue, stores, turn);
         let mut commit = Commit::default();
-        self.presence.backlog.keep_unannounced(|id| slots.covers(&id.name()), &mut commit);
+        self.backlog.keep_unannounced(|id| slots.covers(&id.name()), &mut commit);
         turn.batch.commit(commit);
     }
 
     /// Brings the backlog up to date for this queue.
-    fn observe_changes(&mut self, queue: Option<QueueAddress>, turn: &mut Turn) {
-        if queue != self.presence.queue {
-            self.restart_presence(queue, turn);
+    fn observe_changes(&mut self, queue: Option<QueueAddress>, stores: &mut Stores, turn: &mut Turn) {
+        if queue != self.queue {
+            self.restart_presence(queue, stores, turn);
         }
         if queue.is_none() {
             return;
         }
-        let idle_until = turn.now.instant + self.context.presence.http_idle;
-        for (number, reason) in self.area.take_presence_changes() {
+        let idle_until = turn.now.instant + self.settings.http_idle;
+        for (number, reason) in stores.area.take_presence_changes() {
             match reason {
-                Some(DisconnectReason::Idle) => self.presence.idle.insert(number, idle_until),
-                _ => self.observe_presence(number, reason, turn),
+                Some(DisconnectReason::Idle) => self.idle.insert(number, idle_until),
+                _ => self.observe_presence(number, reason, stores, turn),
             }
         }
     }
 
     pub(super) fn presence_report(&self) -> PresenceReport {
-        let Presence { backlog, sent, .. } = &self.presence;
+        let Presence { backlog, sent, .. } = self;
         PresenceReport { sent: *sent, merged: backlog.merged, devices_waiting: backlog.device_count() as u64 }
     }
 
-    pub(super) fn presence_problem(&self) -> Option<String> {
-        let Presence { backlog, queue, last_entry, refusal, .. } = &self.presence;
+    pub(super) fn presence_problem(&self, stores: &Stores) -> Option<String> {
+        let Presence { backlog, queue, last_entry, refusal, .. } = self;
         let (queue, devices) = (queue.as_ref()?, backlog.device_count());
         let is_stalled =
-            |(id, added_at)| self.outbox.has(id) && crate::clock::instant() >= added_at + STALLED_AFTER;
+            |(id, added_at)| stores.outbox.has(id) && crate::clock::instant() >= added_at + STALLED_AFTER;
         match refusal {
             Some(reason) => Some(format!(
                 "the presence events of {} wait, because the put to {queue} fails with {reason}: \
@@ -198,47 +243,53 @@ impl Core {
     }
 
     /// Compares every device with what was announced. This visits all devices in one turn.
-    fn restart_presence(&mut self, queue: Option<QueueAddress>, turn: &mut Turn) {
-        let Presence { backlog, sent, .. } = std::mem::take(&mut self.presence);
-        self.presence = Presence { backlog, sent, queue, ..Presence::default() };
-        self.area.watch_presence(queue.is_some());
-        let Some(queue) = queue else { return self.presence.backlog.clear() };
-        let stream = [&self.area.store_identity().0, queue.to_string().as_bytes()].concat();
-        let is_new_stream = !self.presence.backlog.has_stream(&stream);
-        let mut numbers = self.presence.backlog.restart(stream);
-        numbers.retain(|number| self.area.presence(*number).is_none());
-        numbers.extend(self.area.presences().map(|device| device.number));
+    fn restart_presence(&mut self, queue: Option<QueueAddress>, stores: &mut Stores, turn: &mut Turn) {
+        let Self { settings, slots, held, backlog, sent, .. } = std::mem::take(self);
+        *self = Self { settings, slots, held, backlog, sent, queue, ..Self::default() };
+        stores.area.watch_presence(queue.is_some());
+        let Some(queue) = queue else { return self.backlog.clear() };
+        let stream = [&stores.area.store_identity().0, queue.to_string().as_bytes()].concat();
+        let is_new_stream = !self.backlog.has_stream(&stream);
+        let mut numbers = self.backlog.restart(stream);
+        numbers.retain(|number| stores.area.presence(*number).is_none());
+        numbers.extend(stores.area.presences().map(|device| device.number));
         for number in numbers {
-            self.observe_presence(number, Some(DisconnectReason::Restart), turn);
+            self.observe_presence(number, Some(DisconnectReason::Restart), stores, turn);
         }
-        if is_new_stream && self.sharding.is_some() {
+        if is_new_stream && self.slots.is_some() {
             // The stream starts with every device, wherever it was enrolled.
-            self.presence.backlog.announce_arrivals();
+            self.backlog.announce_arrivals();
             let mut commit = Commit::default();
-            self.presence.backlog.save_stream(&mut commit);
+            self.backlog.save_stream(&mut commit);
             turn.batch.commit(commit);
         }
     }
 
-    fn observe_presence(&mut self, number: u32, reason: Option<DisconnectReason>, turn: &mut Turn) {
-        let device = self.area.presence(number);
-        self.presence.idle.remove(number);
+    fn observe_presence(
+        &mut self,
+        number: u32,
+        reason: Option<DisconnectReason>,
+        stores: &Stores,
+        turn: &mut Turn,
+    ) {
+        let device = stores.area.presence(number);
+        self.idle.remove(number);
         let is_move = match self
-            .sharding
+            .slots
             .is_some()
-            .then(|| self.follow_slots(number, device.map(|it| it.id), reason, turn))
+            .then(|| self.follow_slots(number, device.map(|it| it.id), reason, stores, turn))
         {
             Some(SlotChange::Held) => return,
             change => change == Some(SlotChange::Moved),
         };
         let protocol = device.and_then(|device| device.protocol);
         let (state, reason) = match (device, protocol) {
-            (None, _) => (State::Absent, Some(self.area.absence_reason(number))),
+            (None, _) => (State::Absent, Some(stores.area.absence_reason(number))),
             (_, None) => (State::Offline, reason.or(Some(DisconnectReason::Closed))),
             _ => (State::Online, None),
         };
         let observed = Observation { state, at_ms: turn.now.wall_ms, protocol, reason, is_move };
-        self.presence.backlog.observe(number, device.map(|device| device.id), observed);
+        self.backlog.observe(number, device.map(|device| device.id), observed);
     }
 
     /// Decides what a slot move means for an observation, and stores what a restart could not work out again.
@@ -247,22 +298,24 @@ impl Core {
         number: u32,
         present: Option<DeviceId>,
         reason: Option<DisconnectReason>,
+        stores: &Stores,
         turn: &mut Turn,
     ) -> SlotChange {
-        let backlog = &mut self.presence.backlog;
+        let backlog = &mut self.backlog;
         let announced = backlog.announced_id(number);
-        let Some((id, sharding)) = present.or(announced).zip(self.sharding.as_mut()) else {
-            let has_left = self.area.absence_reason(number) == DisconnectReason::Moved;
+        let Some((id, slots)) = present.or(announced).zip(self.slots) else {
+            let has_left = stores.area.absence_reason(number) == DisconnectReason::Moved;
             return if has_left { SlotChange::Moved } else { SlotChange::None };
         };
-        let is_held = sharding.holds_events_of(number, &id.name());
-        let is_owned = self.area.owns(&id.name());
+        let is_held = slots.arriving.covers(&id.name());
+        self.held.extend(is_held.then_some(number));
+        let is_owned = stores.area.owns(&id.name());
         let is_move = if present.is_some() {
-            announced.is_none() && self.area.has_moved_here(number)
+            announced.is_none() && stores.area.has_moved_here(number)
         } else {
             // After a restart, the device store may have forgotten why a device is absent.
             let may_have_left = reason == Some(DisconnectReason::Restart) && !is_owned && !is_held;
-            self.area.absence_reason(number) == DisconnectReason::Moved
+            stores.area.absence_reason(number) == DisconnectReason::Moved
                 || may_have_left && !backlog.is_removed(number)
         };
         let mut commit = Commit::default();
@@ -281,117 +334,51 @@ impl Core {
 
     /// Returns the last sequence number, unless an event for a device in these slots has yet to be put.
     pub(super) fn sequence_after_events_of(&self, slots: &SlotSet) -> Option<u64> {
-        let Presence { backlog, queue, .. } = &self.presence;
+        let Presence { backlog, queue, .. } = self;
         let is_waiting =
-            *queue != self.context.presence.queue || backlog.waiting_ids().any(|id| slots.covers(&id.name()));
+            *queue != self.settings.queue || backlog.waiting_ids().any(|id| slots.covers(&id.name()));
         (!is_waiting).then(|| backlog.last_sequence())
     }
 
-    /// Puts a member's event, unless the outbox for it is half full.
-    pub(super) fn put_members_event(
+    /// Puts the next events in one unit of work.
+    fn put_events(
         &mut self,
-        q_mgr: QMgrName,
-        event: &DeviceMessage,
-        commit: &mut Commit,
+        address: QueueAddress,
+        placement: &mut impl EventSink,
+        stores: &mut Stores,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (source, address) = self.route_event(QueueAddress { queue: event.queue, q_mgr })?;
-        if source
-            .as_ref()
-            .is_some_and(|it| self.outbox.free_entries(it, ENTRY_BYTES_MAX) <= self.outbox.depth(it).messages)
-        {
-            return Err(Reason::Q_FULL);
-        }
-        self.put_event(
-            source.as_deref(),
-            address,
-            to_mq_even_if_expired(event, turn.now.wall_ms),
-            commit,
-            turn,
-        )
-        .map(drop)
-    }
-
-    /// Returns the outbox that takes the events for a queue, if any, and their address from there. The queue manager is
-    /// chosen as for a device's put.
-    fn route_event(&self, mut address: QueueAddress) -> Result<(Option<String>, QueueAddress), Reason> {
-        if self.is_remote_member() {
-            return Ok((Some(Queue::ToHub.name()), address));
-        }
-        let q_mgr = address.q_mgr;
-        let named = self.source_for(&q_mgr);
-        let is_local = q_mgr == self.queue_manager.name() || self.context.names.contains(&q_mgr);
-        let default = self.context.default_source.clone().filter(|_| !is_local);
-        if named.is_some() {
-            address.q_mgr = QMgrName::BLANK;
-        } else if !q_mgr.is_blank() && self.is_ambiguous(&q_mgr, default.as_deref()) {
-            return Err(Reason::Q_MGR_NOT_AVAILABLE);
-        }
-        Ok((named.or(default), address))
-    }
-
-    /// Puts the next events in one unit of work.
-    fn put_events(&mut self, address: QueueAddress, turn: &mut Turn) -> Result<(), Reason> {
-        if self.store.room() == DiskSpace::Short {
+        if turn.disk_space == DiskSpace::Short {
             return Err(Reason::STORAGE_MEDIUM_FULL);
         }
-        let (source, address) = self.route_event(address)?;
+        let (source, address) = placement.route_event(address, stores)?;
         let max = match &source {
-            Some(_) if self.presence.last_entry.is_some_and(|(id, _)| self.outbox.has(id)) => return Ok(()),
-            Some(source) => self.outbox.free_entries(source, ENTRY_BYTES_MAX) / OUTBOX_SHARE,
+            Some(_) if self.last_entry.is_some_and(|(id, _)| stores.outbox.has(id)) => return Ok(()),
+            Some(source) => stores.outbox.free_entries(source, ENTRY_BYTES_MAX) / OUTBOX_SHARE,
             None => usize::MAX,
         };
-        let mut commit = Commit { unit: Some(turn.batch.new_unit()), ..Commit::default() };
-        let (mut backlog, now_ms) = (std::mem::take(&mut self.presence.backlog), turn.now.wall_ms);
-        let outcome = backlog.publish(
+        let mut unit = Unit::begin(stores, turn);
+        let mut announced = Commit::default();
+        let outcome = self.backlog.publish(
             max.clamp(1, STEP_EVENTS_MAX),
-            now_ms,
-            &mut commit,
-            |id, event, sequence, commit| {
+            unit.turn.now.wall_ms,
+            &mut announced,
+            |id, event, sequence| {
                 if event.is_silent() {
                     return Ok(());
                 }
-                let has_jms_properties = self.context.presence.has_jms_properties;
-                let message =
-                    message::build(self.context.primary_name(), id, event, sequence, has_jms_properties);
-                let entry = self.put_event(source.as_deref(), address, message, commit, turn)?;
-                self.presence.last_entry = entry.map(|id| (id, turn.now.instant));
-                self.presence.sent += 1;
+                let has_jms_properties = self.settings.has_jms_properties;
+                let (md, body) =
+                    message::build(placement.gateway_name(), id, event, sequence, has_jms_properties);
+                let entry = placement.put_event(source.as_deref(), address, md, body, &mut unit)?;
+                self.last_entry = entry.map(|id| (id, unit.turn.now.instant));
+                self.sent += 1;
                 Ok(())
             },
         );
-        self.presence.backlog = backlog;
-        match commit.unit.filter(|_| commit.changes.is_empty()) {
-            Some(unit) => self.back_out_unit(unit, turn),
-            None => self.commit_unit(commit, turn),
-        }
+        let has_events = !announced.is_empty();
+        unit.record.changes.extend(announced.changes);
+        unit.commit_or_back_out(has_events, placement);
         outcome
-    }
-
-    /// Puts an event, and returns its outbox entry if it has one.
-    fn put_event(
-        &mut self,
-        source: Option<&str>,
-        QueueAddress { queue, q_mgr }: QueueAddress,
-        (md, body): (Mqmd, Bytes),
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) -> Result<Option<Id>, Reason> {
-        let Some((source, unit)) = source.zip(commit.unit) else {
-            let putter = PutIdentity { context: PutContext::Default, ..gateway_put_identity(Rights::Device) };
-            let (now, put) = (turn.qmgr_now(), TransactionalPut { queue, q_mgr, md, body });
-            return self
-                .queue_manager
-                .put_in_unit_with_file(now, &putter, put, None, commit, &mut turn.batch)
-                .map(|_| None);
-        };
-        let message = DeviceMessage::from_mq(queue, self.context.primary_name(), &md, body, turn.now.wall_ms);
-        let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
-        if self.is_remote_member() {
-            return Ok(self.send_to_hub(self.events_lane(), &entry, &Upstream::Event, unit, turn));
-        }
-        // Events are ordered under the gateway's name, so that a full queue holds back no device's puts.
-        let owner = DeviceName::try_from(self.context.primary_name()).ok();
-        self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn).map(Some)
     }
 }

@@ -8,10 +8,12 @@ use mqe::DeviceName;
 use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, PayloadLimits, Role, TrackingRules};
 use store::DiskSpace;
 
-use super::event_loop::{Core, Turn};
-use super::storage::recovery::StateFactory;
-use crate::core::{DeviceRights, PresenceSettings};
-use crate::core::{OperationError, OperationResult};
+use crate::core::event_loop::Core;
+use crate::core::operator::operate::{OperationError, OperationResult};
+use crate::core::placement::permissions::DeviceRights;
+use crate::core::presence::PresenceSettings;
+use crate::core::recovery::StateFactory;
+use crate::core::turn::Turn;
 use crate::schema::RemoveMode;
 
 /// The new configuration to apply.
@@ -39,7 +41,8 @@ impl Core {
     /// Applies a configuration. Returns a sentence for each device added or removed, or for each problem that
     /// prevents the reload.
     pub(super) fn reconfigure(&mut self, new: Reconfiguration, turn: &mut Turn) -> OperationResult {
-        let is_missing = |device: &&DeviceName| self.area.device(device).is_none() && self.area.owns(device);
+        let is_missing =
+            |device: &&DeviceName| self.stores.area.device(device).is_none() && self.stores.area.owns(device);
         let to_add: Vec<_> = new.configured_devices.iter().filter(is_missing).collect();
         let to_remove: Vec<_> = new
             .previous_devices
@@ -53,12 +56,12 @@ impl Core {
         problems.extend(self.check_class_changes(&new.rules.classes).err());
         problems.extend(self.check_group_changes(&new).err());
         for device in new.configured_devices.difference(&new.previous_devices) {
-            if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
+            if self.stores.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
                 problems.push(OperationError::ListedWhileRemoving(*device));
             }
         }
         problems.extend(to_add.iter().filter_map(|device| self.check_device_name(device).err()));
-        if let Some(device) = to_add.first().filter(|_| self.store.room() == DiskSpace::Short) {
+        if let Some(device) = to_add.first().filter(|_| self.storage.store.room() == DiskSpace::Short) {
             problems.push(OnboardError::NoRoom { device: **device }.into());
         }
         if !problems.is_empty() {
@@ -85,20 +88,25 @@ impl Core {
                 turn,
             )?);
         }
-        let old_classes = self.area.classes().clone();
-        self.area.set_rules(new.rules);
-        self.area.set_payload_limits(new.payload_limits);
-        self.area.set_group_rules(new.groups);
-        self.area.set_tracking_rules(new.tracking);
-        if self.sharding.is_none() {
-            self.area.set_peers(turn.mqe_now(), new.peers);
+        let old_classes = self.stores.area.classes().clone();
+        self.stores.area.set_rules(new.rules);
+        self.stores.area.set_payload_limits(new.payload_limits);
+        self.stores.area.set_group_rules(new.groups);
+        self.stores.area.set_tracking_rules(new.tracking);
+        if self.placement.has_whole_fleet() {
+            self.stores.area.set_peers(turn.mqe_now(), new.peers);
         }
         self.context.presence = new.presence;
-        let old_rights = std::mem::replace(&mut self.context.device_rights, new.rights);
-        for conn in self.devices.keys() {
-            self.send_transfer_rules(*conn, |device| {
-                old_rights.for_class(old_classes.index_of(device)).transfer
-            });
+        self.presence.configure(new.presence);
+        let old_rights = std::mem::replace(&mut self.context.device_rights, Arc::new(new.rights));
+        self.placement.set_rights(Arc::clone(&self.context.device_rights));
+        for conn in self.devices.connections() {
+            self.devices.send_transfer_rules(
+                conn,
+                |device| old_rights.for_class(old_classes.index_of(device)).transfer,
+                &self.placement,
+                &self.stores,
+            );
         }
         Ok(lines)
     }
@@ -109,17 +117,17 @@ impl Core {
         remove: Option<RemoveMode>,
     ) -> Result<(), OperationError> {
         let mode = remove.ok_or(OperationError::Unlisted(*device))?;
-        self.area.may_retire(device, mode.into(), false)?;
+        self.stores.area.may_retire(device, mode.into(), false)?;
         Ok(())
     }
 
     /// Refuses class changes while a message is being copied to a class, because the message is for the
     /// current members.
     fn check_class_changes(&self, new: &Classes) -> Result<(), OperationError> {
-        let old = self.area.classes();
+        let old = self.stores.area.classes();
         let [before, after] =
             [old, new].map(|classes| classes.named.iter().map(|class| (&class.name, &class.pattern)));
-        match old.named.iter().find(|class| self.area.pending_fan_outs(&class.name) > 0) {
+        match old.named.iter().find(|class| self.stores.area.pending_fan_outs(&class.name) > 0) {
             Some(class) if before.ne(after) => Err(OperationError::FanOutInProgress(class.name.clone())),
             _ => Ok(()),
         }
@@ -127,11 +135,11 @@ impl Core {
 
     /// Refuses to change the pattern of a group, or to make it a class, while a message to it is being copied.
     fn check_group_changes(&self, new: &Reconfiguration) -> Result<(), OperationError> {
-        for group in self.area.groups().filter(|group| group.class.is_none()) {
+        for group in self.stores.area.groups().filter(|group| group.class.is_none()) {
             let pattern = new.groups.groups.get(&group.address).and_then(|rule| rule.pattern.as_deref());
             let changes = pattern != group.pattern && !group.is_all_devices()
                 || new.rules.classes.index_of_address(&group.address).is_some();
-            if changes && self.area.pending_fan_outs(group.address.group_name()) > 0 {
+            if changes && self.stores.area.pending_fan_outs(group.address.group_name()) > 0 {
                 return Err(OperationError::GroupInUse(group.address));
             }
         }
@@ -141,7 +149,7 @@ impl Core {
     /// Returns whether taking a device off the list removes it. A device that is already being removed is
     /// skipped, as is one that has moved and may still need a redirect.
     fn is_removed_if_unlisted(&self, device: &DeviceName) -> bool {
-        self.area.device(device).is_some_and(|view| {
+        self.stores.area.device(device).is_some_and(|view| {
             !view.standing.access.is_retiring() && view.moving.is_none_or(|moving| moving.role != Role::Away)
         })
     }

@@ -28,16 +28,16 @@ use store::mem::MemStore;
 use store::{Batch, Op, Record, Recovered};
 use tokio::sync::{mpsc, oneshot};
 
-use super::command::{
-    Command, Delivery, LockedBody, MessageKey, MqReply, MqResponse, RefusalSource, RefusedMessage, Transfer,
-    TransferResult,
-};
-use super::delivery::outbox::OutboxShared;
-use super::event_loop::{Core, Turn};
-use super::storage::bodies::BodyBudget;
+use super::command::Command;
+use super::event_loop::Core;
+use super::recovery::{RecoveredState, StateFactory, StateMachines};
 use super::storage::durable::DurabilityNotifier;
-use super::storage::recovery::{RecoveredState, StateFactory, StateMachines};
+use super::turn::Turn;
 use super::wiring::CoreContext;
+use super::{
+    BodyBudget, Delivery, LockedBody, MessageKey, MqReply, MqResponse, OutboxShared, RefusalSource,
+    RefusedMessage, Transfer, TransferResult,
+};
 use crate::clock::ClockReading;
 use crate::core::BatchLimits;
 use crate::core::Identity;
@@ -89,7 +89,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         lease: None,
         audit: crate::audit::Audit::default(),
         presence: Default::default(),
-        device_rights: crate::core::DeviceRights::from_config(&Default::default()),
+        device_rights: crate::core::DeviceRights::from_config(&Default::default()).into(),
         notifier,
         message_arrived: Arc::default(),
         redrive_arrived: Arc::default(),
@@ -106,7 +106,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         serving: Arc::new(AtomicBool::new(true)),
         exits: None,
         exit_state: Arc::default(),
-        topology: super::watch::channel(Arc::default()).0,
+        topology: super::watch::channel(Arc::default()).0.into(),
         state_factory: Arc::new(DEFAULT_FACTORY),
     }
 }
@@ -152,7 +152,7 @@ impl Harness {
     /// Runs one event loop iteration with one command, and returns its journal operations.
     fn turn(&mut self, command: Command) -> Vec<Op> {
         let mut turn: Turn = self.core.begin_turn();
-        self.core.check_disk_space();
+        self.core.storage.check_disk_space(&mut self.core.stores);
         self.core.apply(command, &mut turn);
         let ops = turn.batch.ops().to_vec();
         self.core.submit(turn);
@@ -198,18 +198,18 @@ impl Harness {
         let (msg_id, correl_id) = Default::default();
         let get = qmgr::GetRequest { msg_id, correl_id, ..qmgr::GetRequest::new(opened.handle, gmo, 10_000) };
         match self.call(Verb::Get(Box::new(get))) {
-            Reply::Got(got) => Some(self.core.store().body(got.id, got.place).read().unwrap()),
+            Reply::Got(got) => Some(self.core.storage.store().body(got.id, got.place).read().unwrap()),
             _ => None,
         }
     }
 
     fn depth(&self, queue: &str) -> u64 {
         let name = QName::new(queue).unwrap();
-        self.core.queue_manager.queues().find(|view| view.name == name).map_or(0, |view| view.depth)
+        self.core.stores.queue_manager.queues().find(|view| view.name == name).map_or(0, |view| view.depth)
     }
 
     fn waiting_count(&self, device: &str) -> usize {
-        self.core.area.device(&DeviceName::new(device).unwrap()).map_or(0, |view| view.waiting)
+        self.core.stores.area.device(&DeviceName::new(device).unwrap()).map_or(0, |view| view.waiting)
     }
 
     fn lock(&mut self) -> Vec<LockedBody> {
@@ -424,33 +424,33 @@ fn reports_arrival_and_expiry_to_sender() {
     turn.now.instant += std::time::Duration::from_secs(60);
     let (now, later) = (turn.mqe_now(), turn.now);
     for _ in 0..2 {
-        harness.core.area.handle_timeout(now, &mut turn.batch, &mut turn.area_effects);
+        harness.core.stores.area.handle_timeout(now, &mut turn.batch, &mut turn.area_effects);
     }
     let effect = turn.area_effects.pop().unwrap();
     harness.core.submit(turn);
     let mqe::area::AreaEffect::Owes { id, place: location, device, owed: pending } = effect else {
         panic!("{effect:?}")
     };
-    let record = harness.core.store().body(id, location).read_shareable();
+    let record = harness.core.storage.store().body(id, location).read_shareable();
     let mut turn = harness.core.begin_turn();
     turn.now = later;
-    harness.core.send_pending_report(
-        super::delivery::reports::PendingReportRecord::new(id, device, pending, record),
+    harness.core.apply(
+        Command::pending_report(super::reports::PendingReportRecord::new(id, device, pending, record)),
         &mut turn,
     );
     harness.core.submit(turn);
     let report = harness.get("DEV.QUEUE.1").unwrap();
     assert_eq!((feedback(&report), &report.body[..]), (mq_wire::Feedback::EXPIRATION, &b"short"[..]));
-    assert_eq!((harness.core.area.pending_report_count(), harness.core.area.bytes()), (0, 0));
+    assert_eq!((harness.core.stores.area.pending_report_count(), harness.core.stores.area.bytes()), (0, 0));
 }
 
 #[test]
 fn reply_token_routes_to_device_queue() {
     let mut harness = Harness::new();
     let (device, queue) = (DeviceName::new("DEV1").unwrap(), QName::new("ANSWERS").unwrap());
-    let token = super::delivery::tokens::reply_token(&device, &queue);
+    let token = super::reply_token(&device, &queue);
     let mut commit = store::Commit::default();
-    assert_eq!(harness.core.tokens.add(token, device, queue, &mut commit), Ok(true));
+    assert_eq!(harness.core.stores.tokens.add(token, device, queue, &mut commit), Ok(true));
     harness.put(&token.to_string(), "GATE1", "the answer");
     harness.put("DEV.QUEUE.1", "GATE1", "for the gateway itself");
     harness.put("NOWHERE", "GATE1", "for nobody");
@@ -594,7 +594,7 @@ fn large_device_scan_runs_in_steps() {
     let mut turn = harness.core.begin_turn();
     for number in 0..2_500 {
         let device = DeviceName::new(&format!("LIST{number:05}")).unwrap();
-        harness.core.area.add_device(device, &mut turn.batch).unwrap();
+        harness.core.stores.area.add_device(device, &mut turn.batch).unwrap();
     }
     harness.core.submit(turn);
     let (responder, mut status) = oneshot::channel();
@@ -606,7 +606,7 @@ fn large_device_scan_runs_in_steps() {
     assert!(status.try_recv().is_err());
     // Remove a device that was already counted. The scan must restart, so that its sums are consistent.
     let (mut turn, first) = (harness.core.begin_turn(), DeviceName::new("LIST00000").unwrap());
-    harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area_effects).unwrap();
+    harness.core.stores.area.remove_device(&first, &mut turn.batch, &mut turn.area_effects).unwrap();
     harness.core.submit(turn);
     (0..2).for_each(|_| harness.core.step_device_scan());
     assert!(status.try_recv().is_err(), "the scan restarts");

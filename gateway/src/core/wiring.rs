@@ -1,19 +1,30 @@
 //! The core's connections to the rest of the service.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock, Weak};
 
 use mq_wire::QMgrName;
 use qmgr::RunRequest;
 use tokio::sync::{Notify, mpsc};
 
-use super::{BodyBudget, ChannelStarterRequest, DurabilityNotifier, OutboxShared, StateFactory};
 use crate::audit::Audit;
+use crate::core::bodies::BodyBudget;
+use crate::core::channels::ChannelStarterRequest;
+use crate::core::command::Command;
+use crate::core::copies::SharedChain;
+use crate::core::exit_state::SharedState;
+use crate::core::jobs::Jobs;
+use crate::core::lanes::{Lane, LaneSender};
+use crate::core::placement::Addressing;
+use crate::core::placement::permissions::DeviceRights;
+use crate::core::placement::sharding::Topology;
+use crate::core::presence::PresenceSettings;
+use crate::core::recovery::StateFactory;
+use crate::core::storage::durable::DurabilityNotifier;
+use crate::core::unit::readers::OutboxShared;
+use crate::core::watch;
 use crate::supervisor::Supervisor;
-
-/// The exit chain, once the service has started it.
-pub(crate) type SharedChain = Arc<OnceLock<Weak<mqe_exits::Chain>>>;
 
 /// The handles and settings that connect the core to other tasks.
 #[derive(Debug)]
@@ -45,25 +56,40 @@ pub(crate) struct CoreContext {
     /// queue manager.
     pub(crate) default_source: Option<String>,
     /// The destinations that devices may put to.
-    pub(crate) device_rights: crate::core::DeviceRights,
-    pub(crate) presence: crate::core::PresenceSettings,
+    pub(crate) device_rights: Arc<DeviceRights>,
+    pub(crate) presence: PresenceSettings,
     /// Whether the service has started and is not yet stopping. A failed journal is recovered only in that
     /// state.
     pub(crate) serving: Arc<AtomicBool>,
     /// The exits for the copies of group messages. `None` in tests of the core alone.
     pub(crate) exits: Option<SharedChain>,
     /// The committed state of the exits.
-    pub(crate) exit_state: Arc<super::SharedState>,
+    pub(crate) exit_state: Arc<SharedState>,
     /// The lease, if the store is mirrored.
     pub(crate) lease: Option<Arc<store::mirror::Lease>>,
     /// Publishes the topology of a sharded gateway, which may not be durable yet.
-    pub(crate) topology: super::watch::Sender<Arc<super::sharding::Topology>>,
+    pub(crate) topology: Arc<watch::Sender<Arc<Topology>>>,
     /// Rebuilds the state machines after a journal failure.
     pub(crate) state_factory: Arc<dyn StateFactory>,
 }
 
 impl CoreContext {
-    pub(super) fn primary_name(&self) -> QMgrName {
-        self.names.first().copied().unwrap_or_default()
+    pub(super) fn addressing(&self) -> Addressing {
+        Addressing {
+            names: Arc::clone(&self.names),
+            drains_local_queue: self.drains_local_queue,
+            outboxes: self.outboxes.clone(),
+            default_source: self.default_source.clone(),
+            rights: Arc::clone(&self.device_rights),
+        }
+    }
+
+    pub(super) fn jobs<T: 'static>(
+        &self,
+        lanes: &LaneSender<Command>,
+        lane: Lane,
+        to_command: fn(T) -> Command,
+    ) -> Arc<Jobs<T>> {
+        Jobs::new(&self.tasks, &self.bodies, lanes, lane, to_command)
     }
 }

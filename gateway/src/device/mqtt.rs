@@ -296,7 +296,8 @@ async fn accept<'a>(
     join.window = window.min(server.limits.window_messages_max);
     let mut will_fault = None;
     if let Some(will) = connect.last_will.take() {
-        let rules = core_conn.core.query(move |core| core.topic_rules(&id.name())).await?;
+        let rules =
+            core_conn.core.query(move |core| core.placement.topic_rules(&id.name(), &core.stores)).await?;
         let will = wills::convert(&TopicMapper::new(id, rules, server.names.q_mgr), will)?;
         join.will = Some((will.put, will.delay_s));
         will_fault = will.fault;

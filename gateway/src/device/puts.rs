@@ -226,7 +226,7 @@ async fn prepare(
         let options = DevicePutOptions { fingerprint, ..options.clone() };
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
-    let mut outcomes = attempt.process(core, &server.chain, messages).await;
+    let mut outcomes = attempt.process(core.exit_state(), &server.chain, messages).await;
     let mut is_behind_held = false;
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
     for (put, NewPut { device, submission, .. }) in puts.iter_mut().zip(submissions) {

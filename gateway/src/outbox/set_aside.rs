@@ -6,6 +6,8 @@ use store::Id;
 
 use super::Interruption;
 use super::put::count_local_outcome;
+use crate::core::FailedEntry;
+use crate::core::set_aside_entry;
 use crate::core::{CoreHandle, LocalOutcome};
 use crate::source::{SetAsideRequest, SourceControl};
 
@@ -21,8 +23,15 @@ pub(super) async fn set_aside(
     let entry = entry.clone();
     let reason = Reason(request.message.reason);
     let explanation = request.message.explanation();
-    let change =
-        core.update(move |core, turn| core.set_aside_entry(&source, id, reason, entry, explanation, turn));
+    let change = core.update(move |core, turn| {
+        set_aside_entry(
+            FailedEntry { source: &source, id, reason, entry },
+            explanation,
+            &mut core.placement,
+            &mut core.stores,
+            turn,
+        )
+    });
     let (outcome, position) = change.await?;
     core.wait_durable(Some(position)).await.map_err(|_| Interruption::Recovery)?;
     match outcome {

@@ -27,7 +27,7 @@ pub(crate) fn run(
         let open = offline::open_indexed(&config, None);
         let (mut core, parts) = start_core(&config, exit_names(registry), open, None).await?;
         let chain = Arc::new(parts.start_chain(registry).await?);
-        core.start_history(&config)?;
+        core.storage.start_history(&config)?;
         let mut service = Service::new(&config, parts, chain, rule, invocation, Sockets::listen(&config)?)?;
         let core_task = tokio::spawn(core.serve());
         let serve = stop.run_until_cancelled(async {

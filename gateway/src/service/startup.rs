@@ -59,7 +59,7 @@ pub(super) async fn restore_source_states(backend: &Backend, config: &Config) ->
 }
 
 pub(super) async fn finish_startup(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
-    backend.core.query(Core::check_sharding_is_configured).await??;
+    backend.core.query(|core| core.placement.check_sharding_is_configured()).await??;
     apply_replay(backend, directory).await?;
     if let Some(warning) = backend.core.query(Core::developer_warning).await? {
         tracing::warn!("{warning}");

@@ -65,7 +65,7 @@ impl StateFactory for ConfigStateFactory {
         let targets: Vec<TargetSettings> = config.sources.iter().map(target).collect();
         let mut outbox = Outbox::new(&targets, recovered, batch)?;
         let now = mqe::Now { wall_ms: now.wall_ms, instant: now.instant };
-        let sharding = Sharding::recover(config, recovered, (&mut area, &mut outbox), now, batch)?;
+        let sharding = Sharding::recover(config, recovered, &mut area, &mut outbox, now, batch)?;
         device::add_listed_devices(config, &mut area, batch);
         Ok(StateMachines { queue_manager, area, outbox, identity, sharding })
     }

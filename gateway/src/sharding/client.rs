@@ -14,7 +14,7 @@ use super::wire::{self, PulledEntry, Request};
 use super::{Shard, server};
 use crate::admin::RelayedRequest;
 use crate::clock;
-use crate::core::sharding::{MemberName, MemberStatus, Presence, Pull, ShardingError, Topology};
+use crate::core::sharding::{MemberName, MemberStatus, Pull, ShardingError, Topology, Whereabouts};
 use crate::core::{CoreHandle, Stopped};
 use crate::device::{IDLE_TIMEOUT, Link, Peer};
 use crate::net::Pipe;
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Returns whether the member has each of these devices or groups.
-    pub(crate) async fn lookup(&mut self, names: &[DeviceName]) -> Result<Vec<Presence>, CallError> {
+    pub(crate) async fn lookup(&mut self, names: &[DeviceName]) -> Result<Vec<Whereabouts>, CallError> {
         Ok(self.call(&Request::Lookup(names.iter().map(ToString::to_string).collect()), &[]).await?.0)
     }
 
@@ -102,7 +102,7 @@ impl Client {
         adjust: impl FnOnce(&mut Pull),
     ) -> Result<(Pull, Vec<PulledEntry<N>>), CallError> {
         let sender = (!is_from_hub).then_some(self.member);
-        let mut pull = core.update_durably(move |core, _| core.next_pull(sender)).await??;
+        let mut pull = core.update_durably(move |core, _| core.placement.next_pull(sender)).await??;
         adjust(&mut pull);
         let request = if is_from_hub { Request::PullFromHub } else { Request::PullFromMember };
         let ((), data) = self.call(&request(pull.clone()), &[]).await?;

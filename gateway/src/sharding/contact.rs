@@ -27,7 +27,7 @@ async fn poll(
     let mut its_version = None;
     let mut last_error = None;
     loop {
-        let topology = core.update_durably(|core, _| core.topology()).await?;
+        let topology = core.update_durably(|core, _| core.placement.topology()).await?;
         let Some(member) = topology.member(name) else {
             shard.changed_since(topology.version).await;
             continue;
@@ -44,7 +44,10 @@ async fn poll(
             _ => {}
         }
         last_error = error;
-        core.update(move |core, turn| core.record_contact(name, contact, turn)).await?;
+        core.update(move |core, turn| {
+            core.placement.record_contact(name, contact, &mut core.presence, &mut core.stores, turn)
+        })
+        .await?;
         let is_awaited = topology.is_in_step(name) || member.is_draining && name != shard.hub;
         let pause = if is_awaited || last_error.is_some() { RETRY_DELAY } else { POLL_INTERVAL };
         _ = tokio::time::timeout(pause, shard.changed_since(topology.version)).await;

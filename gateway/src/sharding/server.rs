@@ -13,6 +13,7 @@ use super::Shard;
 use super::client::CallError;
 use super::wire::{self, Request};
 use crate::core::sharding::{MemberName, MemberStatus, Pull, PullOutcome, Queue, ShardingError, Topology};
+use crate::core::whereabouts_of;
 use crate::core::{Command, CoreHandle, Lane, NextBatch};
 use crate::device::{Link, mover};
 use crate::net::{AcceptedConnection, Pipe, SenderKind};
@@ -83,15 +84,16 @@ pub(super) async fn respond(
             to_frame(status(shard, core, topology.map(|it| *it)).await.map(|status| (status, [])))
         }
         Request::Topology => {
-            let topology = core.update_durably(|core, _| core.topology()).await?;
+            let topology = core.update_durably(|core, _| core.placement.topology()).await?;
             to_frame(Ok((&*topology, [])))
         }
         Request::Lookup(names) => {
             let names: Result<Vec<_>, _> =
                 names.iter().map(|name| DeviceName::parse_name_or_class(name)).collect();
             let names = names?;
-            let found =
-                core.update(move |core, _| Vec::from_iter(names.iter().map(|name| core.presence_of(name))));
+            let found = core.update(move |core, _| {
+                Vec::from_iter(names.iter().map(|name| whereabouts_of(name, &core.stores)))
+            });
             to_frame(Ok((found.await?.0, [])))
         }
         Request::Admin(request) => {
@@ -116,8 +118,10 @@ async fn status(
     topology: Option<Topology>,
 ) -> Result<MemberStatus, CallError> {
     let status = core.update_durably(|core, turn| {
-        topology.into_iter().for_each(|topology| core.offer_topology(topology, turn));
-        core.member_status()
+        topology.into_iter().for_each(|topology| {
+            core.placement.offer_topology(topology, &mut core.presence, &mut core.stores, turn)
+        });
+        core.placement.member_status(&core.storage, &core.stores)
     });
     Ok(MemberStatus { endpoints: shard.endpoints(), digests: shard.digests(), ..status.await?? })
 }
@@ -131,7 +135,9 @@ async fn serve_pull(
 ) -> Result<Vec<u8>, CallError> {
     loop {
         let request = pull.clone();
-        let outcome = core.update(move |core, turn| core.serve_pull(receiver, queue, &request, turn));
+        let outcome = core.update(move |core, turn| {
+            core.placement.serve_pull(receiver, queue, &request, &mut core.presence, &mut core.stores, turn)
+        });
         let outcome: Result<PullOutcome, ShardingError> = outcome.await?.0;
         let PullOutcome { batch, changed } = outcome?;
         let NextBatch { entries, after_durable, retry_at, .. } =

@@ -158,7 +158,7 @@ impl TransmissionQueue for HubQueue {
             notes: Arc::clone(&self.notes),
             deleted: std::mem::take(&mut self.deleted),
         };
-        Ok(core.update(move |core, turn| core.apply_routed(batch, turn)).await?.0)
+        Ok(core.update(move |core, turn| core.placement.apply_routed(batch, &mut core.stores, turn)).await?.0)
     }
 
     async fn browse(&mut self) -> Result<BrowseStep<SourceMessage>, Interruption> {

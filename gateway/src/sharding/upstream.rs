@@ -14,7 +14,9 @@ use super::server::PULL_WAIT_MAX;
 use super::wire::PulledEntry;
 use super::{Client, RETRY_DELAY, Shard};
 use crate::clock;
-use crate::core::sharding::{MemberName, Presence, Upstream, UpstreamEntry, UpstreamOutcome};
+use crate::core::sharding::{
+    MemberName, Upstream, UpstreamBatch, UpstreamEntry, UpstreamOutcome, Whereabouts,
+};
 use crate::core::{CoreHandle, write_body_file};
 use crate::erased::boxed;
 use crate::schema::blocking::destination;
@@ -145,9 +147,15 @@ impl Drain {
             entry.set_aside = message.map(|message| (Reason(message.reason), message.explanation()));
         }
         let lanes = BTreeSet::from_iter(entries.iter().map(|entry| self.sequence_of(entry)));
-        let sender = (self.member, pull.senders_store());
-        let apply = core
-            .update_durably(move |core, turn| core.apply_upstream(sender, (entries, &pull.applied), turn));
+        let batch = UpstreamBatch {
+            member: self.member,
+            store: pull.senders_store(),
+            entries,
+            deleted: pull.applied,
+        };
+        let apply = core.update_durably(move |core, turn| {
+            core.placement.apply_upstream(batch, &mut core.presence, &mut core.stores, turn)
+        });
         let UpstreamOutcome { applied, deferred } = apply.await?;
         self.control.edit(|report| report.moved += applied);
         if let Some(request) = request {
@@ -192,7 +200,11 @@ impl Drain {
             return Ok(entries);
         }
         let possible = move |core: &crate::core::Core| {
-            BTreeMap::from_iter(named.iter().filter_map(|to| Some((*to, core.possible_device(*to)?))))
+            BTreeMap::from_iter(
+                named
+                    .iter()
+                    .filter_map(|to| Some((*to, core.placement.possible_device(to.0, to.1, &core.stores)?))),
+            )
         };
         let possible = core.query(possible).await?;
         let found = self.look_up(possible.values().copied().collect()).await;
@@ -220,12 +232,12 @@ impl Drain {
             }
         }
         let has_moved_on = self.shard.topology().version != topology.version;
-        let decide = |answers: Vec<Option<Presence>>| {
-            if answers.contains(&Some(Presence::Known)) {
+        let decide = |answers: Vec<Option<Whereabouts>>| {
+            if answers.contains(&Some(Whereabouts::Known)) {
                 return Some(true);
             }
             let is_certain =
-                answers.contains(&Some(Presence::Unknown)) || !answers.contains(&None) && !has_moved_on;
+                answers.contains(&Some(Whereabouts::Unknown)) || !answers.contains(&None) && !has_moved_on;
             is_certain.then_some(false)
         };
         answers.into_iter().map(|(name, answers)| (name, decide(answers))).collect()

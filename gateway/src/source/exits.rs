@@ -86,7 +86,7 @@ impl Exits {
         }
         let inbound = fetched.iter().filter(|fetched| fetched.routed.is_none());
         let inbound = inbound.map(|fetched| fetched.message.clone()).collect();
-        let mut outcomes = attempt.process(core, &self.chain, inbound).await;
+        let mut outcomes = attempt.process(core.exit_state(), &self.chain, inbound).await;
         let mut limits = None;
         for mut fetched in fetched {
             let transfers = &mut resolved.deliveries;
@@ -140,7 +140,8 @@ impl Exits {
                     is_changed.then(|| Box::new(address::to_parkable(&fetched.message, addressing.q_mgr)));
                 transfers.push(transfer);
                 if !emitted.is_empty() && queue_managers.is_empty() {
-                    *queue_managers = core.query(Core::queue_manager_names).await?;
+                    *queue_managers =
+                        core.query(|core| core.placement.queue_manager_names(&core.stores)).await?;
                 }
                 for (part, mut original) in (1..).zip(emitted) {
                     let delivery =

@@ -100,7 +100,8 @@ impl LocalQueue {
                 || view.transmission && patterns.iter().any(|pattern| pattern.matches(view.name.into()))
         };
         let list = move |core: &Core| {
-            core.queue_manager
+            core.stores
+                .queue_manager
                 .queues()
                 .filter(|view| view.depth > 0 && is_drained(view))
                 .map(|view| view.name)

@@ -14,6 +14,7 @@ use mqe_exits::ExitMessage;
 use super::address::{original_destination, resolve_delivery};
 use super::listener::{Interruption, Listener, PendingCounts, TransmissionQueue};
 use crate::clock;
+use crate::core::would_cancel;
 use crate::core::{CoreHandle, Delivery, ExitAttempt, is_cancel_queue};
 
 /// The number of messages that one step browses.
@@ -101,7 +102,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
         let addressing = self.exits.addressing(self.queue.q_mgr());
         match resolve_delivery(message.clone(), &addressing, &message, 0) {
-            Delivery::Queue { message } => Ok(core.query(move |core| core.would_cancel(&message)).await?),
+            Delivery::Queue { message } => {
+                Ok(core.query(move |core| would_cancel(&message, &core.stores)).await?)
+            }
             _ => Ok(false),
         }
     }

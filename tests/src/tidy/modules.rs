@@ -9,11 +9,19 @@ struct Layered {
     parent: &'static str,
     /// The layers, from highest to lowest.
     layers: &'static [&'static [&'static str]],
+    /// The modules that connect the layers. They may use anything, and no layer may use them.
+    wiring: &'static [&'static str],
 }
 
-const FOLDERS: [Layered; 2] = [
-    Layered { folder: "gateway/src/", parent: "crate::", layers: GATEWAY },
-    Layered { folder: "gateway/crates/mqe/src/area/", parent: "crate::area::", layers: AREA },
+const FOLDERS: [Layered; 3] = [
+    Layered {
+        folder: "gateway/src/",
+        parent: "crate::",
+        layers: GATEWAY,
+        wiring: &["lib", "main", "released"],
+    },
+    Layered { folder: "gateway/src/core/", parent: "crate::core::", layers: CORE, wiring: CORE_WIRING },
+    Layered { folder: "gateway/crates/mqe/src/area/", parent: "crate::area::", layers: AREA, wiring: &[] },
 ];
 
 /// Only `operations` may use `Area` itself, which holds all of the parts.
@@ -26,6 +34,34 @@ const AREA: &[&[&str]] = &[
     &["messages"],
     &["registry"],
     &["common"],
+];
+
+const CORE: &[&[&str]] = &[
+    &["outboxes", "reports", "releases"],
+    &["admission", "channels", "clients", "command_server", "copies", "devices", "summaries"],
+    &["placement"],
+    &["presence", "storage"],
+    &["unit"],
+    &["messages", "turn", "jobs"],
+    &["undelivered", "exit_state", "bodies"],
+    &["lanes", "watch"],
+];
+
+/// Only these may use `Core` itself, or its commands.
+const CORE_WIRING: &[&str] = &[
+    "application",
+    "command",
+    "dispatch",
+    "effects",
+    "event_loop",
+    "handle",
+    "jms",
+    "merge",
+    "operator",
+    "queries",
+    "recovery",
+    "reload",
+    "wiring",
 ];
 
 const GATEWAY: &[&[&str]] = &[
@@ -46,7 +82,7 @@ pub(super) fn module_layers(files: &[File]) -> Vec<String> {
     FOLDERS.iter().flat_map(|layered| check(layered, files)).collect()
 }
 
-fn check(Layered { folder, parent, layers }: &Layered, files: &[File]) -> Vec<String> {
+fn check(Layered { folder, parent, layers, wiring }: &Layered, files: &[File]) -> Vec<String> {
     let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
     let mut problems = Vec::new();
     for file in files {
@@ -54,7 +90,7 @@ fn check(Layered { folder, parent, layers }: &Layered, files: &[File]) -> Vec<St
             continue;
         };
         let segments: Vec<&str> = path.split('/').collect();
-        if matches!(segments[0], "lib" | "main" | "released") || segments.contains(&"tests") {
+        if wiring.contains(&segments[0]) || segments.contains(&"tests") {
             continue;
         }
         let Some(own) = layer(segments[0]) else {
@@ -93,6 +129,13 @@ mod tests {
         assert_eq!(problems("gateway/src/core/event_loop.rs", "use super::super::service::Identity;"), 1);
         assert_eq!(problems("gateway/src/core/tests.rs", "use crate::source;"), 0);
         assert_eq!(problems("gateway/src/new.rs", ""), 1);
+        assert_eq!(
+            problems(
+                "gateway/src/core/unit.rs",
+                "use crate::core::{Core, event_loop::Core, placement, turn};"
+            ),
+            3
+        );
         let queue = "gateway/crates/mqe/src/area/messages/queue.rs";
         assert_eq!(problems(queue, "use crate::{Now, area::registry::Recipient};"), 0);
         assert_eq!(problems(queue, "use crate::area::{Area, Protocol, sessions::Link};"), 3);

@@ -18,8 +18,10 @@ use mqe::DeviceName;
 use mqe_exits::STOPPED_BY_MSG_EXIT;
 use store::{Batch, Commit, Recovered};
 
-use crate::core::command::DevicePutOptions;
-use crate::core::event_loop::{Core, Turn};
+use super::Devices;
+use crate::core::messages::DevicePutOptions;
+use crate::core::turn::Turn;
+use crate::core::unit::stores::Stores;
 use crate::schema::blocking::destination;
 use crate::schema::{Blocked, BlockingMessage, Problem};
 use crate::settings::QueueAddress;
@@ -183,7 +185,7 @@ impl BlockedPuts {
     }
 }
 
-impl Core {
+impl Devices {
     /// Returns the puts that a device had to repeat and has not got past, however long ago.
     pub(crate) fn blocking_puts_of(&self, device: DeviceName) -> Vec<BlockingMessage> {
         self.blocked_puts.waiting.range(PutId::all_of(device)).map(|(_, put)| put.clone()).collect()
@@ -195,12 +197,17 @@ impl Core {
     }
 
     /// Finds a put that can be set aside.
-    pub(crate) fn find_blocking_put(&self, id: &str) -> Result<BlockingMessage, Problem> {
-        self.blocking_put(id).map(|(_, put)| put.clone())
+    pub(crate) fn find_blocking_put(&self, id: &str, stores: &Stores) -> Result<BlockingMessage, Problem> {
+        self.blocking_put(id, stores).map(|(_, put)| put.clone())
     }
 
-    pub(crate) fn set_aside_put(&mut self, id: &str, turn: &mut Turn) -> Result<String, Problem> {
-        let (id, put) = self.blocking_put(id)?;
+    pub(crate) fn set_aside_put(
+        &mut self,
+        id: &str,
+        stores: &Stores,
+        turn: &mut Turn,
+    ) -> Result<String, Problem> {
+        let (id, put) = self.blocking_put(id, stores)?;
         let explanation = put.explanation();
         let mut commit = Commit::default();
         commit.set(id.key(), explanation.clone());
@@ -212,7 +219,7 @@ impl Core {
         Ok(done)
     }
 
-    fn blocking_put(&self, text: &str) -> Result<(PutId, &BlockingMessage), Problem> {
+    fn blocking_put(&self, text: &str, stores: &Stores) -> Result<(PutId, &BlockingMessage), Problem> {
         let id = PutId::parse(text);
         let Some((id, put)) = id.and_then(|id| self.blocked_puts.waiting.get_key_value(&id)) else {
             let is_set_aside = id.is_some_and(|id| self.blocked_puts.set_aside.contains_key(&id));
@@ -222,7 +229,7 @@ impl Core {
                 format!("no message {text:?} blocks anything now; `mqe-gateway status` names those that do")
             }));
         };
-        if self.queue_manager.dead_letter_queue().is_none() {
+        if stores.queue_manager.dead_letter_queue().is_none() {
             return Err(Problem::refused(
                 "the queue manager has no dead-letter queue: ALTER QMGR DEADQ(...) sets one",
             ));

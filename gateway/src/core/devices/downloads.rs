@@ -3,11 +3,12 @@
 use mqe::area::{DownloadRefusal, DownloadStep};
 use mqe::frame::MessageHead;
 use mqe::{ConnId, DeviceName, Uid};
-use store::{BodyRef, Id, Position};
+use store::{BodyRef, Position};
 use tokio::sync::oneshot;
 
-use crate::core::event_loop::{Core, Turn, reply};
-use crate::core::{DeviceOutput, TransferRules};
+use crate::core::storage::Storage;
+use crate::core::turn::{Turn, reply};
+use crate::core::unit::stores::Stores;
 
 /// A reply channel for an outcome, and the position that must be durable before the device learns of it.
 type Responder<T> = oneshot::Sender<(Result<T, DownloadRefusal>, Position)>;
@@ -43,48 +44,34 @@ pub(crate) struct DownloadSource {
     pub(crate) bytes: u32,
 }
 
-impl Core {
-    pub(in crate::core) fn handle_download_command(&mut self, command: DownloadCommand, turn: &mut Turn) {
-        let now = turn.mqe_now();
-        match command {
-            DownloadCommand::Enable { conn, bytes } => self.area.set_download_bytes(conn, bytes),
-            DownloadCommand::Find { conn, uid, responder } => {
-                let found = self.area.find_download(now, conn, uid).map(|found| {
-                    // A relocated message is readable only after its batch is submitted.
-                    let body = (!turn.has_relocations).then(|| self.store.body(found.id, found.location))?;
-                    Some((DownloadSource { head: found.head, body, bytes: found.bytes }, found.packet))
-                });
-                reply(responder, (found, self.position(turn)));
-            }
-            DownloadCommand::IsBeyondSent { conn, uid, offset, responder } => {
-                reply(responder, self.area.is_beyond_sent(conn, uid, offset));
-            }
-            DownloadCommand::Report { report: DownloadReport { conn, device, uid, sent }, step } => {
-                if let Some((bytes, end)) = sent {
-                    self.area.count_downloaded(now, (&device, uid), bytes, end);
-                }
-                if let Some((step, responder)) = step {
-                    let outcome = self.area.step_download(now, (conn, uid), step, &mut turn.batch);
-                    reply(responder, (outcome, self.position(turn)));
-                }
-            }
+pub(in crate::core) fn handle_download_command(
+    command: DownloadCommand,
+    storage: &Storage,
+    stores: &mut Stores,
+    turn: &mut Turn,
+) {
+    let now = turn.mqe_now();
+    match command {
+        DownloadCommand::Enable { conn, bytes } => stores.area.set_download_bytes(conn, bytes),
+        DownloadCommand::Find { conn, uid, responder } => {
+            let found = stores.area.find_download(now, conn, uid).map(|found| {
+                // A relocated message is readable only after its batch is submitted.
+                let body = (!turn.has_relocations).then(|| storage.store.body(found.id, found.location))?;
+                Some((DownloadSource { head: found.head, body, bytes: found.bytes }, found.packet))
+            });
+            reply(responder, (found, storage.position(turn)));
         }
-    }
-
-    pub(crate) fn is_downloading(&self, device: &DeviceName, id: Id) -> bool {
-        self.area.downloads(device).0.iter().any(|download| download.id == id)
-    }
-
-    /// Sends a connection the limits of its device's class, unless they equal the `known` ones.
-    pub(in crate::core) fn send_transfer_rules(
-        &self,
-        conn: ConnId,
-        known: impl FnOnce(&DeviceName) -> TransferRules,
-    ) {
-        let Some(device) = self.area.device_of(conn) else { return };
-        let rules = self.rules(&device).transfer;
-        if rules != known(&device) {
-            self.send_to_device(conn, DeviceOutput::Rules(rules));
+        DownloadCommand::IsBeyondSent { conn, uid, offset, responder } => {
+            reply(responder, stores.area.is_beyond_sent(conn, uid, offset));
+        }
+        DownloadCommand::Report { report: DownloadReport { conn, device, uid, sent }, step } => {
+            if let Some((bytes, end)) = sent {
+                stores.area.count_downloaded(now, (&device, uid), bytes, end);
+            }
+            if let Some((step, responder)) = step {
+                let outcome = stores.area.step_download(now, (conn, uid), step, &mut turn.batch);
+                reply(responder, (outcome, storage.position(turn)));
+            }
         }
     }
 }

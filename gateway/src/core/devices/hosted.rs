@@ -7,9 +7,15 @@ use mqe::{ConnId, DeviceName, Incarnation, RequestId, Uid};
 use store::{Commit, DiskSpace, Position};
 use tokio::sync::oneshot;
 
-use crate::core::RefusedAction;
-use crate::core::command::DevicePut;
-use crate::core::event_loop::{Core, Turn, reply};
+use super::Devices;
+use super::puts::{is_put_outdated, write_or_dead_letter};
+use super::refusals::RefusedAction;
+use crate::core::messages::DevicePut;
+use crate::core::placement::Placement;
+use crate::core::storage::Storage;
+use crate::core::turn::{Turn, reply};
+use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
 use crate::refusal::RefusedBy;
 
 /// Changes to an MQTT connection's subscriptions, and to the messages that they match.
@@ -57,17 +63,24 @@ pub(crate) enum SessionCommand {
     Barrier { responder: oneshot::Sender<()> },
 }
 
-impl Core {
-    pub(in crate::core) fn handle_session_command(&mut self, command: SessionCommand, turn: &mut Turn) {
+impl Devices {
+    pub(in crate::core) fn handle_session_command(
+        &mut self,
+        command: SessionCommand,
+        placement: &mut Placement,
+        storage: &Storage,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
         match command {
             SessionCommand::UpdateState { conn, request, steps, subscriptions } => {
                 if let Some(update) = subscriptions {
                     update
                         .filters
-                        .inspect(|filters| self.area.set_subscriptions(conn, filters, &mut turn.batch));
-                    self.area.update_selection(conn, update.selection);
+                        .inspect(|filters| stores.area.set_subscriptions(conn, filters, &mut turn.batch));
+                    stores.area.update_selection(conn, update.selection);
                 }
-                self.area.apply_session_actions(
+                stores.area.apply_session_actions(
                     turn.mqe_now(),
                     (conn, request),
                     &steps,
@@ -76,82 +89,87 @@ impl Core {
                 );
             }
             SessionCommand::Reserve { conn, responder } => {
-                if let Some(incarnation) = self.area.reserve_incarnation(conn, &mut turn.batch) {
-                    reply(responder, (incarnation, self.position(turn)));
+                if let Some(incarnation) = stores.area.reserve_incarnation(conn, &mut turn.batch) {
+                    reply(responder, (incarnation, storage.position(turn)));
                 }
             }
             SessionCommand::SetPutNumbering { conn, reserved, responder } => {
-                if let Some(is_valid) = self.area.select_put_incarnation(conn, reserved, &mut turn.batch) {
+                if let Some(is_valid) = stores.area.select_put_incarnation(conn, reserved, &mut turn.batch) {
                     reply(responder, is_valid);
                 }
             }
             SessionCommand::Refused { device, action, detail } => {
-                self.inspector.refusals.record(device, action, &detail);
+                self.refusals.record(device, action, &detail);
             }
             SessionCommand::DueWills { responder } => {
-                reply(responder, self.area.take_due_wills(turn.now.wall_ms));
+                reply(responder, stores.area.take_due_wills(turn.now.wall_ms));
             }
             SessionCommand::PendingWills { device, responder } => {
-                reply(responder, self.area.pending_wills(&device));
+                reply(responder, stores.area.pending_wills(&device));
             }
             SessionCommand::Wills { wills, can_wait } => {
                 for (will, put) in wills {
-                    if !self.area.has_will(will) {
+                    if !stores.area.has_will(will) {
                         continue;
                     }
-                    if self.is_put_outdated(&put, turn) {
+                    if is_put_outdated(&put, stores, turn) {
                         break;
                     }
-                    self.put_unacknowledged(put, Some(will), can_wait, turn);
+                    self.put_unacknowledged(put, Some(will), can_wait, placement, stores, turn);
                 }
             }
             SessionCommand::Diverted { conn, puts } => {
                 for put in puts {
-                    if self.is_put_outdated(&put, turn) {
+                    if is_put_outdated(&put, stores, turn) {
                         break;
                     }
-                    match self.area.withdraw_put(conn, put.sequence) {
-                        Some(true) => self.put_unacknowledged(put, None, false, turn),
+                    match stores.area.withdraw_put(conn, put.sequence) {
+                        Some(true) => self.put_unacknowledged(put, None, false, placement, stores, turn),
                         // The put is already in an outbox.
                         Some(false) => {}
-                        None => self.drop_puts(put.device, 1, None, turn),
+                        None => drop_puts(put.device, 1, None, stores, turn),
                     }
                 }
             }
-            SessionCommand::Dropped { device, count } => self.drop_puts(device, count, None, turn),
+            SessionCommand::Dropped { device, count } => drop_puts(device, count, None, stores, turn),
             SessionCommand::FailedDelivery { device, uid } => {
-                let limit = self.deliveries_max(&device);
-                self.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
+                let limit = deliveries_max(&device, placement, stores);
+                stores.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
             }
             SessionCommand::IgnoredDelivery { device, uid } => {
-                let limit = self.deliveries_max(&device);
-                self.area.count_ignored_delivery(&device, uid, limit, &mut turn.batch);
+                let limit = deliveries_max(&device, placement, stores);
+                stores.area.count_ignored_delivery(&device, uid, limit, &mut turn.batch);
             }
-            SessionCommand::SuspectedPoison { device, uids } => self.area.suspect(&device, &uids),
+            SessionCommand::SuspectedPoison { device, uids } => stores.area.suspect(&device, &uids),
             SessionCommand::Barrier { responder } => reply(responder, ()),
         }
-    }
-
-    /// Returns the device's delivery limit, or 0 if it has none.
-    pub(in crate::core) fn deliveries_max(&self, device: &DeviceName) -> u8 {
-        self.rules(device).deliveries_max
     }
 
     /// Puts a will or a QoS 0 publication, outside the put history. It is put, dead-lettered or counted as
     /// refused, and a will is removed in the same unit. If `can_wait` is set, a temporary refusal leaves it
     /// pending instead.
-    fn put_unacknowledged(&mut self, put: DevicePut, will: Option<WillId>, can_wait: bool, turn: &mut Turn) {
+    fn put_unacknowledged(
+        &mut self,
+        put: DevicePut,
+        will: Option<WillId>,
+        can_wait: bool,
+        placement: &mut Placement,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
         let DevicePut { device, mut body, mut options, .. } = put;
-        if self.store.room() == DiskSpace::Short {
+        if turn.disk_space == DiskSpace::Short {
             (body, options.refused_body) = (Err(Reason::MEDIUM_FULL), None);
         }
-        let mut written = self.write_or_dead_letter(device, body, &mut options, can_wait, turn);
+        let mut unit = Unit::begin(stores, turn);
+        let written = write_or_dead_letter(device, body, &mut options, can_wait, placement, &mut unit);
         let Err(reason) = written.outcome else {
-            will.into_iter().for_each(|will| self.area.remove_will(will, &mut written.commit));
-            self.area.count_puts(&device, Counter::PutTaken, 1, &mut written.commit);
-            return self.commit_put(device, written, turn);
+            will.into_iter().for_each(|will| unit.stores.area.remove_will(will, &mut unit.record));
+            unit.stores.area.count_puts(&device, Counter::PutTaken, 1, &mut unit.record);
+            self.record_put(device, &written, &mut unit);
+            return unit.commit(placement);
         };
-        self.discard_put(&written, turn);
+        unit.back_out(placement);
         if can_wait && RefusedBy::Gateway(reason).is_temporary() {
             return;
         }
@@ -160,15 +178,21 @@ impl Core {
             if will.is_some() { RefusedAction::Will } else { RefusedAction::Put },
             &written,
             reason,
+            stores,
         );
-        self.drop_puts(device, 1, will, turn);
+        drop_puts(device, 1, will, stores, turn);
     }
+}
 
-    /// Counts puts that were neither put nor dead-lettered, and removes `will` if there is one.
-    fn drop_puts(&mut self, device: DeviceName, count: u64, will: Option<WillId>, turn: &mut Turn) {
-        let mut commit = Commit::default();
-        self.area.count_puts(&device, Counter::PutRefused, count, &mut commit);
-        will.into_iter().for_each(|will| self.area.remove_will(will, &mut commit));
-        turn.batch.commit(commit);
-    }
+/// Returns the device's delivery limit, or 0 if it has none.
+pub(in crate::core) fn deliveries_max(device: &DeviceName, placement: &Placement, stores: &Stores) -> u8 {
+    placement.rules(device, stores).deliveries_max
+}
+
+/// Counts puts that were neither put nor dead-lettered, and removes `will` if there is one.
+fn drop_puts(device: DeviceName, count: u64, will: Option<WillId>, stores: &mut Stores, turn: &mut Turn) {
+    let mut commit = Commit::default();
+    stores.area.count_puts(&device, Counter::PutRefused, count, &mut commit);
+    will.into_iter().for_each(|will| stores.area.remove_will(will, &mut commit));
+    turn.batch.commit(commit);
 }

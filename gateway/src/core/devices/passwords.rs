@@ -1,21 +1,22 @@
-//! Imports device passwords, and checks them outside the core.
+//! Checks device passwords outside the core.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqe::area::{AreaEffect, Credential, LoginClientInfo, OnboardError, TokenDigest};
+use mqe::area::{AreaEffect, TokenDigest};
 use mqe::frame::{ErrorCode, Frame};
-use mqe::{ConnId, DeviceId, DeviceName, RequestId};
+use mqe::{ConnId, DeviceName, RequestId};
 use tokio::sync::Semaphore;
 
-use super::registry::parse_id;
-use crate::core::command::{Command, DeviceLogin};
-use crate::core::event_loop::{Core, Turn};
-use crate::core::{DeviceCommand, Lane, OperationError, OperationResult};
+use super::logins::DeviceLogin;
+use super::{Devices, busy_retry_ms};
+use crate::core::placement::Placement;
+use crate::core::storage::Storage;
+use crate::core::turn::Turn;
+use crate::core::unit::stores::Stores;
 use crate::net;
-use crate::schema::DevicePassword;
 use crate::users::DeviceHash;
 
 /// The maximum number of hashes that are computed at a time. Each can use 64 MiB.
@@ -64,12 +65,20 @@ impl PasswordCheck {
     }
 }
 
-impl Core {
+impl Devices {
     /// Handles a login, after checking its password if it needs that.
-    pub(in crate::core) fn handle_device_login(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
-        self.area.set_time(turn.mqe_now());
-        let Some(hash) = self.area.password_to_check(&login.hello, login.caller).map(str::to_owned) else {
-            return self.complete_login(conn, login, turn);
+    pub(in crate::core) fn handle_device_login(
+        &mut self,
+        conn: ConnId,
+        login: DeviceLogin,
+        placement: &Placement,
+        storage: &Storage,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        stores.area.set_time(turn.mqe_now());
+        let Some(hash) = stores.area.password_to_check(&login.hello, login.caller).map(str::to_owned) else {
+            return self.complete_login(conn, login, placement, storage, stores, turn);
         };
         let mut check = Box::new(PasswordCheck { conn, login, hash, matches: None });
         let checks = &mut self.password_checks;
@@ -77,21 +86,27 @@ impl Core {
         *pending += 1;
         let is_over_limit = *pending > PENDING_PER_CLIENT_MAX;
         if is_over_limit || checks.shared.contains_key(&check.hash) {
-            return self.finish_password_check(*check, turn);
+            return self.finish_password_check(*check, placement, storage, stores, turn);
         }
-        let (threads, sender) = (Arc::clone(&checks.threads), self.sender());
-        self.context.tasks.spawn_job("password check", async move {
+        let threads = Arc::clone(&checks.threads);
+        self.password_jobs.spawn("password check", |jobs| async move {
             if let Ok(_permit) = tokio::time::timeout(WAIT_MAX, threads.acquire()).await {
                 let (hash, password) = (check.hash.parse::<DeviceHash>(), check.login.hello.token.clone());
                 check.matches =
                     net::at_low_priority(move || hash.is_ok_and(|hash| hash.verify(&password))).await;
             }
-            // If the core has stopped, the connection is closed anyway.
-            let _ = sender.send(Lane::Control, Command::Device(DeviceCommand::PasswordChecked(check))).await;
+            jobs.finish(check).await;
         });
     }
 
-    pub(in crate::core) fn finish_password_check(&mut self, check: PasswordCheck, turn: &mut Turn) {
+    pub(in crate::core) fn finish_password_check(
+        &mut self,
+        check: PasswordCheck,
+        placement: &Placement,
+        storage: &Storage,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
         let PasswordChecks { pending, shared, .. } = &mut self.password_checks;
         if let Some(count @ 2..) = pending.remove(&check.client()) {
             pending.insert(check.client(), count - 1);
@@ -102,75 +117,21 @@ impl Core {
                 shared.clear();
             }
             shared.insert(check.hash.clone(), check.digest());
-            self.area.accept_password(&check.login.hello, &check.hash);
+            stores.area.accept_password(&check.login.hello, &check.hash);
         }
         let PasswordCheck { conn, login, .. } = check;
         if matches.is_none() {
             self.refuse_as_busy(conn, login.request, login.hello.device, turn);
-        } else if self.devices.contains_key(&conn) {
-            self.complete_login(conn, login, turn);
+        } else if self.connections.contains_key(&conn) {
+            self.complete_login(conn, login, placement, storage, stores, turn);
         }
-    }
-
-    pub(crate) fn is_out_of_guesses(&self, device: &DeviceName, caller: LoginClientInfo) -> bool {
-        self.area.is_out_of_guesses(device, caller)
     }
 
     fn refuse_as_busy(&mut self, conn: ConnId, request: RequestId, device: DeviceName, turn: &mut Turn) {
         const TEXT: &str = "too many passwords are being checked";
-        self.inspector.refusals.record_login(device, TEXT);
-        let frame = Frame::error(ErrorCode::LATER, super::busy_retry_ms(conn), TEXT);
+        self.refusals.record_login(device, TEXT);
+        let frame = Frame::error(ErrorCode::LATER, busy_retry_ms(conn), TEXT);
         turn.area_effects.push(AreaEffect::Frame { conn, needs: None, request, frame });
         turn.area_effects.push(AreaEffect::Close { conn, why: ErrorCode::LATER });
-    }
-
-    /// Sets the passwords of all of the devices or none, and adds those that are unknown.
-    pub(crate) fn import_passwords(
-        &mut self,
-        devices: &[DevicePassword],
-        turn: &mut Turn,
-    ) -> OperationResult {
-        let mut lines = Vec::new();
-        for (id, DevicePassword { password_hash, .. }) in self.check_import(devices)?.into_iter().zip(devices)
-        {
-            if self.area.device(&id.name()).is_none() {
-                self.area.add_device(id.name(), &mut turn.batch)?;
-            }
-            lines.push(format!("device {id} has its password{}", self.bind_device_id(id, turn)?));
-            self.area.set_password(&id.name(), password_hash, &mut turn.batch, &mut turn.area_effects)?;
-        }
-        Ok(lines)
-    }
-
-    pub(crate) fn predict_import(&self, devices: &[DevicePassword]) -> OperationResult {
-        Ok(self
-            .check_import(devices)?
-            .iter()
-            .map(|id| format!("device {id} would get its password"))
-            .collect())
-    }
-
-    /// Refuses to replace a token or a revocation, so that an old file cannot reinstate a retired password.
-    fn check_import(&self, devices: &[DevicePassword]) -> Result<Vec<DeviceId>, OperationError> {
-        if !self.is_store_upgraded() {
-            return Err(OperationError::PasswordsNeedUpgrade);
-        }
-        let mut seen = BTreeSet::new();
-        let check = |DevicePassword { device: text, password_hash }: &DevicePassword| {
-            let device = self.resolve_device(text)?;
-            self.check_device_name(&device)?;
-            password_hash
-                .parse::<DeviceHash>()
-                .map_err(|error| OperationError::InvalidHash(device, error))?;
-            match self.area.access_state(&device).map(|(_, state)| state.credential) {
-                _ if !seen.insert(device) => Err(OperationError::ListedTwice(text.clone())),
-                Ok(Credential::Token(_) | Credential::Revoked) if !self.area.has_password(&device) => {
-                    Err(OperationError::NotAPassword(device))
-                }
-                Ok(_) | Err(OnboardError::Unknown { .. }) => parse_id(text),
-                Err(error) => Err(error.into()),
-            }
-        };
-        devices.iter().map(check).collect()
     }
 }

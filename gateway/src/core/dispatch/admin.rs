@@ -4,9 +4,12 @@ use store::{Position, SnapshotTicket};
 use tokio::sync::oneshot;
 
 use crate::core::command::{StateQuery, StateUpdate};
-use crate::core::event_loop::{Core, MAINTENANCE_INTERVAL, Turn, reply};
+use crate::core::event_loop::Core;
+use crate::core::operator::operate::OperationResult;
 use crate::core::operator::scan::DeviceScan;
-use crate::core::{OperationResult, Reconfiguration, Uptime};
+use crate::core::reload::Reconfiguration;
+use crate::core::storage::uptime::Uptime;
+use crate::core::turn::{Turn, reply};
 use crate::schema::StatusReport;
 
 #[derive(Debug)]
@@ -33,20 +36,17 @@ impl Core {
             }
             AdminCommand::Query(query) => query.0(self),
             AdminCommand::Snapshot { responder } => {
-                // The snapshot's checkpoint is taken during maintenance, so make maintenance due now.
-                self.last_maintenance =
-                    self.last_maintenance.checked_sub(MAINTENANCE_INTERVAL).unwrap_or(self.last_maintenance);
-                reply(responder, self.store.snapshot());
+                reply(responder, self.storage.snapshot());
             }
             AdminCommand::RecordUptime { started_ms, responder } => {
-                if self.store.room() == store::DiskSpace::Enough {
-                    self.uptime.record(started_ms, turn.now.wall_ms, &mut turn.batch);
+                if self.storage.store.room() == store::DiskSpace::Enough {
+                    self.storage.times.uptime.record(started_ms, turn.now.wall_ms, &mut turn.batch);
                 }
-                reply(responder, self.uptime.clone());
+                reply(responder, self.storage.times.uptime.clone());
             }
             AdminCommand::Update(update) => update.0(self, turn),
             AdminCommand::Reconfigure { new, responder } => {
-                reply(responder, (self.reconfigure(*new, turn), self.position(turn)));
+                reply(responder, (self.reconfigure(*new, turn), self.storage.position(turn)));
             }
         }
     }

@@ -5,10 +5,16 @@ use mqe::frame::Frame;
 use mqe::{Incarnation, RequestId, Sequence};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::DownloadCommand;
-use crate::core::command::{DeviceLogin, DeviceOutput, DevicePut, RejectedMessage};
-use crate::core::delivery::reports::PendingReportRecord;
-use crate::core::event_loop::{Core, Turn, reply};
+use crate::core::devices::downloads::{DownloadCommand, handle_download_command};
+use crate::core::devices::handle_device_request;
+use crate::core::devices::logins::DeviceLogin;
+use crate::core::devices::output::DeviceOutput;
+use crate::core::devices::passwords::PasswordCheck;
+use crate::core::devices::rejections::{RejectedMessage, dead_letter_rejected};
+use crate::core::event_loop::Core;
+use crate::core::messages::DevicePut;
+use crate::core::reports::PendingReportRecord;
+use crate::core::turn::{Turn, reply};
 
 /// The result for each put, and the incarnation under which they are numbered.
 type CheckedPuts = (Vec<(PutCheck, Option<Repeat>)>, Incarnation);
@@ -21,7 +27,7 @@ pub(crate) enum DeviceCommand {
     /// A login, in any protocol.
     Hello { conn: mqe::ConnId, login: Box<DeviceLogin> },
     /// A login whose password has been checked.
-    PasswordChecked(Box<crate::core::devices::passwords::PasswordCheck>),
+    PasswordChecked(Box<PasswordCheck>),
     /// Any device request other than a put.
     Request { conn: mqe::ConnId, request: RequestId, frame: Frame },
     /// Checks incoming puts against the put history. Each new put must then run through the exits.
@@ -47,25 +53,51 @@ impl Core {
     pub(super) fn handle_device_command(&mut self, command: DeviceCommand, turn: &mut Turn) {
         match command {
             DeviceCommand::Opened { conn, out } => {
-                self.devices.insert(conn, out);
+                self.devices.opened(conn, out);
+            }
+            DeviceCommand::Request { conn, request, frame: Frame::Hello(hello) } => {
+                let id = hello.device.into();
+                let login =
+                    DeviceLogin { request, id, hello, caller: Default::default(), join: None, order: None };
+                self.devices.handle_device_login(
+                    conn,
+                    login,
+                    &self.placement,
+                    &self.storage,
+                    &mut self.stores,
+                    turn,
+                );
             }
             DeviceCommand::Request { conn, request, frame } => {
-                self.handle_device_request(conn, request, frame, turn);
+                handle_device_request(conn, request, frame, &mut self.stores, turn);
             }
-            DeviceCommand::Hello { conn, login } => self.handle_device_login(conn, *login, turn),
-            DeviceCommand::PasswordChecked(check) => self.finish_password_check(*check, turn),
+            DeviceCommand::Hello { conn, login } => self.devices.handle_device_login(
+                conn,
+                *login,
+                &self.placement,
+                &self.storage,
+                &mut self.stores,
+                turn,
+            ),
+            DeviceCommand::PasswordChecked(check) => self.devices.finish_password_check(
+                *check,
+                &self.placement,
+                &self.storage,
+                &mut self.stores,
+                turn,
+            ),
             DeviceCommand::PutsArrived { conn, puts, responder } => {
                 let now = turn.mqe_now();
                 let check = |(request, sequence, digest)| {
                     let out = &mut turn.area_effects;
                     let (check, repeat) = match digest {
                         Some(digest) => {
-                            self.area.put_arrived_with_digest(conn, request, sequence, digest, out)
+                            self.stores.area.put_arrived_with_digest(conn, request, sequence, digest, out)
                         }
-                        None => (self.area.put_arrived(conn, request, sequence, out), None),
+                        None => (self.stores.area.put_arrived(conn, request, sequence, out), None),
                     };
                     if check == PutCheck::Waits {
-                        self.area.put_waits(now, conn, request, sequence);
+                        self.stores.area.put_waits(now, conn, request, sequence);
                     }
                     (check, repeat)
                 };
@@ -73,13 +105,26 @@ impl Core {
                 reply(responder, (checks, self.put_incarnation(conn)));
             }
             DeviceCommand::Closed { conn, reason } => {
-                self.devices.remove(&conn);
-                self.area.closed_because(conn, reason);
+                self.devices.closed(conn);
+                self.stores.area.closed_because(conn, reason);
             }
-            DeviceCommand::Puts { conn, puts } => self.apply_device_puts(conn, puts, turn),
-            DeviceCommand::Download(command) => self.handle_download_command(command, turn),
-            DeviceCommand::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
-            DeviceCommand::PendingReport { pending } => self.send_pending_report(*pending, turn),
+            DeviceCommand::Puts { conn, puts } => {
+                self.devices.apply_device_puts(conn, puts, &mut self.placement, &mut self.stores, turn)
+            }
+            DeviceCommand::Download(command) => {
+                handle_download_command(command, &self.storage, &mut self.stores, turn)
+            }
+            DeviceCommand::Rejected { rejected } => {
+                dead_letter_rejected(*rejected, &mut self.placement, &mut self.stores, turn)
+            }
+            DeviceCommand::PendingReport { pending } => self.reports.send_pending_report(
+                *pending,
+                &mut self.copies,
+                &mut self.placement,
+                &mut self.storage,
+                &mut self.stores,
+                turn,
+            ),
         }
     }
 }

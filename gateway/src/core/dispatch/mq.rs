@@ -7,9 +7,12 @@ use qmgr::{CallExtras, CallId, ConnId, Verb};
 use store::Id;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::command::{ChannelSettings, MqResponse};
-use crate::core::event_loop::{Core, MAX_MSG_LENGTH, Turn, reply};
+use crate::core::admission::redrive::handle_mq_call;
+use crate::core::clients::MqResponse;
+use crate::core::command::ChannelSettings;
+use crate::core::event_loop::{Core, MAX_MSG_LENGTH};
 use crate::core::storage::read_first::ReadRecord;
+use crate::core::turn::{Turn, reply};
 
 /// The server-connection channel type (MQCHT_SVRCONN).
 const SVRCONN: i32 = 7;
@@ -40,17 +43,25 @@ impl Core {
     pub(super) fn handle_mq_command(&mut self, command: MqCommand, turn: &mut Turn) {
         match command {
             MqCommand::Opened { conn, out } => {
-                self.mq.insert(conn, out);
+                self.clients.opened(conn, out);
             }
             MqCommand::TlsEstablished { conn, session } => {
-                self.queue_manager.connection_secured(conn, session);
+                self.stores.queue_manager.connection_secured(conn, session);
             }
             MqCommand::Call { conn, call, verb } => {
-                self.handle_mq_call(conn, call, verb, CallExtras::default(), turn);
+                handle_mq_call(
+                    conn,
+                    call,
+                    verb,
+                    CallExtras::default(),
+                    &self.placement,
+                    &mut self.stores,
+                    turn,
+                );
             }
             MqCommand::Mismatched { conn, call, mismatch } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.handle_mismatch(
+                self.stores.queue_manager.handle_mismatch(
                     now,
                     conn,
                     call,
@@ -61,14 +72,20 @@ impl Core {
             }
             MqCommand::Unreadable { conn, ids } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.handle_unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq_effects);
+                self.stores.queue_manager.handle_unreadable(
+                    now,
+                    conn,
+                    ids,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
             }
             // The memory permit is released here. The data of a report is then in the batch, which has its
             // own size limit.
             MqCommand::RecordRead { conn, call, read } => {
                 let now = turn.qmgr_now();
                 self.reads.get_read_done();
-                self.queue_manager.record_read(
+                self.stores.queue_manager.record_read(
                     now,
                     conn,
                     call,
@@ -81,15 +98,26 @@ impl Core {
             MqCommand::ExpiredRead { id, read } => {
                 let now = turn.qmgr_now();
                 self.reads.expired_read_done();
-                self.queue_manager.expired_read(now, id, read.record, &mut turn.batch, &mut turn.mq_effects);
+                self.stores.queue_manager.expired_read(
+                    now,
+                    id,
+                    read.record,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
                 drop(read.permit);
             }
             MqCommand::Closed { conn } => {
-                self.mq.remove(&conn);
-                self.queue_manager.closed(turn.qmgr_now(), conn, &mut turn.batch, &mut turn.mq_effects);
+                self.clients.closed(conn);
+                self.stores.queue_manager.closed(
+                    turn.qmgr_now(),
+                    conn,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
             }
             MqCommand::ChannelSettings { channel, responder } => {
-                let view = self.queue_manager.channel(&channel).filter(|view| view.chltype == SVRCONN);
+                let view = self.stores.queue_manager.channel(&channel).filter(|view| view.chltype == SVRCONN);
                 reply(
                     responder,
                     view.map(|view| ChannelSettings {
@@ -102,9 +130,9 @@ impl Core {
                         instances_max: u32::try_from(view.maxinst).unwrap_or_default(),
                         instances_per_client_max: u32::try_from(view.maxinstc).unwrap_or_default(),
                         idle_s: u32::try_from(view.discint).unwrap_or_default(),
-                        stopped: self.queue_manager.is_channel_stopped(&channel),
-                        ccsid: self.queue_manager.ccsid(),
-                        fail_delay: self.queue_manager.fail_delay(),
+                        stopped: self.stores.queue_manager.is_channel_stopped(&channel),
+                        ccsid: self.stores.queue_manager.ccsid(),
+                        fail_delay: self.stores.queue_manager.fail_delay(),
                         attributes: view.attributes,
                     }),
                 );

@@ -9,9 +9,10 @@ use store::Position;
 use tokio::sync::oneshot;
 
 use crate::core::channels::ChannelStarterRequest;
-use crate::core::command::MqscResult;
-use crate::core::command_server::DisplayPage;
-use crate::core::event_loop::{Core, Turn, reply};
+use crate::core::command_server::{DisplayPage, display_step, run_script};
+use crate::core::event_loop::Core;
+use crate::core::messages::MqscResult;
+use crate::core::turn::{Turn, reply};
 
 #[derive(Debug)]
 pub(crate) enum ObjectCommand {
@@ -46,26 +47,30 @@ impl Core {
     pub(super) fn handle_object_command(&mut self, command: ObjectCommand, turn: &mut Turn) {
         match command {
             ObjectCommand::RunStateChanged { kind, name, process } => {
-                self.queue_manager.set_running_process(turn.qmgr_now(), kind, name, process);
+                self.stores.queue_manager.set_running_process(turn.qmgr_now(), kind, name, process);
             }
             ObjectCommand::StartWithQueueManager => {
-                self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq_effects);
+                self.stores.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq_effects);
             }
             ObjectCommand::StartTriggered { message, responder } => {
-                let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
+                let (now, queues) = (turn.qmgr_now(), &mut self.stores.queue_manager);
                 reply(
                     responder,
                     queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq_effects),
                 );
             }
             ObjectCommand::Mqsc { command, responder } => {
-                let outcome =
-                    self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq_effects);
+                let outcome = self.stores.queue_manager.run(
+                    turn.qmgr_now(),
+                    &command,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
                 let result = MqscResult { outcome, after_durable };
                 if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
                     (&*command, &result.outcome)
-                    && let Some(plan) = self.queue_manager.ping_plan(*name)
+                    && let Some(plan) = self.stores.queue_manager.ping_plan(*name)
                 {
                     // The final result depends on the partner's response.
                     let (name, bytes) = (*name, usize::try_from(*length).unwrap_or_default());
@@ -76,19 +81,20 @@ impl Core {
                 reply(responder, result);
             }
             ObjectCommand::Script { commands, should_stop, responder } => {
-                reply(responder, self.run_script(&commands, should_stop, turn));
+                reply(responder, run_script(&commands, should_stop, &self.storage, &mut self.stores, turn));
             }
             ObjectCommand::MqscAs { user, command, responder } => {
                 let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-                let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq_effects);
+                let outcome =
+                    self.stores.queue_manager.run_as(user, now, &command, batch, &mut turn.mq_effects);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
                 reply(responder, MqscResult { outcome, after_durable });
             }
             ObjectCommand::DisplayStep { display, user, cursor, responder } => {
-                self.display_step(&display, user, cursor, responder, turn);
+                display_step(&display, user, cursor, responder, &self.storage, &mut self.stores, turn);
             }
             ObjectCommand::ExplainTrigger { queue, responder } => {
-                reply(responder, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));
+                reply(responder, self.stores.queue_manager.explain_trigger(turn.qmgr_now(), queue));
             }
         }
     }

@@ -9,10 +9,12 @@ use qmgr::LockOwner;
 use store::Position;
 use tokio::sync::oneshot;
 
-use crate::core::command::{BatchLimits, LockedBody, Transfer, TransferResult};
-use crate::core::command_server::ReplaceMessages;
-use crate::core::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
-use crate::core::event_loop::{Core, Turn, reply};
+use crate::core::admission::remote::{PreparedOutcome, RemoteBatch, RemoteState};
+use crate::core::admission::transfer::transfer;
+use crate::core::command_server::{ReplaceMessages, lock_next_messages, replace_messages};
+use crate::core::event_loop::Core;
+use crate::core::messages::{BatchLimits, Transfer, TransferResult};
+use crate::core::turn::{LockedBody, Turn, reply};
 
 #[derive(Debug)]
 pub(crate) enum SourceCommand {
@@ -59,7 +61,7 @@ impl Core {
         match command {
             SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder } => {
                 let BatchLimits { messages_max, bytes_max } = limits;
-                let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
+                let (now, queues) = (turn.qmgr_now(), &mut self.stores.queue_manager);
                 let locked = if extra_queues.is_empty() {
                     // Watch on every call, because the queue may have been defined or redefined since the
                     // last one.
@@ -69,10 +71,10 @@ impl Core {
                     queues.drain(queue, &extra_queues);
                     queues.lock_next_of_drained(now, lock_owner, messages_max, bytes_max)
                 };
-                self.reply_with_locked_messages(locked, responder, turn);
+                self.storage.reply_with_locked_messages(locked, responder, turn);
             }
             SourceCommand::Unlock { lock_owner } => {
-                self.queue_manager.unlock_all(
+                self.stores.queue_manager.unlock_all(
                     turn.qmgr_now(),
                     lock_owner,
                     &mut turn.batch,
@@ -80,29 +82,46 @@ impl Core {
                 );
             }
             SourceCommand::Transfer { lock_owner, deliveries, responder } => {
-                let result = self.transfer(lock_owner, deliveries, turn);
+                let result = transfer(lock_owner, deliveries, &mut self.placement, &mut self.stores, turn);
                 reply(responder, result);
             }
             SourceCommand::RemoteState { source, responder } => {
-                reply(responder, self.remote_state(&source));
+                reply(responder, self.remotes.remote_state(&source));
             }
             SourceCommand::RemoteBegin { source, q_mgr_id, number, responder } => {
-                self.init_remote_source(source, q_mgr_id, number, turn);
+                self.remotes.init_remote_source(source, q_mgr_id, number, turn);
                 reply(responder, turn.batch.position());
             }
             SourceCommand::RemotePrepare { batch, responder } => {
-                let outcome = self.prepare_remote_batch(*batch, turn);
+                let outcome =
+                    self.remotes.prepare_remote_batch(*batch, &mut self.placement, &mut self.stores, turn);
                 reply(responder, outcome);
             }
             SourceCommand::RemoteDecide { source, number, committed, responder } => {
-                self.resolve_remote_batch(&source, number, committed, turn);
+                self.remotes.resolve_remote_batch(
+                    &source,
+                    number,
+                    committed,
+                    &mut self.placement,
+                    &mut self.stores,
+                    turn,
+                );
                 reply(responder, turn.batch.position());
             }
             SourceCommand::LockNext { queue, lock_owner, limits, responder } => {
-                self.lock_next_messages(queue, lock_owner, limits, responder, turn);
+                lock_next_messages(
+                    queue,
+                    lock_owner,
+                    limits,
+                    responder,
+                    &self.storage,
+                    &mut self.stores,
+                    turn,
+                );
             }
             SourceCommand::ReplaceMessages { exchange, responder } => {
-                let outcome = self.replace_messages(*exchange, turn);
+                let outcome =
+                    replace_messages(*exchange, &mut self.placement, &self.storage, &mut self.stores, turn);
                 reply(responder, outcome);
             }
         }

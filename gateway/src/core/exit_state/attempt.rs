@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqe_exits::{Chain, ChainOutcome, ExitMessage, PendingWrites, ProcessedBatch, StateAccess, StateKey};
 
 use super::reservations::{Reservation, Ticket};
-use crate::core::CoreHandle;
+use super::shared::SharedState;
 
 /// How long messages wait for contended keys before they are held as for a retry.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -53,13 +53,13 @@ impl ExitAttempt {
     /// Runs the exits on the next messages, which see the writes of the earlier ones.
     pub(crate) async fn process(
         &mut self,
-        core: &CoreHandle,
+        state: &SharedState,
         chain: &Chain,
         messages: Vec<ExitMessage>,
     ) -> impl Iterator<Item = (ChainOutcome, Option<Arc<StateUse>>)> + use<> {
         let mut processed = ProcessedBatch::default();
         if !self.contended.is_empty() {
-            let reservation = core.exit_state().reservations.reserve(std::mem::take(&mut self.contended));
+            let reservation = state.reservations.reserve(std::mem::take(&mut self.contended));
             _ = Box::pin(tokio::time::timeout(TURN_WAIT_MAX, reservation.wait_for_turn())).await;
             if let Some(key) = reservation.waits_for() {
                 let why = format!(

@@ -11,8 +11,8 @@ use store::{Batch, Id, Journal, Location, OpenOptions, Record, RecoveredMessage,
 
 use super::report::Outcome;
 use crate::clock;
-use crate::core::DurabilityNotifier;
-use crate::core::delivery::tokens::ReplyTokens;
+use crate::core::storage::durable::DurabilityNotifier;
+use crate::core::unit::tokens::ReplyTokens;
 
 /// The content of a copy. Only the index entries of its messages are in memory.
 #[derive(Debug)]

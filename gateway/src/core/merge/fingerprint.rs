@@ -15,7 +15,7 @@ use qmgr::TransactionalPut;
 use sha2::{Digest, Sha256};
 use store::{Id, Record};
 
-use crate::core::split_xqh;
+use crate::core::undelivered::letter::split_xqh;
 
 /// The first half of a SHA-256 hash of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

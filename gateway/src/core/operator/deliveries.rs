@@ -2,68 +2,19 @@
 
 use mq_wire::MsgId;
 use mqe::DeviceName;
-use mqe::area::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, KeptStats, Resend, TrackingError, TrackingStats,
-};
+use mqe::area::{CopyState, DeliveryView, KeptStats, Resend, RolloutRequest, TrackingError, TrackingStats};
 use store::Id;
 
-use super::operate::OperationError;
-use crate::core::OperationResult;
-use crate::core::event_loop::{Core, Turn};
-use crate::schema::{CopyFilter, CopyReport, DeliveryKind, DeliveryReport, TrackingReport};
-
-/// The maximum number of copies that one query examines.
-const STEP_COPIES_MAX: usize = 4_096;
-
-/// The progress of a scan over a message's copies.
-#[derive(Debug, Clone)]
-pub(crate) struct CopyScan {
-    pub(crate) msg_id: MsgId,
-    /// The next copy to examine, or `None` at the end.
-    pub(crate) next: Option<CopyRef>,
-    /// The copies that were examined, by state.
-    pub(crate) counts: CopyCounts,
-    /// The number of them that came with their devices from another gateway or member.
-    pub(crate) imported: u64,
-    pub(crate) listed: Vec<CopyReport>,
-    /// Whether it leaves out the copies that another member has counted in its part of a summary.
-    pub(in crate::core) is_summary: bool,
-    /// The copies to list, and the number at which the scan stops.
-    selection: Option<(CopyFilter, usize)>,
-}
-
-impl CopyScan {
-    pub(crate) fn new(msg_id: MsgId, from: CopyRef, selection: Option<(CopyFilter, usize)>) -> Self {
-        Self {
-            msg_id,
-            next: Some(from),
-            counts: CopyCounts::default(),
-            imported: 0,
-            listed: Vec::new(),
-            is_summary: false,
-            selection,
-        }
-    }
-
-    pub(crate) fn is_done(&self) -> bool {
-        self.next.is_none() || self.is_full()
-    }
-
-    /// Lets a scan whose list is full count the remaining copies.
-    pub(in crate::core) fn count_beyond_list(&mut self) {
-        if self.is_full() {
-            self.selection = None;
-        }
-    }
-
-    fn is_full(&self) -> bool {
-        self.selection.is_some_and(|(_, max)| self.listed.len() >= max)
-    }
-}
+use super::operate::{OperationError, OperationResult};
+use crate::core::event_loop::Core;
+use crate::core::releases::rollouts::paused_rollouts;
+use crate::core::turn::Turn;
+use crate::core::unit::Unit;
+use crate::schema::{DeliveryKind, DeliveryReport, TrackingReport, human};
 
 impl Core {
     pub(crate) fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
-        self.area.delivery(msg_id)
+        self.stores.area.delivery(msg_id)
     }
 
     pub(crate) fn group_deliveries(
@@ -73,6 +24,7 @@ impl Core {
         max: usize,
     ) -> Vec<(Id, DeliveryReport)> {
         let views = self
+            .stores
             .area
             .group_deliveries(before)
             .filter(|(_, view)| only.is_none() || view.is_current || view.is_scheduled);
@@ -88,58 +40,25 @@ impl Core {
         turn: &mut Turn,
     ) -> OperationResult {
         let device = self.resolve_device(device)?;
-        describe_resend(device, only, &self.area.resend_current(&device, only, &mut turn.batch)?, "is")
+        describe_resend(device, only, &self.stores.area.resend_current(&device, only, &mut turn.batch)?, "is")
     }
 
     pub(crate) fn predict_resend(&self, device: &str, only: Option<MsgId>) -> OperationResult {
         let device = self.resolve_device(device)?;
-        describe_resend(device, only, &self.area.plan_resend(&device, only)?, "would be")
-    }
-
-    /// Advances a scan by one step.
-    pub(crate) fn scan_copies(&self, mut scan: CopyScan) -> CopyScan {
-        let Some(from) = scan.next.take() else { return scan };
-        for (examined, copy) in self.area.copies(scan.msg_id, from).enumerate() {
-            if examined == STEP_COPIES_MAX || scan.is_full() {
-                scan.next = Some(copy.at);
-                break;
-            }
-            if scan.is_summary && copy.is_summarized {
-                continue;
-            }
-            scan.counts[copy.state] += 1;
-            scan.imported += u64::from(copy.is_imported);
-            // The member that has the copy now lists it.
-            let is_elsewhere = copy.state == CopyState::Moved && self.sharding.is_some();
-            if !is_elsewhere
-                && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state, copy.result))
-            {
-                scan.listed.push(self.copy_report(copy));
-            }
-        }
-        scan
-    }
-
-    fn copy_report(&self, CopyView { at, number, state, result, .. }: CopyView) -> CopyReport {
-        CopyReport {
-            name: self.area.name_of(number).map(|name| name.to_string()),
-            id: self.area.name_of(number).and_then(|name| self.distinct_id(&name)),
-            state: state.name().to_owned(),
-            result: result.map(|result| result.name().to_owned()),
-            text: self.area.failure_text(at).map(str::to_owned),
-        }
+        describe_resend(device, only, &self.stores.area.plan_resend(&device, only)?, "would be")
     }
 
     pub(crate) fn cancel_message(&mut self, msg_id: MsgId, turn: &mut Turn) -> OperationResult {
-        self.area.cancel(turn.mqe_now(), msg_id, &mut turn.batch)?;
+        self.stores.area.cancel(turn.mqe_now(), msg_id, &mut turn.batch)?;
         Ok(vec![format!("message {msg_id} is being cancelled")])
     }
 
     pub(super) fn tracking_report(&self) -> TrackingReport {
         let TrackingStats { records, open: pending, requests, uncollected, withdrawn, .. } =
-            self.area.tracking_stats();
+            self.stores.area.tracking_stats();
         let (replaced, cancelled) = (withdrawn[CopyState::Replaced], withdrawn[CopyState::Cancelled]);
-        let KeptStats { scheduled, current, rollouts, paused: paused_rollouts, .. } = self.area.kept_stats();
+        let KeptStats { scheduled, current, rollouts, paused: paused_rollouts, .. } =
+            self.stores.area.kept_stats();
         TrackingReport {
             records,
             pending,
@@ -155,13 +74,58 @@ impl Core {
     }
 
     pub(super) fn tracking_problems(&self) -> impl Iterator<Item = String> {
-        let suspended = self.area.tracking_stats().is_newest_only_suspended;
+        let suspended = self.stores.area.tracking_stats().is_newest_only_suspended;
         let suspended =
             suspended.then(|| format!("newest_only has no effect: {}", TrackingError::StoreNotUpgraded));
-        let refused = self.last_summary_refusal.map(|(msg_id, reason)| {
-            format!("the summary of message {msg_id} waits, because its put fails with {reason}: check the sender's reply-to queue")
-        });
-        suspended.into_iter().chain(refused).chain(self.release_problem()).chain(self.paused_rollouts())
+
+        suspended
+            .into_iter()
+            .chain(self.summaries.summary_problem())
+            .chain(self.releases.release_problem(&self.stores))
+            .chain(paused_rollouts(&self.stores))
+    }
+
+    /// Applies an operator's request.
+    pub(crate) fn request_rollout(
+        &mut self,
+        msg_id: MsgId,
+        request: RolloutRequest,
+        turn: &mut Turn,
+    ) -> OperationResult {
+        let done = self.describe_rollout_request(msg_id, request, "is")?;
+        let unit = Unit::begin(&mut self.stores, turn);
+        let accepted = unit.stores.area.accept_rollout_request((msg_id, request), None, unit.id);
+        unit.commit_or_back_out(accepted.is_ok(), &mut self.placement);
+        Ok(accepted.map(|()| done)?)
+    }
+
+    /// Checks an operator's request, and describes its effect with `verb`.
+    pub(crate) fn describe_rollout_request(
+        &self,
+        msg_id: MsgId,
+        request: RolloutRequest,
+        verb: &str,
+    ) -> OperationResult {
+        self.stores.area.check_rollout_request((msg_id, request), None, None)?;
+        Ok(vec![match request {
+            RolloutRequest::Pause => {
+                format!("the rollout of message {msg_id} {verb} paused; released copies are still delivered")
+            }
+            RolloutRequest::Resume => format!("the rollout of message {msg_id} {verb} resumed"),
+            _ => format!("message {msg_id} {verb} sent again to {}", self.describe_failed_devices(msg_id)?),
+        }])
+    }
+
+    /// Names the devices that a retry reaches, or fails if there are none. A hub does not have the latest counts.
+    fn describe_failed_devices(&self, msg_id: MsgId) -> Result<String, OperationError> {
+        let results =
+            self.stores.area.delivery(msg_id)?.results.ok_or(OperationError::NothingToRetry(msg_id))?;
+        let devices = match results.missing + results.failed.values().sum::<u64>() {
+            _ if !self.placement.has_whole_fleet() => "the devices".to_owned(),
+            0 => return Err(OperationError::NothingToRetry(msg_id)),
+            count => human::count(count, "device"),
+        };
+        Ok(format!("{devices} that reported a failure, or no result in time"))
     }
 }
 

@@ -6,17 +6,18 @@ use mqe::area::{
     UnmatchedMessages,
 };
 
+use crate::core::devices::hosted::deliveries_max;
 use crate::core::event_loop::Core;
 use crate::schema::human::count;
 use crate::schema::{Advice, DeviceDiagnosis, DeviceState, DownloadProgress, Problem, Remedy, human};
 
 impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
-        let view = self.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
+        let view = self.stores.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
         let snapshot = self.device_snapshot(view.clone(), crate::clock::now().wall_ms);
         let states = snapshot.states;
-        let refusals = &self.inspector.refusals;
-        let (downloads, sent_bytes) = self.area.downloads(name);
+        let refusals = &self.devices.refusals;
+        let (downloads, sent_bytes) = self.stores.area.downloads(name);
         let progress = |DownloadView { id, length, position, sent_bytes, .. }| DownloadProgress {
             id: id.to_string(),
             length,
@@ -61,7 +62,7 @@ impl Core {
         refusals.add_finding(name, &mut found);
         // A refusal shows that the device has the right name and address.
         let is_explained = lacks_token || refusals.describe(name).is_some() && view.last_seen_ms.is_none();
-        let unmatched = self.area.unmatched_messages(name);
+        let unmatched = self.stores.area.unmatched_messages(name);
         if !is_explained && unmatched.as_ref().and_then(|all| all.count) != Some(view.waiting + view.in_doubt)
         {
             self.diagnose_session(&view, states.contains(DeviceState::Stuck), &mut found);
@@ -69,7 +70,7 @@ impl Core {
         self.diagnose_suspect(name, &mut found);
         unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", text));
         if states.contains(DeviceState::Full) {
-            let policy = self.area.classes().policy(name);
+            let policy = self.stores.area.classes().policy(name);
             let limit =
                 format!("{} and {}", count(policy.messages_max, "message"), human::bytes(policy.bytes_max));
             let effect = match policy.when_full {
@@ -95,9 +96,11 @@ impl Core {
     fn diagnose_session(&self, view: &DeviceView, is_stuck: bool, found: &mut DeviceDiagnosis) {
         let name = &view.name;
         let is_idle = view.session.is_some() && view.in_doubt == 0;
-        let session = if is_idle { self.area.hosted_session(name) } else { None };
+        let session = if is_idle { self.stores.area.hosted_session(name) } else { None };
         match session {
-            Some((Protocol::Mqtt, false)) if !self.topic_rules(name).deliver.is_empty() => {
+            Some((Protocol::Mqtt, false))
+                if !self.placement.topic_rules(name, &self.stores).deliver.is_empty() =>
+            {
                 found.obstacle("no-subscription", "it is connected but has no subscription");
             }
             Some((Protocol::Mqtt, false)) => {
@@ -111,7 +114,7 @@ impl Core {
                     "it has not confirmed a download; messages of the same or a lower priority wait for that",
                 );
             }
-            _ if self.area.waits_for_http(name) => {
+            _ if self.stores.area.waits_for_http(name) => {
                 let fact = "its MQTT subscription waits until it settles the message that was sent over HTTP";
                 let remedy = Remedy::ResetDevice { device: name.to_string() };
                 found.obstacle("needs-reset", remedy.advise(fact, "; ", " sends that again over MQTT"));
@@ -131,8 +134,8 @@ impl Core {
     }
 
     fn diagnose_suspect(&self, name: &DeviceName, found: &mut DeviceDiagnosis) {
-        let Some(SuspectView { id, failures, .. }) = self.area.first_suspect(name) else { return };
-        let outlook = match (failures, self.deliveries_max(name)) {
+        let Some(SuspectView { id, failures, .. }) = self.stores.area.first_suspect(name) else { return };
+        let outlook = match (failures, deliveries_max(name, &self.placement, &self.stores)) {
             (None, _) => "it becomes a dead letter when the device next asks for messages".to_owned(),
             (Some(_), 0) => "deliveries_max sets no limit".to_owned(),
             (Some(failures), limit) => {
@@ -150,8 +153,8 @@ impl Core {
     }
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
-    pub(in crate::core) fn unknown_device_error(&self, name: &DeviceName) -> Problem {
-        if self.is_gateway_name(name) {
+    pub(super) fn unknown_device_error(&self, name: &DeviceName) -> Problem {
+        if self.placement.is_gateway_name(name) {
             let parked = self
                 .unroutable_parked_problem()
                 .map_or_else(String::new, |parked| format!("; {}", parked.text));
@@ -159,11 +162,11 @@ impl Core {
         }
         let unknown = format!("unknown device {name}");
         let device = name.to_string();
-        let mut advice = match self.area.parked().find(|parked| parked.device == *name) {
+        let mut advice = match self.stores.area.parked().find(|parked| parked.device == *name) {
             Some(parked) => {
                 let messages = human::count_with(parked.messages, "message is", "messages are");
                 let fact = format!("{unknown}; {messages} parked for it");
-                if self.area.requires_token() {
+                if self.stores.area.requires_token() {
                     Remedy::EnrolDevices { device }.advise(
                         fact,
                         ": ",
@@ -176,15 +179,15 @@ impl Core {
             None if let Some(similar) = self.find_device_ignoring_case(name) => {
                 format!("{unknown}; did you mean {similar}?").into()
             }
-            None if self.area.may_enrol(name) => {
+            None if self.stores.area.may_enrol(name) => {
                 format!("{unknown}; it will be created by its first message or connection").into()
             }
-            None if self.area.requires_token() => {
+            None if self.stores.area.requires_token() => {
                 Remedy::EnrolDevices { device }.advise(unknown, "; create it with ", "")
             }
             None => Remedy::AddDevice { device }.advise(unknown, "; create it with ", ""),
         };
-        if let Some(refusal) = self.inspector.refusals.describe(name) {
+        if let Some(refusal) = self.devices.refusals.describe(name) {
             advice.fact += &format!("; {refusal}");
             advice.text += &format!("; {refusal}");
         }
@@ -197,9 +200,10 @@ impl Core {
         const SCANNED_MAX: usize = 2_000;
         let typed = name.to_string();
         let folded = [typed.to_ascii_uppercase(), typed.to_ascii_lowercase()];
-        let folded = folded.iter().filter_map(|text| self.area.device(&text.parse().ok()?));
-        let mut names =
-            folded.chain(self.area.devices(None).take(SCANNED_MAX)).map(|device| device.name.to_string());
+        let folded = folded.iter().filter_map(|text| self.stores.area.device(&text.parse().ok()?));
+        let mut names = folded
+            .chain(self.stores.area.devices(None).take(SCANNED_MAX))
+            .map(|device| device.name.to_string());
         names.find(|similar| similar.eq_ignore_ascii_case(&typed))
     }
 }

@@ -1,10 +1,6 @@
 //! The warning about developer objects on a listener that other hosts can reach. `check`, `status` and the
 //! log all use it.
 
-use mq_wire::{ChannelName, Chars};
-
-use crate::core::event_loop::Core;
-
 /// The channels that `dev_objects` defines.
 pub(crate) const DEVELOPER_CHANNELS: [&str; 2] = ["DEV.APP.SVRCONN", "DEV.ADMIN.SVRCONN"];
 
@@ -18,16 +14,4 @@ pub(crate) fn developer_warning(channels: &[&str]) -> Option<String> {
             commands.join(" and ")
         )
     })
-}
-
-impl Core {
-    /// Returns the warning if it applies. Checks the objects rather than `dev_objects`, because they remain
-    /// when that is turned off.
-    pub(crate) fn developer_warning(&self) -> Option<String> {
-        let is_exposed = |name: &&str| {
-            self.queue_manager.channel(&ChannelName(Chars::truncated(name))).is_some()
-                && self.queue_manager.is_reachable()
-        };
-        developer_warning(&DEVELOPER_CHANNELS.into_iter().filter(is_exposed).collect::<Vec<_>>())
-    }
 }

@@ -6,8 +6,9 @@ use mqe::DeviceName;
 use mqe::area::{Classes, GroupError, GroupView, MemberChange, MemberPage, OnboardError, matches};
 use user_input::CappedErrors;
 
-use crate::core::event_loop::{Core, Turn};
-use crate::core::{OperationError, OperationResult};
+use super::operate::{OperationError, OperationResult};
+use crate::core::event_loop::Core;
+use crate::core::turn::Turn;
 use crate::schema::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, Problem};
 use crate::settings::{group_address, suggestion};
 
@@ -31,7 +32,7 @@ impl Core {
     /// Adds or removes all of the devices or none.
     pub(crate) fn change_members(&mut self, request: &MemberRequest, turn: &mut Turn) -> OperationResult {
         let (change, effect) = self.check_member_request(request, "")?;
-        self.area.change_members(&change, &mut turn.batch);
+        self.stores.area.change_members(&change, &mut turn.batch);
         Ok(vec![effect])
     }
 
@@ -39,13 +40,8 @@ impl Core {
         Ok(vec![self.check_member_request(request, "would be ")?.1])
     }
 
-    /// Returns whether every program that may take over the store can read group members and delivery records.
-    pub(in crate::core) fn is_store_upgraded(&self) -> bool {
-        self.context.lease.as_ref().is_none_or(|lease| lease.is_upgraded())
-    }
-
     pub(crate) fn group_summaries(&self) -> Vec<GroupSummary> {
-        self.area.groups().map(|group| self.summarize(&group)).collect()
+        self.stores.area.groups().map(|group| self.summarize(&group)).collect()
     }
 
     pub(crate) fn group_summary(&self, address: &DeviceName) -> Result<GroupSummary, Problem> {
@@ -54,7 +50,11 @@ impl Core {
 
     /// Returns the members that one step finds after a name.
     pub(crate) fn member_names(&self, address: &DeviceName, after: Option<DeviceName>) -> MemberPage {
-        self.area.group(address).map(|group| self.area.members(&group, after, usize::MAX)).unwrap_or_default()
+        self.stores
+            .area
+            .group(address)
+            .map(|group| self.stores.area.members(&group, after, usize::MAX))
+            .unwrap_or_default()
     }
 
     /// Describes up to `max` members after a name, and returns the name after which to continue.
@@ -65,42 +65,46 @@ impl Core {
         max: usize,
     ) -> Result<(Vec<GroupMember>, Option<DeviceName>), Problem> {
         let group = self.find_group(address)?;
-        let MemberPage { members, next, .. } = self.area.members(&group, after, max);
-        let members = members.iter().filter_map(|(name, _)| self.area.device(name)).map(|view| GroupMember {
-            name: view.name.to_string(),
-            id: self.distinct_id(&view.name),
-            by_pattern: group.matches(&view.name),
-            connected: view.session.is_some(),
-            waiting: view.waiting as u64,
-        });
+        let MemberPage { members, next, .. } = self.stores.area.members(&group, after, max);
+        let members =
+            members.iter().filter_map(|(name, _)| self.stores.area.device(name)).map(|view| GroupMember {
+                name: view.name.to_string(),
+                id: self.stores.distinct_id(&view.name),
+                by_pattern: group.matches(&view.name),
+                connected: view.session.is_some(),
+                waiting: view.waiting as u64,
+            });
         Ok((members.collect(), next))
     }
 
     pub(crate) fn find_group(&self, address: &DeviceName) -> Result<GroupView<'_>, Problem> {
-        self.area.group(address).ok_or_else(|| {
-            let known = Vec::from_iter(self.area.groups().map(|group| group.address));
+        self.stores.area.group(address).ok_or_else(|| {
+            let known = Vec::from_iter(self.stores.area.groups().map(|group| group.address));
             let hint = suggestion(address.group_name(), known.iter().map(DeviceName::group_name));
             Problem::not_found(format!("{address} does not match any class or group{hint}"))
         })
     }
 
     fn summarize(&self, group: &GroupView<'_>) -> GroupSummary {
-        let (name, count) = (group.address.group_name(), self.area.known_member_count(group));
+        let (name, count) = (group.address.group_name(), self.stores.area.known_member_count(group));
         let kind = match group.class {
             Some(_) => "class",
             None if group.is_all_devices() => "built-in",
             None => "group",
         };
-        let senders = self.area.group_senders(&group.address).into_iter().flatten();
+        let senders = self.stores.area.group_senders(&group.address).into_iter().flatten();
         let report = GroupReport {
             name: name.to_owned(),
             kind: kind.to_owned(),
             pattern: group.pattern.map(str::to_owned),
             devices: count.unwrap_or(0),
             added: group.added_count(),
-            fanning_out: self.area.pending_fan_outs(name) as u64,
+            fanning_out: self.stores.area.pending_fan_outs(name) as u64,
             senders: senders.map(ToString::to_string).collect(),
-            warnings: group.class.map(|class| class_overlaps(self.area.classes(), class)).unwrap_or_default(),
+            warnings: group
+                .class
+                .map(|class| class_overlaps(self.stores.area.classes(), class))
+                .unwrap_or_default(),
         };
         GroupSummary { report, uncounted: count.is_none().then_some(group.address) }
     }
@@ -127,18 +131,19 @@ impl Core {
         if devices.len() > GROUP_CHANGE_DEVICES_MAX {
             return Err(OperationError::TooManyDevices);
         }
-        if *is_member && !self.is_store_upgraded() {
+        if *is_member && !self.storage.is_store_upgraded() {
             return Err(GroupError::StoreNotUpgraded.into());
         }
         let names: Result<BTreeSet<_>, _> =
             devices.iter().map(|device| self.resolve_device(device)).collect();
         let names = Vec::from_iter(names?);
         let change = self
+            .stores
             .area
             .check_member_change(address, &names, *is_member)
             .map_err(|errors| self.explain(&errors))?;
         let (changed, group) = (change.device_count(), address.group_name());
-        let view = self.area.group(&address);
+        let view = self.stores.area.group(&address);
         let action = match (is_member, view) {
             (true, None) => "added to the new group",
             (true, Some(_)) => "added to group",

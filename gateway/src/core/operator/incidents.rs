@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use mqe::area::SenderMistake;
 use qmgr::AccessRefusal;
 
-use super::refusals::RefusedAction;
-use super::status::format_time;
 use crate::clock;
-use crate::core::event_loop::Core;
+use crate::core::devices::Devices;
+use crate::core::devices::refusals::RefusedAction;
+use crate::core::turn::format_time;
+use crate::core::unit::stores::Stores;
 
 /// How long `status` reports an incident.
 const REPORTED_FOR: Duration = Duration::from_secs(3_600);
@@ -61,28 +62,24 @@ impl Incidents {
     }
 }
 
-impl Core {
-    pub(crate) fn record_failed_start(&mut self, description: String) {
-        self.process.incidents.record(IncidentKind::FailedStart, description);
+/// Records the incidents that the queue manager and the device store have found.
+pub(in crate::core) fn collect_incidents(
+    devices: &mut Devices,
+    incidents: &mut Incidents,
+    stores: &mut Stores,
+) {
+    let incidents = incidents;
+    if let Some(AccessRefusal { user, asked, rule, remedy, .. }) = stores.queue_manager.take_replaced_user() {
+        let grant = if remedy.is_empty() { remedy } else { format!("; to grant it: {remedy}") };
+        let description = format!("user {:?} lacks the authority to {asked}, so {rule}{grant}", user.text());
+        incidents.record(IncidentKind::ReplacedUser, description);
     }
-
-    /// Records the incidents that the queue manager and the device store have found.
-    pub(in crate::core) fn collect_incidents(&mut self) {
-        let incidents = &mut self.process.incidents;
-        if let Some(AccessRefusal { user, asked, rule, remedy, .. }) = self.queue_manager.take_replaced_user()
-        {
-            let grant = if remedy.is_empty() { remedy } else { format!("; to grant it: {remedy}") };
-            let description =
-                format!("user {:?} lacks the authority to {asked}, so {rule}{grant}", user.text());
-            incidents.record(IncidentKind::ReplacedUser, description);
+    for mistake in stores.area.take_mistakes() {
+        let Some((kind, description)) = describe(&mistake) else { continue };
+        if let SenderMistake::ReusedNumber { device, .. } = mistake {
+            devices.refusals.record(device, RefusedAction::Put, &description);
         }
-        for mistake in self.area.take_mistakes() {
-            let Some((kind, description)) = describe(&mistake) else { continue };
-            if let SenderMistake::ReusedNumber { device, .. } = mistake {
-                self.inspector.refusals.record(device, RefusedAction::Put, &description);
-            }
-            incidents.record(kind, description);
-        }
+        incidents.record(kind, description);
     }
 }
 

@@ -11,10 +11,10 @@ use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
 
 use super::listing::DeviceListBuilder;
-use super::refusals::RefusalLog;
+use super::operate::OperationResult;
 use super::scan::DeviceScan;
-use crate::core::OperationResult;
-use crate::core::event_loop::{Core, Turn, reply};
+use crate::core::event_loop::Core;
+use crate::core::turn::{Turn, reply};
 use crate::schema::{Problem, Scope, StatusReport, human};
 
 /// The maximum time to wait for an offloaded queue to load.
@@ -99,7 +99,6 @@ pub(in crate::core) struct Inspector {
     loading: Vec<(MessageOwner, MessageOperation, Instant)>,
     /// The results to send after the batch is submitted, when their bodies are readable.
     found: Vec<(ResultSender<Vec<InspectedMessage>>, Vec<MessageView>)>,
-    pub(in crate::core) refusals: RefusalLog,
 }
 
 impl Core {
@@ -115,12 +114,13 @@ impl Core {
                 self.inspector.loading.push((device, operation, turn.now.instant + LOAD_TIME_MAX));
                 self.run_pending_inspections(turn);
             }
-            InspectCommand::History { search, responder } => self.search_history(search, responder),
+            InspectCommand::History { search, responder } => {
+                self.storage.search_history(search, responder, &mut self.stores)
+            }
             InspectCommand::Trace { search, responder } => {
-                let (since_ms, events_max) = self.area.history_coverage();
-                let stored_since_ms =
-                    self.process.history.as_ref().and_then(|history| history.stats().0.since_ms);
-                let (events, totals) = self.area.finish_history_search(search);
+                let (since_ms, events_max) = self.stores.area.history_coverage();
+                let stored_since_ms = self.storage.history_stats().0.since_ms;
+                let (events, totals) = self.stores.area.finish_history_search(search);
                 reply(
                     responder,
                     TraceResult {
@@ -128,30 +128,32 @@ impl Core {
                         totals,
                         since_ms: stored_since_ms.unwrap_or(since_ms),
                         events_max,
-                        cursor: self.area.event_cursor(),
+                        cursor: self.stores.area.event_cursor(),
                     },
                 );
             }
             InspectCommand::SearchIndex { key, responder } => {
-                let id = self.area.resolve_trace_key(key);
+                let id = self.stores.area.resolve_trace_key(key);
                 reply(
                     responder,
-                    self.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)),
+                    self.storage.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)),
                 );
             }
             InspectCommand::FindDeviceInIndex { candidates, responder } => {
-                let message = self.store.queue_index().and_then(|index| index.resolve(candidates).pop());
+                let message =
+                    self.storage.store.queue_index().and_then(|index| index.resolve(candidates).pop());
                 reply(
                     responder,
-                    message.and_then(|message| self.area.name_of(device_of_owner(message.owner)?)),
+                    message.and_then(|message| self.stores.area.name_of(device_of_owner(message.owner)?)),
                 );
             }
             InspectCommand::FindOwner { key, cursor, responder } => {
-                let Some(id) = self.area.resolve_trace_key(key) else { return reply(responder, None) };
-                let step = self.area.scan_devices_for_message(id, cursor.as_ref()).take(STEP_DEVICES_MAX);
+                let Some(id) = self.stores.area.resolve_trace_key(key) else { return reply(responder, None) };
+                let step =
+                    self.stores.area.scan_devices_for_message(id, cursor.as_ref()).take(STEP_DEVICES_MAX);
                 reply(responder, step.reduce(|found, next| if found.1 { found } else { next }));
             }
-            InspectCommand::Position { responder } => reply(responder, self.position(turn)),
+            InspectCommand::Position { responder } => reply(responder, self.storage.position(turn)),
         }
     }
 
@@ -161,12 +163,14 @@ impl Core {
         message: Option<TraceKey>,
         device: Option<DeviceName>,
     ) -> Option<HistorySearch> {
-        message.map(|key| self.area.search_message(key)).or_else(|| self.area.search_device(&device?))
+        message
+            .map(|key| self.stores.area.search_message(key))
+            .or_else(|| self.stores.area.search_device(&device?))
     }
 
     /// Adds an operator's action, which began at `at_ms`, to the history of each device.
     pub(crate) fn note_action(&mut self, devices: &[DeviceName], at_ms: u64, text: &str) {
-        devices.iter().for_each(|device| self.area.note_action(device, at_ms, text));
+        devices.iter().for_each(|device| self.stores.area.note_action(device, at_ms, text));
     }
 
     /// Returns the events after a cursor, or `None` if none are recorded.
@@ -175,8 +179,9 @@ impl Core {
         after: Option<EventCursor>,
         search: Option<&mut HistorySearch>,
     ) -> Option<HistoryPage> {
-        let (_, events_max) = self.area.history_coverage();
-        (events_max > 0).then(|| self.area.history_after(after.unwrap_or(self.area.event_cursor()), search))
+        let (_, events_max) = self.stores.area.history_coverage();
+        (events_max > 0)
+            .then(|| self.stores.area.history_after(after.unwrap_or(self.stores.area.event_cursor()), search))
     }
 
     /// Runs the pending operations whose queues are loaded. They must run immediately, because a queue may be
@@ -186,11 +191,11 @@ impl Core {
             let (MessageOwner::Device(device) | MessageOwner::Parked(device)) = owner;
             let loaded = match owner {
                 MessageOwner::Device(_) => {
-                    self.area.ensure_loaded(&device).map_err(|_| self.unknown_device_error(&device))
+                    self.stores.area.ensure_loaded(&device).map_err(|_| self.unknown_device_error(&device))
                 }
                 MessageOwner::Parked(_) => {
                     let not_found = || Problem::not_found(format!("no messages are parked for {device}"));
-                    self.area.ensure_parked_loaded(&device).ok_or_else(not_found)
+                    self.stores.area.ensure_parked_loaded(&device).ok_or_else(not_found)
                 }
             };
             let ready = match loaded {
@@ -214,7 +219,7 @@ impl Core {
                 MessageOperation::Cancel { id, responder } => {
                     reply(
                         responder,
-                        ready.map(|()| self.area.cancel_untracked(&device, id, &mut turn.batch)),
+                        ready.map(|()| self.stores.area.cancel_untracked(&device, id, &mut turn.batch)),
                     );
                     continue;
                 }
@@ -243,8 +248,8 @@ impl Core {
         for (responder, views) in self.inspector.found.drain(..) {
             let found = |view: MessageView| InspectedMessage {
                 view,
-                arrived_ms: self.area.arrived_ms(view.id),
-                body: self.store.body(view.id, view.place),
+                arrived_ms: self.stores.area.arrived_ms(view.id),
+                body: self.storage.store.body(view.id, view.place),
             };
             reply(responder, Ok(views.into_iter().map(found).collect()));
         }
@@ -252,7 +257,7 @@ impl Core {
 
     pub(crate) fn purge_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
         let device = self.resolve_device(device)?;
-        let cleared = self.area.clear(&device, &mut turn.batch)?;
+        let cleared = self.stores.area.clear(&device, &mut turn.batch)?;
         let mut lines = vec![format!(
             "purged {} ({} bytes) of device {device}",
             human::count(cleared.messages, "message"),
@@ -277,7 +282,7 @@ impl Core {
             *taken += usize::from(waits);
             *taken <= count
         };
-        let all = self.area.held_messages(device).into_iter().flatten();
+        let all = self.stores.area.held_messages(device).into_iter().flatten();
         let mut views: Vec<_> = all.filter(|view| view.id >= from).filter(is_candidate).collect();
         views.sort_unstable_by_key(|view| view.id);
         views.truncate(count);
@@ -286,7 +291,7 @@ impl Core {
 
     fn find_message(&self, device: &DeviceName, name: &str) -> Result<MessageView, Problem> {
         let (id, uid) = (name.parse::<Id>().ok(), mqe::Uid::from_text(name));
-        let mut all = self.area.held_messages(device).into_iter().flatten();
+        let mut all = self.stores.area.held_messages(device).into_iter().flatten();
         all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
             Problem::not_found(format!(
                 "device {device} has no message {name}; use `messages list {device}` to list ids, or `trace` \
@@ -304,9 +309,11 @@ impl Core {
     ) -> Result<(MessageView, &'static str), Problem> {
         let view = self.find_message(device, name)?;
         let (allowed, remark) = match view.state {
-            MessageState::Waiting | MessageState::Deferred => (self.area.may_clear(device).map(drop), ""),
+            MessageState::Waiting | MessageState::Deferred => {
+                (self.stores.area.may_clear(device).map(drop), "")
+            }
             _ if force => {
-                (self.area.access_state(device).map(drop), " by force; the device may already have it")
+                (self.stores.area.access_state(device).map(drop), " by force; the device may already have it")
             }
             _ => {
                 let detail = format!(
@@ -330,9 +337,9 @@ impl Core {
         let (MessageView { id, uid, state, .. }, remark) = self.check_message_removal(device, name, force)?;
         let removed = match state {
             MessageState::Waiting | MessageState::Deferred => {
-                self.area.clear_one(device, id, &mut turn.batch)
+                self.stores.area.clear_one(device, id, &mut turn.batch)
             }
-            _ => self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
+            _ => self.stores.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
         };
         match removed.map_err(Problem::refused)? {
             true => Ok(format!("message {id} of device {device} was removed{remark}")),

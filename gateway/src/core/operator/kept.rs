@@ -20,7 +20,8 @@ use twox_hash::XxHash64;
 use self::plan::{ScriptPlan, Subject, kinds_in};
 use super::incidents::IncidentKind;
 use crate::clock;
-use crate::core::event_loop::{Core, Turn};
+use crate::core::event_loop::Core;
+use crate::core::turn::Turn;
 
 const SCRIPTS: &[u8] = b"gOs";
 const SOURCES: &[u8] = b"gOp";
@@ -221,7 +222,7 @@ impl Core {
     /// Returns the lines of the commands that would recreate the matching objects and records.
     fn definitions(&self, kinds: Kinds, pattern: Pattern) -> impl Iterator<Item = (Subject, Vec<String>)> {
         let display = Display::new(kinds, pattern, AttributeSelection::All);
-        let (objects, _) = self.queue_manager.display(clock::now().into(), &display, None);
+        let (objects, _) = self.stores.queue_manager.display(clock::now().into(), &display, None);
         objects.into_iter().map(|DisplayedObject { kind, name, attributes }| {
             let attributes = Attributes::from_iter(attributes);
             let command = mqsc::definition(kind, name, &attributes, false);

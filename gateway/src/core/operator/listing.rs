@@ -52,7 +52,7 @@ impl FirstKeys {
         self.sort();
         self.keys
             .iter()
-            .filter_map(|(_, name)| Some(core.device_snapshot(core.area.device(name)?, now_ms)))
+            .filter_map(|(_, name)| Some(core.device_snapshot(core.stores.area.device(name)?, now_ms)))
             .collect()
     }
 
@@ -157,7 +157,8 @@ impl DeviceListBuilder {
         let is_selected = self.matches_query(view)
             && !self.is_too_new(core, view)
             && self.query.state.is_none_or(|state| core.device_states(view, self.now_ms).contains(state))
-            && (self.group.is_none() || group.is_some_and(|group| core.area.is_member(group, &view.name)));
+            && (self.group.is_none()
+                || group.is_some_and(|group| core.stores.area.is_member(group, &view.name)));
         if !is_selected {
             return;
         }
@@ -186,8 +187,8 @@ impl DeviceListBuilder {
         let min_s = self.query.unseen_for_s.filter(|seconds| ![0, NEVER_SEEN].contains(seconds));
         min_s.filter(|_| view.last_seen_ms.is_none()).is_some_and(|min_s| {
             let at_ms = self.now_ms.saturating_sub(min_s.saturating_mul(1_000));
-            let number = core.area.device_number(&view.name).unwrap_or(u32::MAX);
-            u64::from(number) >= core.enrolment_times.device_number_at(at_ms)
+            let number = core.stores.area.device_number(&view.name).unwrap_or(u32::MAX);
+            u64::from(number) >= core.storage.times.enrolments.device_number_at(at_ms)
         })
     }
 
@@ -217,6 +218,7 @@ pub(super) fn sort_key(view: &DeviceView, order: DeviceOrder) -> Key {
     (rank, view.name)
 }
 
-fn format_cursor((rank, name): &Key) -> String {
+fn format_cursor(key: &Key) -> String {
+    let (rank, name) = key;
     format!("{rank}:{name}")
 }

@@ -7,7 +7,10 @@ use store::{Id, IdError};
 use user_input::CappedErrors;
 
 use crate::core::command::StateMutation;
-use crate::core::event_loop::{Core, Turn};
+use crate::core::event_loop::Core;
+use crate::core::exit_state::KeyRange;
+use crate::core::outboxes::undelivered::refuse_entry;
+use crate::core::turn::Turn;
 use crate::schema::{GROUP_CHANGE_DEVICES_MAX, ParkAct, ParkedReport, Problem, human};
 use crate::settings::InvalidGroupName;
 
@@ -107,8 +110,11 @@ impl From<OperationError> for Problem {
 impl Core {
     pub(crate) fn parked_reports(&self) -> Vec<ParkedReport> {
         let report = |view: mqe::area::ParkedView| {
-            let advice =
-                if self.is_gateway_name(&view.device) { self.unroutable_parked_problem() } else { None };
+            let advice = if self.placement.is_gateway_name(&view.device) {
+                self.unroutable_parked_problem()
+            } else {
+                None
+            };
             ParkedReport {
                 device: view.device.to_string(),
                 messages: view.messages as u64,
@@ -118,7 +124,7 @@ impl Core {
                 advice,
             }
         };
-        self.area.parked().map(report).collect()
+        self.stores.area.parked().map(report).collect()
     }
 
     /// Runs an operation, and logs its effects.
@@ -132,8 +138,8 @@ impl Core {
 
     pub(crate) fn reset_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
         let device = self.resolve_device(device)?;
-        self.area.reset_device(&device, &mut turn.batch)?;
-        self.inspector.refusals.clear_reset_needed(&device);
+        self.stores.area.reset_device(&device, &mut turn.batch)?;
+        self.devices.refusals.clear_reset_needed(&device);
         Ok(vec![format!("the next login of device {device} will be accepted, whatever state it has stored")])
     }
 
@@ -146,7 +152,7 @@ impl Core {
     ) -> OperationResult {
         let devices = match device {
             Some(device) => vec![self.resolve_device(device)?],
-            None => self.area.parked().map(|view| view.device).collect(),
+            None => self.stores.area.parked().map(|view| view.device).collect(),
         };
         let mut done = Vec::new();
         for device in devices {
@@ -160,10 +166,10 @@ impl Core {
     pub(super) fn damaged_entry(&self, source: &str, entry: &str) -> Result<Id, OperationError> {
         let id: Id =
             entry.parse().map_err(|error| OperationError::InvalidEntry { text: entry.to_owned(), error })?;
-        if self.outbox.lane(source, id).is_none() {
+        if self.stores.outbox.lane(source, id).is_none() {
             return Err(OperationError::UnknownEntry { outbox: source.to_owned(), id });
         }
-        if !self.process.damaged.contains_key(&id) {
+        if !self.storage.damaged().contains_key(&id) {
             return Err(OperationError::EntryNotDamaged(id));
         }
         Ok(id)
@@ -172,10 +178,10 @@ impl Core {
     /// Deletes an unreadable outbox entry, so that the entries after it can be put.
     pub(crate) fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> OperationResult {
         let id = self.damaged_entry(source, entry)?;
-        let damage = self.process.damaged.remove(&id);
-        let device = self.area.device_awaiting_entry(id);
-        self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
-        self.wake_outboxes([source.to_owned()].into());
+        let damage = self.storage.forget_damaged(id);
+        let device = self.stores.area.device_awaiting_entry(id);
+        refuse_entry(source, id, Reason::OBJECT_DAMAGED, &mut self.stores, turn);
+        self.stores.readers.wake(source);
         let notified =
             device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
         // Keep a record of the loss in the log.
@@ -192,9 +198,9 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<String, OperationError> {
         let not_parked = |_| OperationError::NothingParked(*device);
-        let is_redrive = action == ParkAct::Release && self.is_gateway_name(device);
+        let is_redrive = action == ParkAct::Release && self.placement.is_gateway_name(device);
         if action == ParkAct::Release && !is_redrive {
-            let messages = self.area.park_release(device, &mut turn.batch).map_err(not_parked)?;
+            let messages = self.stores.area.park_release(device, &mut turn.batch).map_err(not_parked)?;
             return Ok(format!(
                 "device {device} is added and has {} waiting",
                 human::count(messages, "message")
@@ -203,8 +209,8 @@ impl Core {
         let mut count = 0;
         loop {
             let step = match is_redrive {
-                true => self.area.park_redrive(turn.mqe_now(), device, &mut turn.batch),
-                false => self.area.park_purge(device, &mut turn.batch),
+                true => self.stores.area.park_redrive(turn.mqe_now(), device, &mut turn.batch),
+                false => self.stores.area.park_purge(device, &mut turn.batch),
             };
             let step = step.map_err(not_parked)?;
             count += step;
@@ -225,9 +231,28 @@ impl Core {
         }
     }
 
-    /// Returns whether this is one of the gateway's names. Messages that match no device are parked under the
-    /// first of them.
-    pub(in crate::core) fn is_gateway_name(&self, device: &DeviceName) -> bool {
-        self.context.names.contains(&device.queue_manager())
+    pub(crate) fn clear_exit_state(
+        &mut self,
+        exit: &str,
+        range: &KeyRange,
+        turn: &mut Turn,
+    ) -> (u64, Option<Vec<u8>>) {
+        self.stores.exit_state.clear(exit, range, turn.now.wall_ms, &mut turn.batch)
+    }
+
+    /// Replaces the name after each word "device" with its id. An MQ address keeps the name.
+    pub(crate) fn with_device_ids(&self, text: &str) -> String {
+        const WORD: &str = "device ";
+        let mut parts = text.split(WORD);
+        let mut shown = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let (name, rest) = part.split_at(part.find([' ', ',', ';', ':', ')']).unwrap_or(part.len()));
+            // Only a name with `_` can stand for another id.
+            let id = Some(name)
+                .filter(|name| name.contains('_'))
+                .and_then(|name| self.stores.distinct_id(&name.parse().ok()?));
+            shown.extend([WORD, id.as_deref().unwrap_or(name), rest]);
+        }
+        shown
     }
 }

@@ -4,17 +4,16 @@
 use mqe::DeviceName;
 use mqe::area::{Access, Role};
 
-use super::operate::PURGE_MAX;
-use crate::core::devices::moving::parse_peer;
+use super::moves::parse_peer;
+use super::operate::{OperationError, OperationResult, PURGE_MAX};
 use crate::core::event_loop::Core;
-use crate::core::{OperationError, OperationResult};
 use crate::schema::{DeviceToken, ParkAct, RemoveMode, human};
 
 impl Core {
     /// Predicts a change that any known device accepts. `outcome` completes the sentence "device X would be".
     pub(crate) fn predict_change(&self, device: &str, outcome: &str) -> OperationResult {
         let device = self.resolve_device(device)?;
-        self.area.access_state(&device)?;
+        self.stores.area.access_state(&device)?;
         Ok(vec![format!("device {device} would be {outcome}")])
     }
 
@@ -38,7 +37,7 @@ impl Core {
     }
 
     pub(crate) fn predict_abandonment(&self, device: &str) -> OperationResult {
-        let role = self.area.may_abandon(&self.resolve_device(device)?)?;
+        let role = self.stores.area.may_abandon(&self.resolve_device(device)?)?;
         let condition = if role == Role::Home { "" } else { ", unless the other gateway has completed it" };
         Ok(vec![format!("the move of device {device} would be abandoned{condition}")])
     }
@@ -54,7 +53,7 @@ impl Core {
         mode: RemoveMode,
         force: bool,
     ) -> Result<String, OperationError> {
-        let access = self.area.may_retire(device, mode.into(), force)?;
+        let access = self.stores.area.may_retire(device, mode.into(), force)?;
         let (messages, outcome) = (self.stored_message_count(device), mode.describe_outcome());
         Ok(match access {
             None => format!("device {device} would be removed"),
@@ -85,7 +84,7 @@ impl Core {
 
     pub(crate) fn predict_purge(&self, device: &str) -> OperationResult {
         let device = self.resolve_device(device)?;
-        let cleared = self.area.may_clear(&device)?;
+        let cleared = self.stores.area.may_clear(&device)?;
         let purged = format!(
             "{} ({} bytes) of device {device} would be purged",
             human::count(cleared.messages, "message"),
@@ -98,7 +97,7 @@ impl Core {
 
     pub(crate) fn predict_adoption(&self, device: &str) -> OperationResult {
         let device = self.resolve_device(device)?;
-        let (messages, is_known) = (self.stored_message_count(&device), self.area.may_adopt(&device)?);
+        let (messages, is_known) = (self.stored_message_count(&device), self.stores.area.may_adopt(&device)?);
         let disabled =
             if is_known { "" } else { ", and disabled because its current token and state are not here" };
         let adopted = format!(
@@ -111,7 +110,7 @@ impl Core {
     pub(crate) fn predict_move(&self, device: &str, to: &str) -> OperationResult {
         let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
         let messages = self.stored_message_count(&device);
-        Ok(vec![match self.area.may_move(&device, to)? {
+        Ok(vec![match self.stores.area.may_move(&device, to)? {
             true => format!(
                 "device {device} would be moved to gateway {to} with its {}",
                 human::count(messages, "message")
@@ -125,7 +124,9 @@ impl Core {
     pub(crate) fn predict_park(&self, act: ParkAct, name: Option<&str>) -> OperationResult {
         let named = name.map(|name| self.resolve_device(name)).transpose()?;
         let mut lines = Vec::new();
-        for parked in self.area.parked().filter(|parked| named.is_none_or(|named| named == parked.device)) {
+        for parked in
+            self.stores.area.parked().filter(|parked| named.is_none_or(|named| named == parked.device))
+        {
             let (device, all) = (parked.device, parked.messages as u64);
             let (messages, more) =
                 (all.min(PURGE_MAX), if all > PURGE_MAX { "; more would remain" } else { "" });
@@ -134,7 +135,7 @@ impl Core {
                     "{} for device {device} would be purged{more}",
                     human::count(messages, "message")
                 )),
-                ParkAct::Release if self.is_gateway_name(&device) => lines.push(format!(
+                ParkAct::Release if self.placement.is_gateway_name(&device) => lines.push(format!(
                     "{} parked under the gateway's name would be retried as originally addressed{more}",
                     human::count(messages, "message")
                 )),

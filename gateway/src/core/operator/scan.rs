@@ -9,7 +9,8 @@ use mqe::area::Counter;
 use tokio::sync::oneshot;
 
 use super::listing::{DeviceListBuilder, FirstKeys, sort_key};
-use crate::core::event_loop::{Core, reply};
+use crate::core::event_loop::Core;
+use crate::core::turn::reply;
 use crate::schema::{
     AreaReport, AttentionCause, DeviceOrder, DeviceState, ProblemKind, Remedy, Scope, StatusReport, human,
 };
@@ -118,18 +119,18 @@ impl Core {
     /// Visits the next devices. Returns the scan if it is not finished.
     fn scan_devices(&self, mut scan: DeviceScan) -> Option<DeviceScan> {
         if let (None, ScanKind::Status { totals, .. }) = (scan.cursor, &mut scan.kind) {
-            totals.counter_moves_at_start = self.area.counter_moves();
+            totals.counter_moves_at_start = self.stores.area.counter_moves();
         }
         let (mut visited, now_ms) = (0, crate::clock::now().wall_ms);
         let group = match &scan.kind {
-            ScanKind::Devices { list, .. } => list.group.and_then(|address| self.area.group(&address)),
+            ScanKind::Devices { list, .. } => list.group.and_then(|address| self.stores.area.group(&address)),
             ScanKind::Status { .. } => None,
         };
         let scope = self.scope_view(match &scan.kind {
             ScanKind::Devices { list, .. } => &list.scope,
             ScanKind::Status { totals, .. } => &totals.scope,
         });
-        for view in self.area.devices(scan.cursor.as_ref()).take(STEP_DEVICES_MAX) {
+        for view in self.stores.area.devices(scan.cursor.as_ref()).take(STEP_DEVICES_MAX) {
             visited += 1;
             scan.cursor = Some(view.name);
             match &mut scan.kind {
@@ -170,7 +171,7 @@ impl Core {
             // Restart, because a counter that drops or briefly counts twice permanently distorts the rates
             // derived from it.
             ScanKind::Status { totals, responder }
-                if totals.counter_moves_at_start != self.area.counter_moves()
+                if totals.counter_moves_at_start != self.stores.area.counter_moves()
                     && totals.attempt < ATTEMPTS_MAX =>
             {
                 let kind = ScanKind::Status {
@@ -206,13 +207,13 @@ impl Core {
             .scope
             .groups()
             .iter()
-            .filter(|it| self.sharding.is_none() && self.area.group(it).is_none());
+            .filter(|it| self.placement.has_whole_fleet() && self.stores.area.group(it).is_none());
         let unknown = Vec::from_iter(
             unknown.map(|it| format!("your role is for the group {}, which does not exist", it.group_name())),
         );
         let mut report = if totals.scope.is_limited() {
             StatusReport {
-                queue_manager: self.queue_manager.name().to_string(),
+                queue_manager: self.stores.queue_manager.name().to_string(),
                 device_connections: totals.states[DeviceState::Connected as usize],
                 limited_to: totals.scope.names(),
                 area: totals.into(),
@@ -220,7 +221,7 @@ impl Core {
             }
         } else {
             // Include the outcomes of messages for unknown devices.
-            let unknown = self.area.unknown_counters();
+            let unknown = self.stores.area.unknown_counters();
             for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
                 *sum += unknown.get(*counter);
             }

@@ -1,11 +1,38 @@
 //! Derives the states of a device, and its report.
 
 use clap::ValueEnum;
-use mqe::DeviceId;
-use mqe::area::{Access, Counter, Credential, DeviceView, Role};
+use mqe::area::{Access, Counter, Credential, DeviceView, GroupView, Role};
+use mqe::{DeviceId, DeviceName};
 
 use crate::core::event_loop::Core;
-use crate::schema::{DeviceReport, DeviceState, MoveReport};
+use crate::schema::{DeviceReport, DeviceState, MoveReport, Scope};
+
+/// A scope with its groups looked up, or `None` for the whole gateway.
+pub(super) struct ScopeView<'a>(Option<Vec<GroupView<'a>>>);
+
+impl Core {
+    /// Returns whether a device exists here, and is in a scope.
+    pub(crate) fn is_in_scope(&self, scope: &Scope, device: &DeviceName) -> bool {
+        self.stores.area.device(device).is_some() && self.scope_view(scope).contains(self, device)
+    }
+
+    /// A group that does not exist has no devices. It never widens a scope.
+    pub(super) fn scope_view(&self, scope: &Scope) -> ScopeView<'_> {
+        ScopeView(
+            scope
+                .is_limited()
+                .then(|| scope.groups().iter().filter_map(|it| self.stores.area.group(it)).collect()),
+        )
+    }
+}
+
+impl ScopeView<'_> {
+    pub(super) fn contains(&self, core: &Core, device: &DeviceName) -> bool {
+        self.0
+            .as_ref()
+            .is_none_or(|groups| groups.iter().any(|group| core.stores.area.is_member(group, device)))
+    }
+}
 
 /// The age of a message at which a connected device counts as stuck.
 const STUCK_CONNECTED_MS: u64 = 60_000;
@@ -44,7 +71,7 @@ pub(super) struct DeviceSnapshot {
 
 impl Core {
     pub(super) fn device_snapshot(&self, view: DeviceView, now_ms: u64) -> DeviceSnapshot {
-        let id = self.area.id_of(&view.name).unwrap_or(view.name.into());
+        let id = self.stores.area.id_of(&view.name).unwrap_or(view.name.into());
         DeviceSnapshot { id, states: self.device_states(&view, now_ms), view }
     }
 
@@ -67,12 +94,12 @@ impl Core {
         let is_late = age_ms >= if is_connected { STUCK_CONNECTED_MS } else { STUCK_OFFLINE_MS };
         let is_stuck = is_move_blocked || messages > 0 && (is_held || is_late);
         let is_full = messages > 0 && {
-            let policy = self.area.classes().policy(&view.name);
+            let policy = self.stores.area.classes().policy(&view.name);
             messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9
         };
         // Any client can claim a device's name, so ignore refusals while the device is connected and up to date.
         let is_refused =
-            (!is_connected || messages > 0) && self.inspector.refusals.prevents_delivery(&view.name);
+            (!is_connected || messages > 0) && self.devices.refusals.prevents_delivery(&view.name);
         let lacks_token = self.lacks_token(view);
         let is_not_receiving =
             messages > 0 && !is_held && role == Role::Home && self.receives_nothing(view, age_ms, now_ms);
@@ -100,7 +127,7 @@ impl Core {
 
     /// Returns whether a device whose oldest message has this age connects, and confirms none.
     fn receives_nothing(&self, view: &DeviceView, age_ms: u64, now_ms: u64) -> bool {
-        let Some(visits) = self.area.visits(&view.name, now_ms) else { return false };
+        let Some(visits) = self.stores.area.visits(&view.name, now_ms) else { return false };
         let is_connected = view.session.is_some();
         let waited_ms = visits.idle_ms.min(age_ms);
         if visits.unserved >= UNSERVED_VISITS && visits.idle_ms < STUCK_OFFLINE_MS {
@@ -113,16 +140,16 @@ impl Core {
             is_connected
                 && !visits.is_using_http
                 && waited_ms >= STUCK_CONNECTED_MS
-                && self.area.has_ready_message(&view.name)
+                && self.stores.area.has_ready_message(&view.name)
         }
     }
 
     /// Returns whether a device cannot log in because it was added without a token.
-    pub(in crate::core) fn lacks_token(&self, view: &DeviceView) -> bool {
+    pub(super) fn lacks_token(&self, view: &DeviceView) -> bool {
         view.standing.credential == Credential::None
             && view.last_seen_ms.is_none()
-            && self.area.requires_token()
-            && self.area.classes().policy(&view.name).enrolment_key.is_none()
+            && self.stores.area.requires_token()
+            && self.stores.area.classes().policy(&view.name).enrolment_key.is_none()
     }
 }
 

@@ -1,17 +1,26 @@
 //! The core's part of the status and health reports.
 
-use jiff::Timestamp;
+use mq_wire::{ChannelName, Chars};
 
-use crate::core::delivery::dropped_reports::DroppedReports;
+use super::exposure::{DEVELOPER_CHANNELS, developer_warning};
+use super::incidents::IncidentKind;
+use crate::core::channels::add_channel_status;
 use crate::core::event_loop::Core;
-use crate::core::storage::history::HistoryRecorder;
+use crate::core::placement::sources::restored_outbox_notice;
 use crate::core::storage::offload::OffloadStats;
+use crate::core::turn::format_time;
+use crate::core::unit::dropped_reports::DroppedReports;
 use crate::schema::{
     Advice, AreaReport, ChannelHealth, ProblemKind, QueueReport, Remedy, StatusReport, StoreReport, human,
 };
 
 /// The time without progress after which a source, outbox or channel is reported as stalled.
 pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+/// The problem that `status` reports when the disk is full.
+const DISK_FULL: &str =
+    "the disk is full and new messages are refused; free disk space, or drain queues and devices";
+const AT_LIMIT: &str = "the store has reached [ha] bytes_max, so new messages are refused while delivery continues: drain or \
+     purge messages, or raise the limit";
 
 /// The core's part of the health report.
 #[derive(Debug, Default)]
@@ -32,46 +41,50 @@ pub(crate) struct CoreHealth {
 impl Core {
     pub(crate) fn health(&self) -> CoreHealth {
         let channels =
-            self.queue_manager.channel_progress(crate::clock::now().into(), STALLED_AFTER).into_iter();
+            self.stores.queue_manager.channel_progress(crate::clock::now().into(), STALLED_AFTER).into_iter();
         let channels = channels.map(|channel| ChannelHealth {
             name: channel.name.to_string(),
             state: channel.state.to_string(),
             waiting: channel.waiting,
             stalled: channel.stalled,
         });
-        let outboxes =
-            self.outbox.targets().map(|name| (name.to_owned(), self.outbox.depth(name).messages as u64));
+        let outboxes = self
+            .stores
+            .outbox
+            .targets()
+            .map(|name| (name.to_owned(), self.stores.outbox.depth(name).messages as u64));
         CoreHealth {
             channels: channels.collect(),
-            dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
+            dead_letter_queue: self.stores.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
             default_queue_without_channel: self
+                .stores
                 .queue_manager
                 .default_transmission_queue_without_channel()
                 .map(|queue| queue.to_string()),
             outboxes: outboxes.collect(),
             index: self.index_report(),
-            dropped_reports: self.dropped_reports.clone(),
-            presence: self.presence_report(),
+            dropped_reports: self.stores.dropped_reports.clone(),
+            presence: self.presence.presence_report(),
             deliveries: self.tracking_report(),
         }
     }
 
     pub(crate) fn index_report(&self) -> crate::schema::IndexReport {
-        let (history, dropped) =
-            self.process.history.as_ref().map(HistoryRecorder::stats).unwrap_or_default();
+        let (history, dropped) = self.storage.history_stats();
         crate::schema::IndexReport {
             history_events: history.events,
             history_disk_bytes: history.disk_bytes,
             history_events_dropped: dropped,
-            ..self.store.index_stat().unwrap_or_default().into()
+            ..self.storage.store.index_stat().unwrap_or_default().into()
         }
     }
 
     /// Explains the messages that are parked under the gateway's own name, if there are any.
-    pub(in crate::core) fn unroutable_parked_problem(&self) -> Option<Advice> {
-        let parked = self.area.parked().find(|parked| self.is_gateway_name(&parked.device))?;
+    pub(super) fn unroutable_parked_problem(&self) -> Option<Advice> {
+        let parked =
+            self.stores.area.parked().find(|parked| self.placement.is_gateway_name(&parked.device))?;
         let detail = self
-            .process
+            .stores
             .last_park_reason
             .as_ref()
             .map_or_else(String::new, |detail| format!(" (most recent: {detail})"));
@@ -82,11 +95,11 @@ impl Core {
     }
 
     /// Builds the status report, given the totals over all devices.
-    pub(in crate::core) fn status(&self, area: AreaReport) -> StatusReport {
+    pub(super) fn status(&self, area: AreaReport) -> StatusReport {
         let is_active = |view: &qmgr::QueueView| {
             view.depth > 0 || view.uncommitted > 0 || view.open_input > 0 || view.open_output > 0
         };
-        let queues = self.queue_manager.queues().filter(is_active).map(|view| QueueReport {
+        let queues = self.stores.queue_manager.queues().filter(is_active).map(|view| QueueReport {
             name: view.name.to_string(),
             depth: view.depth,
             uncommitted: view.uncommitted,
@@ -94,19 +107,19 @@ impl Core {
             open_output: view.open_output,
         });
         let mut report = StatusReport {
-            queue_manager: self.queue_manager.name().to_string(),
+            queue_manager: self.stores.queue_manager.name().to_string(),
             queues: queues.collect(),
             area,
             apply_us: (&self.process.apply_us).into(),
             store: self.store_report(),
-            blocking: self.blocked_puts.recent(crate::clock::now().wall_ms),
+            blocking: self.devices.blocked_puts.recent(crate::clock::now().wall_ms),
             ..StatusReport::default()
         };
-        if self.queue_manager.dead_letter_queue().is_none() {
+        if self.stores.queue_manager.dead_letter_queue().is_none() {
             let description = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
                  source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";
             report.add_problems(ProblemKind::Queue, [description.to_owned()]);
-        } else if let Some(reason) = self.dead_letter_refusal {
+        } else if let Some(reason) = self.stores.dead_letter_refusal {
             report.add_problems(
                 ProblemKind::Queue,
                 [format!(
@@ -116,7 +129,7 @@ impl Core {
                 )],
             );
         }
-        if let Some((_, reason)) = self.last_report_refusal
+        if let Some(reason) = self.reports.refusal()
             && report.area.owed > 0
         {
             let waiting = human::count_with(
@@ -130,19 +143,19 @@ impl Core {
             );
             report.add_problems(ProblemKind::Queue, [problem]);
         }
-        report.add_problems(ProblemKind::Delivery, self.area.blocked_fan_outs().map(|(class, copies)| {
+        report.add_problems(ProblemKind::Delivery, self.stores.area.blocked_fan_outs().map(|(class, copies)| {
             format!(
                 "a message to {class} has reached {} and waits for space: raise [devices] total_bytes_max or \
                  total_messages_max, free disk space, or wait for devices to pull their messages",
                 human::count(copies, "member")
             )
         }));
-        report.add_problems(ProblemKind::Exit, self.copy_exits.problem.clone());
+        report.add_problems(ProblemKind::Exit, self.copies.problem());
         report.add_problems(ProblemKind::Parked, self.unroutable_parked_problem());
-        report.problems.extend(self.presence_problem());
+        report.problems.extend(self.presence.presence_problem(&self.stores));
         report.problems.extend(self.tracking_problems());
-        self.add_channel_status(&mut report);
-        let unsynced = crate::clock::instant().saturating_duration_since(self.last_sync_progress.1);
+        add_channel_status(&mut report, &self.stores);
+        let unsynced = crate::clock::instant().saturating_duration_since(self.storage.last_progress());
         if unsynced >= STALLED_AFTER {
             let seconds = unsynced.as_secs();
             report
@@ -166,39 +179,39 @@ impl Core {
                  store check`"
             )
         }));
-        report.problems.extend(self.loader.problems());
-        if self.store.index_stat().is_some_and(|index| index.is_failing) {
+        report.problems.extend(self.storage.load_problems());
+        if self.storage.store.index_stat().is_some_and(|index| index.is_failing) {
             let problem = "the queue index cannot be written, so memory grows with the backlog: see the log for the reason";
             report.problems.push(problem.to_owned());
         }
         report.add_problems(ProblemKind::Move, self.describe_stalled_moves());
         report.add_problems(
             ProblemKind::Source,
-            self.outbox.targets().filter_map(|source| self.restored_outbox_notice(source)),
+            self.stores.outbox.targets().filter_map(|source| restored_outbox_notice(source, &self.stores)),
         );
-        report.add_problems(ProblemKind::RefusedDevices, self.inspector.refusals.describe_lockouts());
-        report.add_problems(ProblemKind::Queue, self.inspector.refusals.describe_blocked_put());
+        report.add_problems(ProblemKind::RefusedDevices, self.devices.refusals.describe_lockouts());
+        report.add_problems(ProblemKind::Queue, self.devices.refusals.describe_blocked_put());
         report.problems.extend(self.process.incidents.problems());
         report.problems.extend(self.developer_warning());
-        report.problems.extend(self.queue_manager.unmatchable_rules());
+        report.problems.extend(self.stores.queue_manager.unmatchable_rules());
         report
             .problems
-            .extend(self.process.damaged.values().map(|description| format!("damaged: {description}")));
+            .extend(self.storage.damaged().values().map(|description| format!("damaged: {description}")));
         report
     }
 
     /// Adds the device store's memory, offloading and park statistics to a report.
-    pub(in crate::core) fn with_area_stats(&self, area: AreaReport) -> AreaReport {
-        let OffloadStats { evictions, loads, rebuilds } = self.process.offload_stats;
+    pub(super) fn with_area_stats(&self, area: AreaReport) -> AreaReport {
+        let OffloadStats { evictions, loads, rebuilds } = self.storage.offload_stats();
         AreaReport {
             classes: self.class_reports(),
-            index_bytes: self.area.index_bytes(),
-            index_bytes_max: self.area.index_bytes_max(),
-            evicted_devices: self.area.evicted_devices() as u64,
-            parked: self.area.parked_totals().0,
-            parked_bytes: self.area.parked_totals().1,
-            owed: self.area.pending_report_count() as u64,
-            puts_waiting: self.area.puts_waiting() as u64,
+            index_bytes: self.stores.area.index_bytes(),
+            index_bytes_max: self.stores.area.index_bytes_max(),
+            evicted_devices: self.stores.area.evicted_devices() as u64,
+            parked: self.stores.area.parked_totals().0,
+            parked_bytes: self.stores.area.parked_totals().1,
+            owed: self.stores.area.pending_report_count() as u64,
+            puts_waiting: self.stores.area.puts_waiting() as u64,
             evictions,
             loads,
             rebuilds,
@@ -214,19 +227,21 @@ impl Core {
                 .last
                 .as_ref()
                 .map(|(detail, when)| format!("{}: {detail}", format_time(*when))),
-            ..StoreReport::of(self.store())
+            ..StoreReport::of(self.storage.store())
         }
     }
-}
 
-/// The problem that `status` reports when the disk is full.
-const DISK_FULL: &str =
-    "the disk is full and new messages are refused; free disk space, or drain queues and devices";
-const AT_LIMIT: &str = "the store has reached [ha] bytes_max, so new messages are refused while delivery continues: drain or \
-     purge messages, or raise the limit";
+    /// Returns the warning if it applies. Checks the objects rather than `dev_objects`, because they remain
+    /// when that is turned off.
+    pub(crate) fn developer_warning(&self) -> Option<String> {
+        let is_exposed = |name: &&str| {
+            self.stores.queue_manager.channel(&ChannelName(Chars::truncated(name))).is_some()
+                && self.stores.queue_manager.is_reachable()
+        };
+        developer_warning(&DEVELOPER_CHANNELS.into_iter().filter(is_exposed).collect::<Vec<_>>())
+    }
 
-/// Formats a wall-clock time for display.
-pub(in crate::core) fn format_time(wall_ms: u64) -> String {
-    let time = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.map_or_else(|| "at an unknown time".to_owned(), |time| format!("{time:.0}"))
+    pub(crate) fn record_failed_start(&mut self, description: String) {
+        self.process.incidents.record(IncidentKind::FailedStart, description);
+    }
 }

@@ -5,14 +5,18 @@ use mq_wire::{QMgrName, QName, Reason};
 use mqe::DeviceName;
 use mqe::area::{EnqueueError, Intake, Role};
 use qmgr::{LockOwner, QueuePosition, Rights, RouteOutcome, TransactionalPut};
-use store::{BodyFile, Commit, Id, UnitId};
+use store::{BodyFile, Id};
 use tokio::sync::oneshot;
 
-use crate::core::delivery::admit::Puts;
-use crate::core::delivery::dead_letter::keep_shared;
-use crate::core::delivery::transfer::{Refusal, gateway_put_identity};
-use crate::core::event_loop::{Core, Turn};
-use crate::core::{Delivery, ExitAttempt, LockedBody, RefusalSource, Transfer};
+use crate::core::admission::{deliver, is_withdrawn, predict_delivery, predict_put, refused_by};
+use crate::core::event_loop::Core;
+use crate::core::exit_state::ExitAttempt;
+use crate::core::messages::{Delivery, Refusal, Transfer};
+use crate::core::placement::Placement;
+use crate::core::turn::{LockedBody, Turn};
+use crate::core::undelivered::letter::keep_shared;
+use crate::core::unit::Unit;
+use crate::core::unit::puts::gateway_put_identity;
 use crate::schema::Problem;
 use crate::settings::group_or_class_address;
 
@@ -85,9 +89,9 @@ impl Core {
         bodies: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
         turn: &mut Turn,
     ) -> Result<Vec<QueuePosition>, Reason> {
-        let messages = self.queue_manager.messages_after(turn.qmgr_now(), queue, after)?;
+        let messages = self.stores.queue_manager.messages_after(turn.qmgr_now(), queue, after)?;
         let (positions, messages) = messages.take(messages_max).unzip();
-        self.reply_with_locked_messages(Ok(messages), bodies, turn);
+        self.storage.reply_with_locked_messages(Ok(messages), bodies, turn);
         Ok(positions)
     }
 
@@ -100,35 +104,41 @@ impl Core {
         turn: &mut Turn,
     ) {
         let now = turn.qmgr_now();
-        let locked = self.queue_manager.may_take(now, queue, position, id);
-        let locked =
-            locked.map(|()| Vec::from_iter(self.queue_manager.lock_at(now, queue, position, lock_owner)));
-        self.reply_with_locked_messages(locked, bodies, turn);
+        let locked = self.stores.queue_manager.may_take(now, queue, position, id);
+        let locked = locked
+            .map(|()| Vec::from_iter(self.stores.queue_manager.lock_at(now, queue, position, lock_owner)));
+        self.storage.reply_with_locked_messages(locked, bodies, turn);
     }
 
     /// Resolves the id of a device that exists, or that its first message would create.
     pub(crate) fn recipient(&self, id: &str) -> Result<DeviceName, Problem> {
         let device = self.resolve_device(id)?;
-        if self.area.device(&device).is_some()
-            || self.may_enrol_anywhere(&device) && !self.is_gateway_name(&device)
+        if self.stores.area.device(&device).is_some()
+            || self.placement.may_enrol_anywhere(&device, &self.stores)
+                && !self.placement.is_gateway_name(&device)
         {
             return Ok(device);
         }
-        Err(match group_or_class_address(id).ok().filter(|address| self.area.group(address).is_some()) {
-            Some(address) => Problem::not_found(format!("{id} is a group, not a device; write {address}")),
-            None if let Some((queue, device)) = id.split_once('%') => Problem::not_found(format!(
-                "unknown device {id}; name the device {device} and the queue {queue} separately"
-            )),
-            None => self.unknown_device_error(&device),
-        })
+        Err(
+            match group_or_class_address(id).ok().filter(|address| self.stores.area.group(address).is_some())
+            {
+                Some(address) => {
+                    Problem::not_found(format!("{id} is a group, not a device; write {address}"))
+                }
+                None if let Some((queue, device)) = id.split_once('%') => Problem::not_found(format!(
+                    "unknown device {id}; name the device {device} and the queue {queue} separately"
+                )),
+                None => self.unknown_device_error(&device),
+            },
+        )
     }
 
     pub(crate) fn retry_route(&self, queue: QName, q_mgr: QMgrName) -> RetryRoute {
-        match self.queue_manager.explain_route(queue, q_mgr).outcome {
-            _ if self.source_for(&q_mgr).is_some() => RetryRoute::Outbox,
+        match self.stores.queue_manager.explain_route(queue, q_mgr).outcome {
+            _ if self.placement.source_for(&q_mgr, &self.stores).is_some() => RetryRoute::Outbox,
             RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR) => {
                 let is_group = q_mgr.trimmed().starts_with(b"/");
-                if is_group || self.redrive_source(q_mgr).is_none() {
+                if is_group || self.placement.redrive_source(q_mgr, &self.stores).is_none() {
                     RetryRoute::Gateway
                 } else {
                     RetryRoute::Outbox
@@ -152,9 +162,11 @@ impl Core {
             if self.is_forwarded(&submission) { Submitted::Forwarded } else { Submitted::Finished };
         let transfers = if let Submission::Transfers(transfers) = &submission { &transfers[..] } else { &[] };
         for transfer in transfers {
-            match self.is_withdrawn(&transfer.delivery, intake, turn) {
+            match is_withdrawn(&transfer.delivery, intake, &self.placement, &self.stores, turn) {
                 Ok(true) => outcome = Submitted::Withdrawn,
-                Err(EnqueueError::NotInMemory { device }) if self.area.ensure_loaded(&device).is_ok() => {
+                Err(EnqueueError::NotInMemory { device })
+                    if self.stores.area.ensure_loaded(&device).is_ok() =>
+                {
                     return Err(SubmitError::Loading(Box::new(submission)));
                 }
                 _ => {}
@@ -164,29 +176,31 @@ impl Core {
             self.predict_submission(&submission, turn)?;
             return Ok(outcome);
         }
-        if let Some(first) = transfers.first().filter(|first| self.has_outdated_state(first, None, turn)) {
+        if let Some(first) =
+            transfers.first().filter(|first| self.stores.has_outdated_state(first, None, turn))
+        {
             return Err(SubmitError::Outdated(Box::new(ExitAttempt::after_conflict(&first.state))));
         }
-        let unit = turn.batch.new_unit();
-        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        if let Err(refusal) = self.write_submission(submission, intake, unit, &mut commit, turn) {
-            self.back_out_unit(unit, turn);
+        let mut unit = Unit::begin(&mut self.stores, turn);
+
+        if let Err(refusal) = write_submission(submission, intake, &mut self.placement, &mut unit) {
+            unit.back_out(&mut self.placement);
             return Err(refusal.into());
         }
         if let Some(QueueEntry { queue, position, .. }) = replaced {
-            self.queue_manager.take_at(turn.qmgr_now(), queue, position, &mut commit);
+            unit.stores.queue_manager.take_at(unit.turn.qmgr_now(), queue, position, &mut unit.record);
         }
-        self.seal_unit(unit, &mut commit, turn);
-        self.commit_sealed_unit(unit, commit, turn);
+
+        unit.commit(&mut self.placement);
         Ok(outcome)
     }
 
     fn predict_submission(&mut self, submission: &Submission, turn: &Turn) -> Result<(), Refusal> {
         match submission {
-            Submission::Transfers(transfers) => {
-                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery, turn))
-            }
-            Submission::Put(put, _) => self.predict_put(put.queue, put.q_mgr, put.body.len()),
+            Submission::Transfers(transfers) => transfers.iter().try_for_each(|transfer| {
+                predict_delivery(&transfer.delivery, &self.placement, &mut self.stores, turn)
+            }),
+            Submission::Put(put, _) => predict_put(put.queue, put.q_mgr, put.body.len(), &self.stores),
             Submission::Nothing => Ok(()),
         }
     }
@@ -195,18 +209,19 @@ impl Core {
     fn is_forwarded(&self, submission: &Submission) -> bool {
         match submission {
             Submission::Transfers(transfers) => transfers.iter().any(|transfer| match &transfer.delivery {
-                Delivery::Device { .. } if self.sharding.is_some() => true,
+                Delivery::Device { .. } if !self.placement.has_whole_fleet() => true,
                 Delivery::Device { device, .. } => self
+                    .stores
                     .area
                     .device(device)
                     .and_then(|view| view.moving)
                     .is_some_and(|moving| moving.role == Role::Away),
-                Delivery::Emitted(put) => self.source_for(&put.q_mgr).is_some(),
+                Delivery::Emitted(put) => self.placement.source_for(&put.q_mgr, &self.stores).is_some(),
                 delivery => matches!(delivery, Delivery::Outbox { .. }),
             }),
             Submission::Put(put, _) => {
                 matches!(
-                    self.queue_manager.explain_route(put.queue, put.q_mgr).outcome,
+                    self.stores.queue_manager.explain_route(put.queue, put.q_mgr).outcome,
                     RouteOutcome::Remote { .. }
                 )
             }
@@ -219,60 +234,31 @@ impl Core {
         QueueEntry { queue, position, id }: QueueEntry,
         turn: &Turn,
     ) -> Result<(), SubmitError> {
-        self.queue_manager.may_take(turn.qmgr_now(), queue, position, id).map_err(|reason| match reason {
-            Reason::NO_MSG_AVAILABLE => SubmitError::Gone,
-            reason => refused_by(queue, reason).into(),
-        })
-    }
-
-    fn write_submission(
-        &mut self,
-        submission: Submission,
-        intake: Intake,
-        unit: UnitId,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) -> Result<(), Refusal> {
-        match submission {
-            Submission::Transfers(transfers) => transfers.iter().try_for_each(|transfer| {
-                self.deliver(transfer, intake, unit, Puts::Local(commit), turn).map(drop)
-            }),
-            Submission::Put(put, file) => {
-                keep_shared(&put.md, &put.body, &mut turn.batch);
-                let now = turn.qmgr_now();
-                let queue = put.queue;
-                let putter = gateway_put_identity(Rights::Admin);
-                let put = self.queue_manager.put_in_unit_with_file(
-                    now,
-                    &putter,
-                    *put,
-                    file,
-                    commit,
-                    &mut turn.batch,
-                );
-                put.map(drop).map_err(|reason| refused_by(queue, reason))
-            }
-            Submission::Nothing => Ok(()),
-        }
-    }
-
-    pub(in crate::core) fn predict_put(
-        &self,
-        queue: QName,
-        q_mgr: QMgrName,
-        length: usize,
-    ) -> Result<(), Refusal> {
-        let outcome = match self.queue_manager.explain_route(queue, q_mgr).outcome {
-            RouteOutcome::Local { queue } | RouteOutcome::Remote { transmission_queue: queue, .. } => {
-                self.queue_manager.predict_put(queue, length)
-            }
-            RouteOutcome::Model { .. } => Err(Reason::Q_TYPE_ERROR),
-            RouteOutcome::Refused(reason) => Err(reason),
-        };
-        outcome.map_err(|reason| refused_by(queue, reason))
+        self.stores.queue_manager.may_take(turn.qmgr_now(), queue, position, id).map_err(
+            |reason| match reason {
+                Reason::NO_MSG_AVAILABLE => SubmitError::Gone,
+                reason => refused_by(queue, reason).into(),
+            },
+        )
     }
 }
 
-fn refused_by(queue: QName, reason: Reason) -> Refusal {
-    Refusal::from_reason(reason, &format!("queue {queue}"), RefusalSource::Destination)
+fn write_submission(
+    submission: Submission,
+    intake: Intake,
+    placement: &mut Placement,
+    unit: &mut Unit<'_>,
+) -> Result<(), Refusal> {
+    match submission {
+        Submission::Transfers(transfers) => {
+            transfers.iter().try_for_each(|transfer| deliver(transfer, intake, placement, unit).map(drop))
+        }
+        Submission::Put(put, file) => {
+            keep_shared(&put.md, &put.body, &mut unit.turn.batch);
+            let queue = put.queue;
+            let put = unit.put(&gateway_put_identity(Rights::Admin), *put, file);
+            put.map(drop).map_err(|reason| refused_by(queue, reason))
+        }
+        Submission::Nothing => Ok(()),
+    }
 }

@@ -228,7 +228,7 @@ impl Backlog {
         max: usize,
         now_ms: u64,
         commit: &mut Commit,
-        mut put: impl FnMut(DeviceId, Event, u64, &mut Commit) -> Result<(), E>,
+        mut put: impl FnMut(DeviceId, Event, u64) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut changed = Vec::new();
         let outcome = (0..max).try_for_each(|_| {
@@ -236,7 +236,7 @@ impl Backlog {
             let Some(Waiting { id, events, .. }) = self.waiting.get_mut(&number) else { return Ok(()) };
             // The clock keeps the numbers rising after a restore, which sets the stored one back.
             let sequence = (self.last_sequence + 1).max(now_ms.saturating_mul(1_000));
-            put(*id, events[0], sequence, commit)?;
+            put(*id, events[0], sequence)?;
             self.last_sequence = sequence;
             match events.remove(0).to.state {
                 State::Absent => self.announced.remove(&number),
@@ -320,7 +320,7 @@ mod tests {
         let mut backlog = Backlog::default();
         let announced = UNMERGED_DEVICES_MAX + 5;
         observe(&mut backlog, announced, State::Offline);
-        backlog.publish(1, 0, &mut Commit::default(), |_, _, _, _| Ok::<(), ()>(())).unwrap();
+        backlog.publish(1, 0, &mut Commit::default(), |_, _, _| Ok::<(), ()>(())).unwrap();
         for number in 0..=announced {
             observe(&mut backlog, number, State::Offline);
             observe(&mut backlog, number, State::Absent);
@@ -344,7 +344,7 @@ mod tests {
             Observation { state: State::Absent, at_ms: 0, protocol: None, reason: None, is_move: true };
         backlog.observe(7, None, left);
         let mut events = Vec::new();
-        let put = |_, event: Event, _, _: &mut Commit| {
+        let put = |_, event: Event, _| {
             events.push((event.to.state, event.is_silent()));
             Ok::<(), ()>(())
         };
@@ -359,7 +359,7 @@ mod tests {
         for number in [7, 8] {
             observe(&mut backlog, number, State::Offline);
         }
-        backlog.publish(9, 0, &mut commit, |_, _, _, _| Ok::<(), ()>(())).unwrap();
+        backlog.publish(9, 0, &mut commit, |_, _, _| Ok::<(), ()>(())).unwrap();
         observe(&mut backlog, 7, State::Absent);
         backlog.keep_unannounced(|_| true, &mut commit);
 
@@ -381,7 +381,7 @@ mod tests {
                     // The queue has space for `amount` events.
                     0..=1 => {
                         let mut commit = Commit::default();
-                        let _ = backlog.publish(100, 0, &mut commit, |id, event, sequence, _| {
+                        let _ = backlog.publish(100, 0, &mut commit, |id, event, sequence| {
                             amount = amount.checked_sub(1).ok_or(())?;
                             let state = &mut told[id.as_str().parse::<usize>().unwrap()];
                             assert_eq!((event.from, sequence), (*state, last_sequence + 1));

@@ -9,7 +9,7 @@
 
 use store::{Batch, Commit, OwnerId, Recovered, Summary};
 
-use crate::core::operator::status::format_time;
+use crate::core::turn::format_time;
 
 const KEY: &[u8] = b"gW";
 /// The minimum interval between stored times. The time is written only together with other changes.

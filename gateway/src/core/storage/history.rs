@@ -14,8 +14,10 @@ use store::DiskSpace;
 use store::history::{Event, History, HistoryStat};
 use tokio::sync::oneshot;
 
+use super::Storage;
 use crate::clock;
-use crate::core::event_loop::{Core, reply};
+use crate::core::turn::reply;
+use crate::core::unit::stores::Stores;
 use crate::settings::Config;
 
 /// Events are sent to the thread in chunks of this size, or at least once a second.
@@ -71,6 +73,48 @@ impl HistoryRecorder {
     }
 }
 
+impl Storage {
+    /// Starts recording the history on disk, unless the configuration disables that.
+    pub(crate) fn start_history(&mut self, config: &Config) -> std::io::Result<()> {
+        let is_enabled = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
+        self.log.history = is_enabled.then(|| HistoryRecorder::start(config)).transpose()?;
+        Ok(())
+    }
+
+    /// Sends the buffered events to the thread if there are at least `count`. On a full disk they stay in
+    /// memory.
+    pub(in crate::core) fn record_history(&mut self, count: usize, stores: &mut Stores) {
+        let Some(recorder) = self.log.history.as_ref().filter(|_| self.store.room() == DiskSpace::Enough)
+        else {
+            return;
+        };
+        let events = stores.area.take_history(count);
+        let taken = events.len() as u64;
+        if taken > 0 && recorder.work.try_send(HistoryJob::Append(events)).is_err() {
+            recorder.stats.dropped.fetch_add(taken, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs a search over all events so far. The reply channel is dropped if the thread's queue is full.
+    pub(in crate::core) fn search_history(
+        &mut self,
+        mut search: HistorySearch,
+        responder: oneshot::Sender<HistorySearch>,
+        stores: &mut Stores,
+    ) {
+        self.record_history(1, stores);
+        stores.area.mark_drained(&mut search);
+        match &self.log.history {
+            Some(recorder) => drop(recorder.work.try_send(HistoryJob::Search(search, responder))),
+            None => reply(responder, search),
+        }
+    }
+
+    pub(in crate::core) fn history_stats(&self) -> (HistoryStat, u64) {
+        self.log.history.as_ref().map(HistoryRecorder::stats).unwrap_or_default()
+    }
+}
+
 fn serve(mut history: History, queue: &Receiver<HistoryJob>, stats: &Stats) {
     let mut is_failing = false;
     let update = |history: &mut History| {
@@ -96,43 +140,6 @@ fn serve(mut history: History, queue: &Receiver<HistoryJob>, stats: &Stats) {
             }
             Ok(HistoryJob::Search(..)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
-        }
-    }
-}
-
-impl Core {
-    /// Starts recording the history on disk, unless the configuration disables that.
-    pub(crate) fn start_history(&mut self, config: &Config) -> std::io::Result<()> {
-        let is_enabled = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
-        self.process.history = is_enabled.then(|| HistoryRecorder::start(config)).transpose()?;
-        Ok(())
-    }
-
-    /// Sends the buffered events to the thread if there are at least `count`. On a full disk they stay in
-    /// memory.
-    pub(in crate::core) fn record_history(&mut self, count: usize) {
-        let Some(recorder) = self.process.history.as_ref().filter(|_| self.store.room() == DiskSpace::Enough)
-        else {
-            return;
-        };
-        let events = self.area.take_history(count);
-        let taken = events.len() as u64;
-        if taken > 0 && recorder.work.try_send(HistoryJob::Append(events)).is_err() {
-            recorder.stats.dropped.fetch_add(taken, Ordering::Relaxed);
-        }
-    }
-
-    /// Runs a search over all events so far. The reply channel is dropped if the thread's queue is full.
-    pub(in crate::core) fn search_history(
-        &mut self,
-        mut search: HistorySearch,
-        responder: oneshot::Sender<HistorySearch>,
-    ) {
-        self.record_history(1);
-        self.area.mark_drained(&mut search);
-        match &self.process.history {
-            Some(recorder) => drop(recorder.work.try_send(HistoryJob::Search(search, responder))),
-            None => reply(responder, search),
         }
     }
 }

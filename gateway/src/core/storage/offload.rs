@@ -6,18 +6,19 @@
 //! that a long scan does not delay index lookups.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Instant;
 
 use mqe::area::{OffloadRequest, owner_of, rebuild_offloaded_entries, unsettled_owners};
 use store::{Candidates, Lookup, OwnerId, Recovered, RecoveredMessage, Store, StoreError, Summary};
 use tokio_util::task::TaskTracker;
 
-use crate::clock::{self, ClockReading};
-use crate::core::command::Command;
-use crate::core::event_loop::{Core, Turn};
-use crate::core::lanes::Lane;
+use super::Storage;
+use crate::clock::ClockReading;
+use crate::core::turn::Turn;
+use crate::core::unit::stores::Stores;
 use crate::erased::boxed;
-use crate::system;
+use crate::{clock, system};
 
 /// The maximum number of devices in one job.
 const JOB_DEVICES_MAX: usize = 64;
@@ -83,40 +84,17 @@ impl QueueLoader {
     }
 }
 
-/// Takes the queue summaries found at startup. For devices that the device store must examine, adds the
-/// messages to `recovered` instead. Blocks.
-pub(super) fn take_summaries(
-    store: &mut dyn Store,
-    recovered: &mut Recovered,
-) -> Result<Vec<(OwnerId, Summary)>, StoreError> {
-    let mut summaries = store.queue_index().map(|mut index| index.take_summaries()).unwrap_or_default();
-    let unsettled = unsettled_owners(recovered);
-    for (owner, summary) in summaries.extract_if(.., |(owner, _)| unsettled.contains(owner)) {
-        let indexed = store.queue_index().and_then(|mut index| {
-            let candidates = index.load(owner)?.read()?;
-            Some(index.resolve(candidates))
-        });
-        let messages = indexed.map_or_else(|| store.entries(owner).read(), Ok)?;
-        recovered.messages.extend(messages.into_iter().filter(|message| message.id <= summary.last));
-    }
-    if !recovered.messages.is_sorted_by_key(|message| message.id) {
-        recovered.messages.sort_by_key(|message| message.id);
-    }
-    summaries.sort_unstable_by_key(|(owner, _)| *owner);
-    Ok(summaries)
-}
-
-impl Core {
+impl Storage {
     /// Returns the time at which the core must wake to offload queues. While the index is not ready, the
     /// periodic maintenance timer is enough.
-    pub(in crate::core) fn next_offload(&self) -> Option<Instant> {
-        self.area.next_offload().filter(|_| self.index_is_ready)
+    pub(in crate::core) fn next_offload(&self, stores: &Stores) -> Option<Instant> {
+        stores.area.next_offload().filter(|_| self.index_is_ready)
     }
 
     /// Starts the loads that the device store has requested, and offloads the queues that are due. All
     /// changes must have been submitted.
-    pub(in crate::core) fn load_and_offload(&mut self, now: ClockReading) {
-        while let Some(work) = self.area.poll_offload_request() {
+    pub(in crate::core) fn load_and_offload(&mut self, now: ClockReading, stores: &mut Stores) {
+        while let Some(work) = stores.area.poll_offload_request() {
             if let OffloadRequest::Load { number, last, ended: completed, .. } = work {
                 self.loader.pending_lookups.push_back(LoadRequest { number, last, completed });
             }
@@ -134,26 +112,31 @@ impl Core {
                 |read| LoadResult::Scanned(load, read.unwrap_or(Err(StoreError::Stopped))),
             );
         }
-        if self.area.next_offload().is_some_and(|at| at <= now.instant) {
+        if stores.area.next_offload().is_some_and(|at| at <= now.instant) {
             let mut index = self.store.queue_index();
             self.index_is_ready = index.as_ref().is_none_or(store::QueueIndex::is_ready);
             if self.index_is_ready {
                 let offloaded =
                     |owner, summary| index.iter_mut().for_each(|index| index.offloaded(owner, summary));
-                self.process.offload_stats.evictions += self.area.offload(now.into(), offloaded);
+                self.log.offload_stats.evictions += stores.area.offload(now.into(), offloaded);
             }
         }
     }
 
     /// Offloads all devices before a clean stop, so that the next start reads none of their entries.
-    pub(in crate::core) fn offload_all(&mut self) {
+    pub(super) fn offload_all(&mut self, stores: &mut Stores) {
         if let Some(mut index) = self.store.queue_index() {
-            self.area.offload_all(clock::now().into(), |owner, summary| index.offloaded(owner, summary));
+            stores.area.offload_all(clock::now().into(), |owner, summary| index.offloaded(owner, summary));
         }
     }
 
     /// Applies the result of a job.
-    pub(in crate::core) fn on_load_result(&mut self, result: LoadResult, turn: &mut Turn) {
+    pub(in crate::core) fn on_load_result(
+        &mut self,
+        result: LoadResult,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
         // The next job starts when this batch is submitted.
         turn.urgent = true;
         match result {
@@ -162,17 +145,18 @@ impl Core {
                 for (load, candidates) in outcomes {
                     let found =
                         self.store.queue_index().zip(candidates).map(|(index, found)| index.resolve(found));
-                    if found.is_none_or(|messages| self.apply_loaded(&load, &messages, turn).is_err()) {
+                    if found.is_none_or(|messages| self.apply_loaded(&load, &messages, stores, turn).is_err())
+                    {
                         self.loader.pending_scans.push_back(load);
                     }
                 }
             }
             LoadResult::Scanned(load, messages) => {
                 self.loader.is_scanning = false;
-                match messages.map(|messages| self.apply_loaded(&load, &messages, turn)) {
-                    Ok(Ok(())) => self.process.offload_stats.rebuilds += 1,
-                    Ok(Err(error)) => self.on_load_failed(load.number, &error.to_string(), turn),
-                    Err(error) => self.on_load_failed(load.number, &error.to_string(), turn),
+                match messages.map(|messages| self.apply_loaded(&load, &messages, stores, turn)) {
+                    Ok(Ok(())) => self.log.offload_stats.rebuilds += 1,
+                    Ok(Err(error)) => self.on_load_failed(load.number, &error.to_string(), stores, turn),
+                    Err(error) => self.on_load_failed(load.number, &error.to_string(), stores, turn),
                 }
                 // The index may have been rebuilt meanwhile.
                 self.loader.pending_lookups.append(&mut self.loader.pending_scans);
@@ -184,17 +168,18 @@ impl Core {
         &mut self,
         load: &LoadRequest,
         messages: &[RecoveredMessage],
+        stores: &mut Stores,
         turn: &mut Turn,
     ) -> Result<(), mqe::area::OffloadIndexError> {
         let entries = rebuild_offloaded_entries(messages, load.last, &load.completed);
-        self.area.loaded(load.number, &entries, &mut turn.batch, &mut turn.area_effects)?;
-        self.process.offload_stats.loads += 1;
+        stores.area.loaded(load.number, &entries, &mut turn.batch, &mut turn.area_effects)?;
+        self.log.offload_stats.loads += 1;
         self.loader.failures.remove(&load.number);
         Ok(())
     }
 
-    fn on_load_failed(&mut self, number: u32, detail: &str, turn: &mut Turn) {
-        let device = self.area.name_of(number).map_or_else(|| number.to_string(), |name| name.to_string());
+    fn on_load_failed(&mut self, number: u32, detail: &str, stores: &mut Stores, turn: &mut Turn) {
+        let device = stores.area.name_of(number).map_or_else(|| number.to_string(), |name| name.to_string());
         let description = format!("cannot load the messages waiting for device {device}: {detail}");
         let failures = &mut self.loader.failures;
         // Logged once, because the device keeps reconnecting.
@@ -202,7 +187,7 @@ impl Core {
             tracing::error!("{description}");
             failures.insert(number, description);
         }
-        self.area.load_failed(number, &mut turn.area_effects);
+        stores.area.load_failed(number, &mut turn.area_effects);
     }
 
     fn start_index_lookup(&mut self) {
@@ -227,11 +212,33 @@ impl Core {
         work: impl FnOnce() -> T + Send + 'static,
         done: impl FnOnce(Option<T>) -> LoadResult + Send + 'static,
     ) {
-        let sender = self.sender();
+        let jobs = Arc::clone(&self.load_jobs);
         self.loader.jobs.spawn(boxed(async move {
             let result = system::blocking(work).await.ok();
-            // Ignore a failed send: if the core has stopped or restarted, the result is not needed.
-            let _ = sender.send(Lane::Control, Command::LoadResult(done(result))).await;
+            jobs.finish(done(result)).await;
         }));
     }
+}
+
+/// Takes the queue summaries found at startup. For devices that the device store must examine, adds the
+/// messages to `recovered` instead. Blocks.
+pub(in crate::core) fn take_summaries(
+    store: &mut dyn Store,
+    recovered: &mut Recovered,
+) -> Result<Vec<(OwnerId, Summary)>, StoreError> {
+    let mut summaries = store.queue_index().map(|mut index| index.take_summaries()).unwrap_or_default();
+    let unsettled = unsettled_owners(recovered);
+    for (owner, summary) in summaries.extract_if(.., |(owner, _)| unsettled.contains(owner)) {
+        let indexed = store.queue_index().and_then(|mut index| {
+            let candidates = index.load(owner)?.read()?;
+            Some(index.resolve(candidates))
+        });
+        let messages = indexed.map_or_else(|| store.entries(owner).read(), Ok)?;
+        recovered.messages.extend(messages.into_iter().filter(|message| message.id <= summary.last));
+    }
+    if !recovered.messages.is_sorted_by_key(|message| message.id) {
+        recovered.messages.sort_by_key(|message| message.id);
+    }
+    summaries.sort_unstable_by_key(|(owner, _)| *owner);
+    Ok(summaries)
 }

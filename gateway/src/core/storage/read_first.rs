@@ -5,20 +5,19 @@
 //! expire at once.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use qmgr::{CallId, ConnId, RecordReadRequest};
 use store::Id;
 
-use super::bodies::{MemoryPermit, MessageRecords};
-use crate::core::MqCommand;
-use crate::core::command::Command;
-use crate::core::event_loop::Core;
-use crate::core::lanes::Lane;
+use super::Storage;
+use crate::core::bodies::{MemoryPermit, MessageRecords};
+use crate::core::jobs::Jobs;
+use crate::core::unit::stores::Stores;
 
 /// The maximum number of concurrent reads for gets. A client is waiting for each.
 const GETS_MAX: usize = 16;
-
 /// The maximum number of concurrent reads of expired messages. No client is waiting for them.
 const EXPIRED_MAX: usize = 4;
 
@@ -30,38 +29,18 @@ pub(crate) struct ReadRecord {
     pub(crate) permit: Option<MemoryPermit>,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) enum ReadPurpose {
+    Get { conn: ConnId, call: CallId },
+    Expired(Id),
+}
+
 /// The queued and running reads.
 #[derive(Debug)]
 pub(in crate::core) struct PendingReads {
+    jobs: Arc<Jobs<(ReadPurpose, ReadRecord)>>,
     gets: ReadQueue<(ConnId, CallId, Vec<Id>)>,
     expired: ReadQueue<Id>,
-}
-
-impl PendingReads {
-    pub(in crate::core) fn new() -> Self {
-        Self { gets: ReadQueue::new(GETS_MAX), expired: ReadQueue::new(EXPIRED_MAX) }
-    }
-
-    /// Queues a read of the message that a get needs.
-    pub(in crate::core) fn queue_get(&mut self, conn: ConnId, call: CallId, first: &RecordReadRequest) {
-        let ids = std::iter::once(first.id).chain(first.parts.iter().map(|part| part.id));
-        self.gets.waiting.push_back((conn, call, ids.collect()));
-    }
-
-    /// Queues a read of an expired message.
-    pub(in crate::core) fn expired(&mut self, id: Id) {
-        self.expired.waiting.push_back(id);
-    }
-
-    /// Records that a read for a get has finished.
-    pub(in crate::core) fn get_read_done(&mut self) {
-        self.gets.done();
-    }
-
-    /// Records that a read of an expired message has finished.
-    pub(in crate::core) fn expired_read_done(&mut self) {
-        self.expired.done();
-    }
 }
 
 /// A queue of reads with a concurrency limit.
@@ -88,60 +67,73 @@ impl<T> ReadQueue<T> {
     }
 }
 
-impl Core {
+impl PendingReads {
+    pub(in crate::core) fn new(jobs: Arc<Jobs<(ReadPurpose, ReadRecord)>>) -> Self {
+        Self { jobs, gets: ReadQueue::new(GETS_MAX), expired: ReadQueue::new(EXPIRED_MAX) }
+    }
+
+    /// Queues a read of the message that a get needs.
+    pub(in crate::core) fn queue_get(&mut self, conn: ConnId, call: CallId, first: &RecordReadRequest) {
+        let ids = std::iter::once(first.id).chain(first.parts.iter().map(|part| part.id));
+        self.gets.waiting.push_back((conn, call, ids.collect()));
+    }
+
+    /// Queues a read of an expired message.
+    pub(in crate::core) fn expired(&mut self, id: Id) {
+        self.expired.waiting.push_back(id);
+    }
+
+    /// Records that a read for a get has finished.
+    pub(in crate::core) fn get_read_done(&mut self) {
+        self.gets.done();
+    }
+
+    /// Records that a read of an expired message has finished.
+    pub(in crate::core) fn expired_read_done(&mut self) {
+        self.expired.done();
+    }
+
     /// Starts as many queued reads as the limits allow. Any batch that relocates messages must have been
     /// submitted.
-    pub(in crate::core) fn begin_reads(&mut self) {
-        while let Some((conn, call, ids)) = self.reads.gets.next() {
-            match self.records(&ids) {
+    pub(in crate::core) fn begin_reads(&mut self, storage: &Storage, stores: &Stores) {
+        while let Some((conn, call, ids)) = self.gets.next() {
+            match records(&ids, storage, stores) {
                 Some((records, bytes)) => {
-                    self.spawn_read(records, bytes, move |read| {
-                        Command::Mq(MqCommand::RecordRead { conn, call, read })
-                    });
+                    self.spawn_read(records, bytes, ReadPurpose::Get { conn, call });
                 }
                 // The connection has closed, and the message is back on its queue.
-                None => self.reads.get_read_done(),
+                None => self.get_read_done(),
             }
         }
-        while let Some(id) = self.reads.expired.next() {
-            match self.records(&[id]) {
+        while let Some(id) = self.expired.next() {
+            match records(&[id], storage, stores) {
                 Some((records, bytes)) => {
-                    self.spawn_read(records, bytes, move |read| {
-                        Command::Mq(MqCommand::ExpiredRead { id, read })
-                    });
+                    self.spawn_read(records, bytes, ReadPurpose::Expired(id));
                 }
-                None => self.reads.expired_read_done(),
+                None => self.expired_read_done(),
             }
         }
     }
 
-    /// Returns a message's records at their current locations, and their total data length.
-    fn records(&self, ids: &[Id]) -> Option<(MessageRecords, usize)> {
-        let mut found = ids.iter().map(|id| {
-            let (location, bytes) = self.queue_manager.current_location(*id)?;
-            Some((self.store.body(*id, location), bytes))
-        });
-        let (first, bytes) = found.next()??;
-        let rest = found.collect::<Option<Vec<_>>>()?;
-        let bytes = rest.iter().fold(bytes as usize, |sum, (_, bytes)| sum + *bytes as usize);
-        Some((MessageRecords { first, rest }, bytes))
-    }
-
-    fn spawn_read(
-        &self,
-        records: MessageRecords,
-        bytes: usize,
-        command: impl FnOnce(ReadRecord) -> Command + Send + 'static,
-    ) {
-        let (sender, budget) = (self.sender(), self.context.bodies.clone());
-        self.context.tasks.spawn_job("reader for a report", async move {
-            let permit = budget.acquire(bytes).await;
+    fn spawn_read(&self, records: MessageRecords, bytes: usize, purpose: ReadPurpose) {
+        self.jobs.spawn("reader for a report", |jobs| async move {
+            let permit = jobs.bodies.acquire(bytes).await;
             let record = records.read().await;
             let record = record.inspect_err(|error| tracing::error!(%error, "cannot read a message")).ok();
             let record = record.map(|record| (record.envelope, record.body));
-            // If the service is stopping, the connection closes anyway, and an expired message expires again
-            // after the restart.
-            let _ = sender.send(Lane::Completion, command(ReadRecord { record, permit })).await;
+            jobs.finish((purpose, ReadRecord { record, permit })).await;
         });
     }
+}
+
+/// Returns a message's records at their current locations, and their total data length.
+fn records(ids: &[Id], storage: &Storage, stores: &Stores) -> Option<(MessageRecords, usize)> {
+    let mut found = ids.iter().map(|id| {
+        let (location, bytes) = stores.queue_manager.current_location(*id)?;
+        Some((storage.store.body(*id, location), bytes))
+    });
+    let (first, bytes) = found.next()??;
+    let rest = found.collect::<Option<Vec<_>>>()?;
+    let bytes = rest.iter().fold(bytes as usize, |sum, (_, bytes)| sum + *bytes as usize);
+    Some((MessageRecords { first, rest }, bytes))
 }

@@ -3,7 +3,9 @@
 use mqe::outbox::is_outbox;
 use store::{DiskSpace, MovedMessage, OwnerId};
 
-use crate::core::event_loop::{Core, Turn};
+use super::Storage;
+use crate::core::turn::Turn;
+use crate::core::unit::stores::Stores;
 use crate::core::watch;
 
 /// The bit of an `OwnerId` that is set for records of the device store. If the next bit is also set, the
@@ -16,7 +18,7 @@ const AREA_OWNER_BIT: u64 = 1 << 63;
 pub(in crate::core) struct SpaceMonitor {
     disk_space: watch::Sender<DiskSpace>,
     /// Whether the device store needs a new measurement of the stored bytes.
-    pub(in crate::core) needs_measuring: bool,
+    pub(super) needs_measuring: bool,
 }
 
 impl SpaceMonitor {
@@ -33,16 +35,16 @@ impl SpaceMonitor {
     }
 }
 
-impl Core {
+impl Storage {
     /// Notifies the queue manager, the device store and other tasks when the disk fills up or has space
     /// again.
-    pub(in crate::core) fn check_disk_space(&mut self) {
+    pub(in crate::core) fn check_disk_space(&mut self, stores: &mut Stores) {
         let disk_space = self.store.room();
         if disk_space == self.space.disk_space() {
             return;
         }
         match disk_space {
-            DiskSpace::Short if self.context.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
+            DiskSpace::Short if self.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
                 tracing::error!(
                     "the store has reached [ha] bytes_max; refusing new messages, while delivery continues"
                 );
@@ -52,21 +54,21 @@ impl Core {
             ),
             DiskSpace::Enough => tracing::warn!("disk space is available again; accepting new messages"),
         }
-        self.queue_manager.set_disk_space(disk_space);
-        self.area.set_disk_space(disk_space);
+        stores.queue_manager.set_disk_space(disk_space);
+        stores.area.set_disk_space(disk_space);
         self.space.disk_space.update(|known| *known = disk_space);
     }
 
     /// Updates the device store's count of stored bytes, if that is due. No batch may be open.
-    pub(in crate::core) fn measure_stored_bytes(&mut self) {
+    pub(in crate::core) fn measure_stored_bytes(&mut self, stores: &mut Stores) {
         if std::mem::take(&mut self.space.needs_measuring) {
-            self.area.limit_stored_bytes(self.store.message_bytes_bound().unwrap_or(u64::MAX));
+            stores.area.limit_stored_bytes(self.store.message_bytes_bound().unwrap_or(u64::MAX));
         }
     }
 
     /// Adds the records that compaction has read to the batch.
-    pub(in crate::core) fn compact(&mut self, turn: &mut Turn) {
-        let (queue_manager, area, outbox) = (&mut self.queue_manager, &mut self.area, &mut self.outbox);
+    pub(in crate::core) fn compact(&mut self, stores: &mut Stores, turn: &mut Turn) {
+        let (queue_manager, area, outbox) = (&mut stores.queue_manager, &mut stores.area, &mut stores.outbox);
         let mut dispatch = |moved: &MovedMessage| match moved.owner {
             owner if is_outbox(owner) => outbox.moved(moved),
             // The store tracks the new location of an offloaded message, unless a load has already read the

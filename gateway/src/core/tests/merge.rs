@@ -10,7 +10,9 @@ use store::{Commit, Location, RecoveredMessage};
 use tempfile::TempDir;
 
 use super::*;
+use crate::core::admission::transfer::transfer;
 use crate::core::merge::copy::{Owner, StoreCopy};
+use crate::core::unit::Unit;
 use crate::core::{RemoteBatch, reply_token};
 use crate::service::Offline;
 use crate::settings::Config;
@@ -56,9 +58,10 @@ fn put_request(address: &str, md: Mqmd, text: &str) -> qmgr::Put1Request {
 /// Locks the messages on the transmission queue, and resolves their destinations.
 fn lock_deliveries(core: &mut Core, turn: &Turn) -> VecDeque<Transfer> {
     let queue = QName::new("GATE1").unwrap();
-    let locked = core.queue_manager.lock_next(turn.qmgr_now(), &queue, LOCK_OWNER, 1_000, 1 << 30).unwrap();
+    let locked =
+        core.stores.queue_manager.lock_next(turn.qmgr_now(), &queue, LOCK_OWNER, 1_000, 1 << 30).unwrap();
     let body = |locked: &qmgr::LockedMessage| LockedBody {
-        body: core.store().body(locked.id, locked.place),
+        body: core.storage.store().body(locked.id, locked.place),
         length: locked.body_length as usize,
         expiry_ms: locked.expiry_ms,
     };
@@ -106,7 +109,7 @@ impl Node {
     fn transfer(&self) {
         let result = self.apply(|core, turn| {
             let deliveries = lock_deliveries(core, turn);
-            core.transfer(LOCK_OWNER, deliveries, turn)
+            transfer(LOCK_OWNER, deliveries, &mut core.placement, &mut core.stores, turn)
         });
         assert!(result.refused.is_empty(), "{:?}", result.refused);
     }
@@ -117,22 +120,20 @@ impl Node {
     }
 
     /// Writes a message in a unit of its own.
-    fn write(&self, text: &str, write: fn(&mut Core, DeviceMessage, store::UnitId, &mut Turn)) {
+    fn write(&self, text: &str, write: fn(DeviceMessage, &mut Unit<'_>)) {
         let body = Bytes::from(format!("|{text}"));
         let message = DeviceMessage::from_mq(QName::new("IN").unwrap(), name("HQ"), &persistent(), body, 0);
         self.apply(move |core, turn| {
-            let unit = turn.batch.new_unit();
-            write(core, message, unit, turn);
-            let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            commit.set(&b"test"[..], Bytes::new());
-            core.commit_unit(commit, turn);
+            let mut unit = Unit::begin(&mut core.stores, turn);
+            write(message, &mut unit);
+            unit.commit(&mut core.placement);
         });
     }
 
     fn put_in_outbox(&self, text: &str) {
-        self.write(text, |core, message, unit, turn| {
+        self.write(text, |message, unit| {
             let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: name("HQ"), message };
-            core.add_outbox_entry("hq", None, &entry, unit, turn).unwrap();
+            unit.add_outbox_entry("hq", None, &entry).unwrap();
         });
     }
 
@@ -149,7 +150,7 @@ impl Node {
 
     /// Starts another history on this one's current state. Returns it and the fork point.
     fn fork(&self, settings: &str) -> (Self, Location) {
-        let last = self.apply(|core, _| core.store().stat().by_segment.pop().unwrap());
+        let last = self.apply(|core, _| core.storage.store().stat().by_segment.pop().unwrap());
         let from = Location { segment: last.number, offset: last.bytes as u32, record: 0 };
         (Self::open(self.snapshot(), settings), from)
     }
@@ -212,7 +213,7 @@ fn merged_copies_share_their_body() {
     let devices = ["DEV1", "DEV2", "DEV3"];
     devices.iter().for_each(|device| lost.send(device, &prices));
     current.check_merge(&lost.snapshot(), from, "3 for devices", "none");
-    assert!(current.apply(|core, _| core.store().message_bytes_bound()).unwrap() < 32_000);
+    assert!(current.apply(|core, _| core.storage.store().message_bytes_bound()).unwrap() < 32_000);
     assert!(texts(&current.close()) == devices.map(|device| format!("{device}: {prices}")));
 }
 
@@ -222,9 +223,9 @@ fn half_copied_message_reaches_each_member_once() {
     let lost = Node::open(TempDir::new().unwrap(), &format!("{devices}total_messages_max = 2"));
     let (current, from) = lost.fork(devices);
     lost.send("/all", "prices");
-    while lost.apply(|core, _| core.area.blocked_fan_outs().count()) == 0 {}
+    while lost.apply(|core, _| core.stores.area.blocked_fan_outs().count()) == 0 {}
     assert!(current.offline.merge(lost.snapshot().path(), from).unwrap().is_complete());
-    while current.apply(|core, _| core.area.pending_fan_outs("all")) > 0 {}
+    while current.apply(|core, _| core.stores.area.pending_fan_outs("all")) > 0 {}
     assert_eq!(texts(&current.close()), ["DEV1: prices", "DEV2: prices", "DEV3: prices"]);
 }
 
@@ -245,14 +246,17 @@ fn every_kind_of_owner_is_merged_by_name() {
     lost.send("DEV2", "two");
     lost.send("DEV1", "three");
     lost.put_in_outbox("put");
-    lost.write("parked", |core, message, unit, turn| {
-        core.area.park(turn.mqe_now(), &device("UNKNOWN"), &message, unit, &mut turn.batch).unwrap();
+    lost.write("parked", |message, unit| {
+        unit.stores
+            .area
+            .park(unit.turn.mqe_now(), &device("UNKNOWN"), &message, unit.id, &mut unit.turn.batch)
+            .unwrap();
     });
     lost.put("ORDERS%DEV1", "waiting");
     let token = reply_token(&device("DEV1"), &QName::new("REPLY").unwrap());
     lost.apply(move |core, turn| {
         let mut commit = Commit::default();
-        core.tokens.add(token, device("DEV1"), QName::new("REPLY").unwrap(), &mut commit).unwrap();
+        core.stores.tokens.add(token, device("DEV1"), QName::new("REPLY").unwrap(), &mut commit).unwrap();
         turn.batch.commit(commit);
     });
     let copy = lost.snapshot();
@@ -265,7 +269,7 @@ fn every_kind_of_owner_is_merged_by_name() {
     assert_eq!(predicted, format!("messages to add, at most: {added}\nmessages to skip: none"));
     current.check_merge(&copy, from, added, "none");
     assert!(files().eq(before), "the copy is unchanged");
-    assert!(current.apply(move |core, _| core.tokens.find(&token).is_some()));
+    assert!(current.apply(move |core, _| core.stores.tokens.find(&token).is_some()));
     // The snapshot shows that the merge was durable when it returned.
     assert_eq!(
         texts(&current.snapshot()),
@@ -295,7 +299,7 @@ fn messages_are_unchanged_and_cause_no_reports() {
     let properties = qmgr::Properties { length: 1, compatible: true };
     let put = qmgr::Put1Request { properties, ..put_request(QUEUE, md.clone(), &"x".repeat(2 << 20)) };
     let tail = put.body.clone();
-    let file = lost.apply(move |core, _| core.store().body_files().write(&tail).unwrap());
+    let file = lost.apply(move |core, _| core.storage.store().body_files().write(&tail).unwrap());
     lost.call(Verb::Put1File(Box::new(put), file));
     lost.call(Verb::Put1(Box::new(put_request("ORDERS%DEV1", md, "small"))));
     lost.transfer();
@@ -335,10 +339,12 @@ fn units_that_are_open_at_the_fork_are_merged() {
         let deliveries = lock_deliveries(core, turn);
         let ids: Vec<_> = deliveries.iter().map(|transfer| store::Id::from_u64(transfer.key.id)).collect();
         let mut commit = Commit::default();
-        core.queue_manager.take_locked(LOCK_OWNER, &ids, &mut commit);
+        core.stores.queue_manager.take_locked(LOCK_OWNER, &ids, &mut commit);
         turn.batch.commit(commit);
-        core.prepare_remote_batch(
+        core.remotes.prepare_remote_batch(
             RemoteBatch { source: "hq".to_owned(), deliveries, msg_ids: Vec::new() },
+            &mut core.placement,
+            &mut core.stores,
             turn,
         );
     });
@@ -353,7 +359,9 @@ fn units_that_are_open_at_the_fork_are_merged() {
     lost.call(Verb::Commit);
     put_in_unit("never committed");
     current.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
-    current.apply(|core, turn| core.resolve_remote_batch("hq", 1, false, turn));
+    current.apply(|core, turn| {
+        core.remotes.resolve_remote_batch("hq", 1, false, &mut core.placement, &mut core.stores, turn)
+    });
     current.check_merge(&lost.snapshot(), from, "1 for devices, 1 on queues", "none");
     assert_eq!(texts(&current.close()), ["DEV.QUEUE.1: committed later", "DEV1: prepared"]);
 }
@@ -423,7 +431,7 @@ fn repeated_merge_adds_nothing_twice() {
     let current = Node::open(current.snapshot(), SOURCE);
     current.check_merge(&longer, from, "300 for devices", "1 still in the store, 300 merged before");
     current.mqsc("CLEAR QLOCAL(GATE1)");
-    current.apply(|core, turn| core.area.clear(&device("DEV1"), &mut turn.batch).unwrap());
+    current.apply(|core, turn| core.stores.area.clear(&device("DEV1"), &mut turn.batch).unwrap());
     let current = Node::open(current.close(), SOURCE);
     current.check_merge(&longer, from, "none", "601 merged before");
     current.check_merge(&shorter, from, "none", "300 merged before");
@@ -442,10 +450,10 @@ fn expired_purged_and_non_persistent_messages_are_skipped() {
         let past = mqe::Now { wall_ms: 1, ..turn.mqe_now() };
         let (unit, queue) = (turn.batch.new_unit(), QName::new("IN").unwrap());
         let message = DeviceMessage { expiry_ms: Some(2), ..DeviceMessage::new(queue, Bytes::new()) };
-        core.area.accept(past, &device("DEV2"), &message, unit, &mut turn.batch).unwrap();
+        core.stores.area.accept(past, &device("DEV2"), &message, unit, &mut turn.batch).unwrap();
         turn.batch.commit(Commit { unit: Some(unit), ..Commit::default() });
         // This is the record of a purge that has not deleted anything yet.
-        let number = core.area.device_number(&device("DEV1")).unwrap();
+        let number = core.stores.area.device_number(&device("DEV1")).unwrap();
         let mut commit = Commit::default();
         commit.set([&b"dX"[..], &number.to_be_bytes()].concat(), u64::MAX.to_be_bytes().to_vec());
         turn.batch.commit(commit);
@@ -474,10 +482,10 @@ fn limits_neither_refuse_nor_displace() {
 #[test]
 fn removed_device_is_not_revived() {
     let lost = Node::new();
-    lost.apply(|core, turn| core.area.add_device(device("PUMP"), &mut turn.batch).unwrap());
+    lost.apply(|core, turn| core.stores.area.add_device(device("PUMP"), &mut turn.batch).unwrap());
     let (current, from) = lost.fork(SOURCE);
     current.apply(|core, turn| {
-        core.area.remove_device(&device("PUMP"), &mut turn.batch, &mut Vec::new()).unwrap();
+        core.stores.area.remove_device(&device("PUMP"), &mut turn.batch, &mut Vec::new()).unwrap();
     });
     lost.send("PUMP", "lost");
     current.check_merge(&lost.close(), from, "1 parked", "none");

@@ -15,6 +15,7 @@ use super::*;
 use crate::clock;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
+use crate::core::unit::Unit;
 use crate::core::{
     DeviceCommand, DeviceOutput, DevicePut, DevicePutBody, LocalOutcome, NextEntry, OutboxCommand,
 };
@@ -271,15 +272,12 @@ fn put_with_missing_entry_counts_as_accepted() {
 fn add_entry(harness: &mut Harness, md: Mqmd) -> Id {
     let core = &mut harness.core;
     let mut turn = core.begin_turn();
-    let unit = turn.batch.new_unit();
+    let mut unit = Unit::begin(&mut core.stores, &mut turn);
     let device = DeviceName::new("DEV1").unwrap();
     let message = DeviceMessage::from_mq(QName::new("ORDERS").unwrap(), QMgrName::BLANK, &md, "x".into(), 0);
     let entry = OutboxEntry { kind: EntryKind::Put, device: Some(device), q_mgr: QMgrName::BLANK, message };
-    let id = core.add_outbox_entry(SOURCE, Some(&device), &entry, unit, &mut turn).unwrap();
-    let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-    // Simulates the put history update, so that the unit is not empty.
-    commit.set(b"x".to_vec(), b"".to_vec());
-    core.commit_unit(commit, &mut turn);
+    let id = unit.add_outbox_entry(SOURCE, Some(&device), &entry).unwrap();
+    unit.commit(&mut core.placement);
     core.submit(turn);
     id
 }
@@ -287,8 +285,8 @@ fn add_entry(harness: &mut Harness, md: Mqmd) -> Id {
 /// Reports to the core that an entry can never be put.
 fn report_undelivered(harness: &mut Harness, id: Id) -> (Result<LocalOutcome, Reason>, Vec<Op>) {
     let core = &mut harness.core;
-    let location = core.outbox.next_batch(now(), SOURCE, 1, 1 << 20, &mut Commit::default()).1[0].1;
-    let record = core.store().body(id, location).read().unwrap();
+    let location = core.stores.outbox.next_batch(now(), SOURCE, 1, 1 << 20, &mut Commit::default()).1[0].1;
+    let record = core.storage.store().body(id, location).read().unwrap();
     let entry = Box::new(OutboxEntry::from_record(&record.envelope, record.body).unwrap());
     let (responder, mut receiver) = oneshot::channel();
     let (source, reason) = (SOURCE.to_owned(), Reason::MSG_TOO_BIG_FOR_CHANNEL);
@@ -318,10 +316,13 @@ fn undeliverable_entry_is_dead_lettered_atomically() {
         (header.reason, header.dest_q_name.to_string()),
         (Reason::MSG_TOO_BIG_FOR_CHANNEL, "ORDERS".into())
     );
-    assert_eq!(harness.core.outbox.depth(SOURCE).messages, 0);
+    assert_eq!(harness.core.stores.outbox.depth(SOURCE).messages, 0);
     // The message's report options are honoured.
     let discard = Mqmd { report: ReportOptions::DISCARD_MSG, ..Mqmd::default() };
     let id = add_entry(&mut harness, discard);
     assert_eq!(report_undelivered(&mut harness, id).0, Ok(LocalOutcome::Discarded));
-    assert_eq!((harness.depth("DEV.DEAD.LETTER.QUEUE"), harness.core.outbox.depth(SOURCE).messages), (0, 0));
+    assert_eq!(
+        (harness.depth("DEV.DEAD.LETTER.QUEUE"), harness.core.stores.outbox.depth(SOURCE).messages),
+        (0, 0)
+    );
 }

@@ -7,9 +7,9 @@ use qmgr::Reply;
 
 use super::*;
 use crate::core::MqCommand;
+use crate::core::bodies::MessageRecords;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lanes;
-use crate::core::storage::bodies::MessageRecords;
 use crate::core::storage::read_first::ReadRecord;
 
 const BODY_BYTES: usize = 400 * 1024;
@@ -58,7 +58,7 @@ impl Harness {
         let mut turn = self.core.begin_turn();
         turn.now.instant += time;
         turn.now.wall_ms += time.as_millis() as u64;
-        self.core.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
+        self.core.stores.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
         self.core.submit(turn);
     }
 }

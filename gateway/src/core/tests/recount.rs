@@ -6,7 +6,8 @@ use mqe::area::device_of_owner;
 use mqe::outbox::is_outbox;
 use store::{Recovered, RecoveredMessage};
 
-use crate::core::event_loop::{Core, Turn};
+use crate::core::event_loop::Core;
+use crate::core::turn::Turn;
 
 /// The result of a recount.
 #[derive(Debug, Clone, Default)]
@@ -42,13 +43,16 @@ impl Core {
     /// Recounts the content of the disk. Returns `None` while the core is ahead of the disk, or has withdrawn copies
     /// that it has yet to delete.
     pub(crate) fn recount(&self, turn: &Turn, read_disk: impl FnOnce() -> Recovered) -> Option<Recount> {
-        if !turn.batch.is_empty() || self.store.in_flight() > 0 || self.area.tracking_stats().uncollected > 0
+        if !turn.batch.is_empty()
+            || self.storage.store.in_flight() > 0
+            || self.stores.area.tracking_stats().uncollected > 0
         {
             return None;
         }
         let disk = read_disk();
-        let mut recount = Recount { limited_bytes: self.area.total_usage().bytes, ..Recount::default() };
-        recount.differences.extend(self.area.recount().err().map(|error| error.to_string()));
+        let mut recount =
+            Recount { limited_bytes: self.stores.area.total_usage().bytes, ..Recount::default() };
+        recount.differences.extend(self.stores.area.recount().err().map(|error| error.to_string()));
         let mut counted = Totals::default();
         // The depth of an outbox leaves out its uncommitted entries.
         let prepared =
@@ -60,8 +64,11 @@ impl Core {
                 counted.add_usage("the outboxes", 1, bytes);
             } else if let Some(number) = device_of_owner(record.owner) {
                 recount.records += 1;
-                if self.area.pending_report(record.id).is_some() {
-                    counted.add("pending reports".to_owned(), u64::from(!self.area.is_only_kept(record.id)));
+                if self.stores.area.pending_report(record.id).is_some() {
+                    counted.add(
+                        "pending reports".to_owned(),
+                        u64::from(!self.stores.area.is_only_kept(record.id)),
+                    );
                     continue;
                 }
                 recount.limited.push(*record);
@@ -72,7 +79,7 @@ impl Core {
         }
         let mut maintained = self.totals();
         // The disk does not show the puts of a unit of work that is still open.
-        if self.queue_manager.queues().any(|queue| queue.uncommitted > 0) {
+        if self.stores.queue_manager.queues().any(|queue| queue.uncommitted > 0) {
             maintained.0.remove("messages on queues");
             counted.0.remove("messages on queues");
         }
@@ -90,38 +97,42 @@ impl Core {
     /// Returns the subjects whose totals include the messages of a device.
     fn subjects_of(&self, number: u32) -> Vec<String> {
         let mut subjects = vec!["all devices".to_owned()];
-        let Some(name) = self.area.name_of(number).filter(|name| !name.is_class()) else { return subjects };
-        if self.area.device(&name).is_none() {
+        let Some(name) = self.stores.area.name_of(number).filter(|name| !name.is_class()) else {
+            return subjects;
+        };
+        if self.stores.area.device(&name).is_none() {
             subjects.push("the park area".to_owned());
             return subjects;
         }
         subjects.push(name.to_string());
-        let classes = self.area.classes();
+        let classes = self.stores.area.classes();
         subjects.extend(classes.index_of(&name).map(|at| format!("class {}", classes.named[at].name)));
         subjects
     }
 
     fn totals(&self) -> Totals {
         let mut totals = Totals::default();
-        totals.add_usage("all devices", self.area.total_usage().messages, self.area.bytes());
-        for device in self.area.devices(None) {
+        totals.add_usage("all devices", self.stores.area.total_usage().messages, self.stores.area.bytes());
+        for device in self.stores.area.devices(None) {
             totals.add_usage(
                 &device.name.to_string(),
                 (device.waiting + device.in_doubt + device.arriving + device.clearing) as u64,
                 device.bytes,
             );
         }
-        for (class, usage) in self.area.class_usage() {
+        for (class, usage) in self.stores.area.class_usage() {
             totals.add_usage(&format!("class {}", class.name), usage.messages, usage.bytes);
         }
-        let (messages, bytes) = self.area.parked_totals();
+        let (messages, bytes) = self.stores.area.parked_totals();
         totals.add_usage("the park area", messages, bytes);
-        for depth in self.outbox.targets().map(|target| self.outbox.depth(target)) {
+        for depth in self.stores.outbox.targets().map(|target| self.stores.outbox.depth(target)) {
             totals.add_usage("the outboxes", depth.messages as u64, depth.bytes);
         }
-        totals.add("pending reports".to_owned(), self.area.pending_report_count() as u64);
-        totals
-            .add("messages on queues".to_owned(), self.queue_manager.queues().map(|queue| queue.depth).sum());
+        totals.add("pending reports".to_owned(), self.stores.area.pending_report_count() as u64);
+        totals.add(
+            "messages on queues".to_owned(),
+            self.stores.queue_manager.queues().map(|queue| queue.depth).sum(),
+        );
         totals
     }
 }

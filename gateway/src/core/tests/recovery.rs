@@ -382,6 +382,7 @@ async fn compaction_updates_message_location() {
     running.status().await;
     let disk = Arc::clone(&running.disk);
     let core = running.stop().await;
-    let queue = core.queue_manager.queues().find(|view| view.depth == 1).map(|view| view.name.to_string());
+    let queue =
+        core.stores.queue_manager.queues().find(|view| view.depth == 1).map(|view| view.name.to_string());
     assert_eq!((queue.as_deref(), disk.move_results()), (Some("DEV.QUEUE.1"), vec![true]));
 }

@@ -7,6 +7,7 @@ use mqe::DeviceName;
 
 use super::backend::Backend;
 use crate::core::Stopped;
+use crate::core::retry_outbox_entry;
 use crate::schema::{Blocked, BlockingMessage, DeviceDiagnosis, Problem, ProblemKind, StatusReport, human};
 use crate::source::{DesiredState, SourceControl, SourceKind, State};
 
@@ -43,11 +44,11 @@ pub(super) async fn add_to_diagnosis(
     let in_outboxes = of_sources(backend).map(|(_, message)| message);
     let mut all =
         Vec::from_iter(in_outboxes.filter(|message| message.device.as_deref() == Some(device.as_str())));
-    all.extend(backend.core.query(move |core| core.blocking_puts_of(device)).await?);
+    all.extend(backend.core.query(move |core| core.devices.blocking_puts_of(device)).await?);
     for message in all {
         diagnosis.note("blocked-put", message.advice());
     }
-    for id in backend.core.query(move |core| core.set_aside_puts_of(device)).await? {
+    for id in backend.core.query(move |core| core.devices.set_aside_puts_of(device)).await? {
         let text =
             format!("message {id} is set aside, and becomes a dead letter when the device sends it again");
         diagnosis.note("set-aside-put", text);
@@ -64,7 +65,9 @@ pub(super) async fn set_aside(backend: &Backend, id: &str) -> Result<Vec<String>
     let (control, message) = find(backend, id).await?;
     let core = backend.core.live_connection().await?;
     let Some(control) = control else {
-        let (done, position) = core.update(move |core, turn| core.set_aside_put(&message.id, turn)).await?;
+        let (done, position) = core
+            .update(move |core, turn| core.devices.set_aside_put(&message.id, &core.stores, turn))
+            .await?;
         core.wait_durable(Some(position)).await?;
         return Ok(vec![done?]);
     };
@@ -73,7 +76,7 @@ pub(super) async fn set_aside(backend: &Backend, id: &str) -> Result<Vec<String>
     let outcome = control.blocking.request_set_aside(message);
     if let Some(entry) = entry {
         let source = source.clone();
-        core.update(move |core, turn| core.retry_outbox_entry(source, entry, turn)).await?;
+        core.update(move |core, turn| retry_outbox_entry(source, entry, &mut core.stores, turn)).await?;
     }
     match tokio::time::timeout(RESPONSE_TIME_MAX, outcome).await {
         Ok(Ok(outcome)) => Ok(vec![outcome?]),
@@ -95,7 +98,10 @@ async fn find(backend: &Backend, id: &str) -> Result<(Option<Arc<SourceControl>>
         of_sources(backend).find(|(_, message)| message.id.eq_ignore_ascii_case(id))
     else {
         let id = id.to_owned();
-        return Ok((None, backend.core.query(move |core| core.find_blocking_put(&id)).await??));
+        return Ok((
+            None,
+            backend.core.query(move |core| core.devices.find_blocking_put(&id, &core.stores)).await??,
+        ));
     };
     let name = control.name();
     if *control.watch().borrow() != DesiredState::Run {

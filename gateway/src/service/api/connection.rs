@@ -49,7 +49,7 @@ impl Client {
     fn find(core: &Core, device: &str) -> Result<Self, Problem> {
         let identity = core.identity(device)?;
         let id = DeviceId::new(&identity.id).map_err(Problem::malformed)?;
-        let rules = core.topic_rules(&id.name());
+        let rules = core.placement.topic_rules(&id.name(), &core.stores);
         Ok(Self {
             report: device::describe_mqtt(id, &rules, core.mqtt_session(&id.name()).unwrap_or_default()),
             qos: rules.qos_min.max(1),

@@ -91,7 +91,7 @@ async fn list(
 
 async fn with_device_ids(backend: &Backend, letters: Vec<DeadLetter>) -> Result<Vec<DeadLetter>, Problem> {
     let add_id = |core: &Core, letter: &DeadLetter| DeadLetter {
-        device_id: letter.device.as_ref().and_then(|name| core.distinct_id(&name.parse().ok()?)),
+        device_id: letter.device.as_ref().and_then(|name| core.stores.distinct_id(&name.parse().ok()?)),
         ..letter.clone()
     };
     Ok(backend.core.query(move |core| letters.iter().map(|letter| add_id(core, letter)).collect()).await?)
@@ -197,7 +197,7 @@ async fn queue_name(backend: &Backend, name: Option<&str>) -> Result<QName, Prob
     if let Some(name) = name {
         return parse_queue("queue", name);
     }
-    let queue = backend.core.query(|core| core.queue_manager.dead_letter_queue()).await?;
+    let queue = backend.core.query(|core| core.stores.queue_manager.dead_letter_queue()).await?;
     queue.ok_or_else(|| {
         Problem::not_found("the queue manager has no dead-letter queue; set one with ALTER QMGR DEADQ")
     })

@@ -17,6 +17,8 @@ use super::{messages, operations};
 use crate::admin::ApiBuilder;
 use crate::admin::params::{DeliveryPath, NoParams};
 use crate::clock;
+use crate::core::cancel_delayed;
+use crate::core::scan_copies;
 use crate::core::{CopyScan, CoreHandle, StateMutation};
 use crate::schema::{
     CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryKind, DeliveryQuery, DeliveryReport, Page,
@@ -61,7 +63,9 @@ pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<St
     if let Found::Delayed(report, ids) = found {
         operations::mutate(
             core,
-            StateMutation::new(move |core, turn| core.cancel_delayed(msg_id, &ids, turn)),
+            StateMutation::new(move |core, turn| {
+                cancel_delayed(msg_id, &ids, &mut core.placement, &mut core.stores, turn)
+            }),
         )
         .await?;
         messages::wait_until_durable(core).await?;
@@ -91,7 +95,7 @@ pub(super) async fn is_delayed(core: &CoreHandle, msg_id: MsgId) -> Result<bool,
 pub(super) async fn routed_msg_id(core: &CoreHandle, message_id: &str) -> Result<MsgId, Problem> {
     let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
     let deadline = clock::instant() + CANCEL_WAIT_MAX;
-    while core.query(move |core| core.is_routing(msg_id) && core.delivery(msg_id).is_err()).await?
+    while core.query(move |core| core.placement.is_routing(msg_id) && core.delivery(msg_id).is_err()).await?
         && clock::instant() < deadline
     {
         clock::sleep_until(Some(clock::instant() + CANCEL_POLL_INTERVAL)).await;
@@ -216,7 +220,7 @@ async fn find(core: &CoreHandle, msg_id: MsgId) -> Result<Found, Problem> {
 /// Runs a scan to its end, and waits until the states that it saw are durable.
 async fn run_scan(core: &CoreHandle, mut scan: CopyScan) -> Result<CopyScan, Problem> {
     while !scan.is_done() {
-        scan = core.query(move |core| core.scan_copies(scan.clone())).await?;
+        scan = core.query(move |core| scan_copies(scan.clone(), &core.placement, &core.stores)).await?;
     }
     messages::wait_until_durable(core).await?;
     Ok(scan)

@@ -12,6 +12,7 @@ use qmgr::RouteOutcome;
 
 use super::exit_calls::{Detail, EMITTED_SHOWN_MAX, describe_call};
 use crate::clock;
+use crate::core::describe_gateway_queue_route;
 use crate::core::{Core, CoreHandle, Delivery, copy_for_exits};
 use crate::device::{AddressingRules, wrap_message};
 use crate::schema::{MessageDirection, Problem, RouteReport, RouteRequest};
@@ -105,7 +106,7 @@ impl RouteContext {
             return self.run(message, vec![step], detail).await;
         }
         let origin = self.origin(request.from.as_deref(), Origin::dry_run)?;
-        let found = self.core.query(move |core| core.queue_manager.explain_route(queue, q_mgr));
+        let found = self.core.query(move |core| core.stores.queue_manager.explain_route(queue, q_mgr));
         let found = found.await?;
         let mut steps = found.steps;
         let (queue, q_mgr) = match found.outcome {
@@ -255,8 +256,11 @@ impl DryRun<'_> {
     ) -> Result<String, Problem> {
         let RouteContext { core, q_mgr, names, .. } = self.context;
         let addressing = AddressSettings { q_mgr: *q_mgr, names: Arc::clone(names), refuses_segments: false };
-        let queue_managers =
-            if is_emitted { core.query(Core::queue_manager_names).await? } else { Vec::new() };
+        let queue_managers = if is_emitted {
+            core.query(|core| core.placement.queue_manager_names(&core.stores)).await?
+        } else {
+            Vec::new()
+        };
         let delivery = resolve_delivery(passed.clone(), &addressing, original, 0);
         Ok(match crate::source::resolve_emitted(delivery, &passed, &queue_managers) {
             Delivery::Device { device, message } if device.is_class() => {
@@ -279,13 +283,15 @@ impl DryRun<'_> {
                 }
             }
             Delivery::Device { device, message } => {
-                let route = core.query(move |core| core.describe_device_route(&device)).await?;
+                let route = core
+                    .query(move |core| core.placement.describe_device_route(&device, &core.stores))
+                    .await?;
                 self.steps.push(format!("{route}."));
                 format!("queue {} at device {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;
-                core.query(move |core| core.describe_gateway_queue_route(&queue)).await?
+                core.query(move |core| describe_gateway_queue_route(&queue, &core.stores)).await?
             }
             Delivery::Undeliverable { reason, detail } => format!("undelivered: {detail} ({reason})"),
             Delivery::Emitted(put) => format!("a put to {} at {}", put.message.queue, put.q_mgr),
@@ -297,10 +303,14 @@ impl DryRun<'_> {
         let (queue, q_mgr) = passed.destination().map_err(Problem::refused)?;
         let device = super::messages::device_name(passed.origin().source())?;
         let may_emit = passed.may_emit();
-        let check = move |core: &Core| match core.is_authorised_by_section(may_emit.as_deref(), &queue, q_mgr)
-        {
+        let check = move |core: &Core| match core.placement.is_authorised_by_section(
+            may_emit.as_deref(),
+            &queue,
+            q_mgr,
+            &core.stores,
+        ) {
             true => Ok(()),
-            false => core.may_put(&device, &queue, q_mgr),
+            false => core.placement.may_put(&device, &queue, q_mgr, &core.stores),
         };
         Ok(match self.context.core.query(check).await? {
             Ok(()) => format!("a put to {queue} at {q_mgr}"),

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 use super::backend::Backend;
 use crate::admin::{BodyOptions, RelayedRequest};
-use crate::core::sharding::{MemberName, Presence};
+use crate::core::sharding::{MemberName, Whereabouts};
 use crate::erased::{Erased, boxed};
 use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, Scope};
 use crate::sharding::{Client, Shard};
@@ -164,7 +164,7 @@ pub(super) async fn exists(shard: &Arc<Shard>, name: DeviceName) -> Result<bool,
             let found = Client::new(shard, member).lookup(&[name]).await;
             if found
                 .map_err(|error| Problem::unavailable(format!("member {error}")))?
-                .contains(&Presence::Known)
+                .contains(&Whereabouts::Known)
             {
                 return Ok(true);
             }

@@ -85,7 +85,13 @@ async fn report(
     mut current: BTreeMap<MemberName, Contact>,
 ) -> Result<MembersReport, Problem> {
     let digests = backend.hub()?.digests();
-    let read = |core: &Core| (core.topology(), core.member_contacts(), core.pending_answers());
+    let read = |core: &Core| {
+        (
+            core.placement.topology(),
+            core.placement.member_contacts(&core.stores),
+            core.placement.pending_answers(),
+        )
+    };
     let (topology, contacts, answers_pending) = backend.core.query(read).await?;
     let members = contacts.into_iter().map(|(member, contact, queued_at_hub)| {
         let contact = current.remove(&member.name).or(contact);
@@ -173,7 +179,10 @@ pub(crate) async fn change(backend: &Backend, request: MemberChange) -> Result<O
         MemberChange::Add { name, address } => vec![add(shard, &core, parse_name(&name)?, address).await?],
         MemberChange::Drain { name } => {
             let name = parse_name(&name)?;
-            core.update_durably(move |core, turn| core.drain_member(name, turn)).await??;
+            core.update_durably(move |core, turn| {
+                core.placement.drain_member(name, &mut core.presence, &mut core.stores, turn)
+            })
+            .await??;
             vec![format!("{name} gives up its slots")]
         }
         MemberChange::Accept { addresses } => accept(shard, &core, addresses).await?,
@@ -194,7 +203,10 @@ async fn add(
         let status = client_at(shard, name, &address)?.status(None).await.map_err(refuse)?;
         found = Some((address, status));
     }
-    core.update_durably(move |core, turn| core.add_member(name, found, turn)).await??;
+    core.update_durably(move |core, turn| {
+        core.placement.add_member(name, found, &mut core.presence, &mut core.stores, turn)
+    })
+    .await??;
     Ok(format!("{name} takes its share of the slots"))
 }
 
@@ -239,8 +251,18 @@ async fn accept(
             "{error}; start every member first, with an empty data directory if its own is lost"
         )));
     }
-    let changed =
-        core.update_durably(move |core, turn| core.accept_stores(newest, (&stores, addresses), turn)).await?;
+    let changed = core
+        .update_durably(move |core, turn| {
+            core.placement.accept_stores(
+                newest,
+                &stores,
+                addresses,
+                &mut core.presence,
+                &mut core.stores,
+                turn,
+            )
+        })
+        .await?;
     let lines = Vec::from_iter(
         changed.iter().map(|name| format!("the gateway continues with the store that {name} has now")),
     );

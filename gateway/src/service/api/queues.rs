@@ -17,6 +17,7 @@ use super::routes::Context;
 use super::submitter::parse_queue;
 use crate::admin::ApiBuilder;
 use crate::clock;
+use crate::core::browse_delayed;
 use crate::core::{CoreHandle, DelayedPage, LockedBody, QueueEntry, Stopped, read_shareable};
 use crate::message_dump::{Message, text};
 use crate::schema::{CountedPage, OffsetQuery, Problem, QueueMessage, WithContent, pattern};
@@ -51,7 +52,7 @@ impl QueueCursor {
     pub(super) async fn open(backend: &Backend, name: QName) -> Result<Self, Problem> {
         let core = backend.core.live_connection().await?;
         let queue = match core
-            .query(move |core| core.queue_manager.explain_route(name, QMgrName::BLANK).outcome)
+            .query(move |core| core.stores.queue_manager.explain_route(name, QMgrName::BLANK).outcome)
             .await?
         {
             RouteOutcome::Local { queue } => queue,
@@ -95,9 +96,13 @@ pub(super) async fn delayed(
     selection: (DelayedFilter, DelayedPage),
     messages_max: usize,
 ) -> Result<Vec<(u64, StoredMessage)>, Problem> {
+    let (filter, page) = selection;
     let (sender, bodies) = oneshot::channel();
-    let (times, _) =
-        core.update(move |core, turn| core.browse_delayed(selection, messages_max, sender, turn)).await?;
+    let (times, _) = core
+        .update(move |core, turn| {
+            browse_delayed(filter, page, messages_max, sender, &core.storage, &core.stores, turn)
+        })
+        .await?;
     let bodies = bodies.await.map_err(|_| Stopped)?.unwrap_or_default();
     Ok(times.into_iter().zip(bodies.into_iter().map(|locked| StoredMessage { locked })).collect())
 }

@@ -11,6 +11,7 @@ use super::messages::{device_name, inspect_entries, wait_until_durable};
 use super::operations::as_refusal;
 use super::submitter::parse_recipient;
 use crate::clock;
+use crate::core::check_redirect;
 use crate::core::{CoreHandle, InspectedMessage, MessageOperation, MessageOwner, read};
 use crate::schema::{Problem, human};
 
@@ -54,7 +55,9 @@ pub(super) async fn parked(
         let count = human::count(messages.len(), "message");
         if let Some(first) = messages.into_iter().next().filter(|_| backend.shard.is_none()) {
             let message = read_message(first).await?;
-            core.query(move |core| core.check_redirect(target, &message)).await?.map_err(Problem::refused)?;
+            core.query(move |core| check_redirect(target, &message, &core.stores))
+                .await?
+                .map_err(Problem::refused)?;
         }
         return Ok(vec![format!("{count} for {from} would be redirected to device {to}")]);
     }
@@ -100,7 +103,13 @@ async fn redirect(
     let deadline = clock::instant() + LOAD_TIME_MAX;
     loop {
         let message = message.clone();
-        match core.update(move |core, turn| core.redirect_parked((from, id), (to, message), turn)).await?.0 {
+        match core
+            .update(move |core, turn| {
+                core.placement.redirect_parked(from, id, to, message, &mut core.stores, turn)
+            })
+            .await?
+            .0
+        {
             Err(EnqueueError::NotInMemory { .. }) if clock::instant() < deadline => {
                 tokio::time::sleep(LOAD_RETRY).await;
             }

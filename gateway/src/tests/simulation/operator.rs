@@ -29,6 +29,7 @@ use super::scenario::{MISSPELT_NAME, ROAMING_DEVICE, crowd};
 use super::workload::ExitAction;
 use crate::admin::AdminService;
 use crate::audit::Actor;
+use crate::core::scan_copies;
 use crate::core::tests::recount::Recount;
 use crate::core::{CopyScan, Core};
 use crate::schema::{
@@ -325,8 +326,9 @@ impl Operator<'_> {
         let scan = |number| {
             CopyScan::new(MsgId(id(b'M', number)), CopyRef::MIN, Some((CopyFilter::All, usize::MAX)))
         };
-        let read_records =
-            move |core: &Core| (0..count).map(|number| core.scan_copies(scan(number)).listed).collect();
+        let read_records = move |core: &Core| {
+            (0..count).map(|number| scan_copies(scan(number), &core.placement, &core.stores).listed).collect()
+        };
         let records = self.admin.core.query(read_records).await.ok()?;
         let tallies = self.admin.core.exit_state().list("tally", &Default::default(), usize::MAX).into_iter();
         let tallies = tallies

@@ -229,7 +229,11 @@ impl<'a> Selection<'a> {
     async fn is_members_device(&self, queue: QName, q_mgr: QMgrName) -> Result<bool, Problem> {
         let Ok(hub) = self.backend.hub() else { return Ok(false) };
         let lock = || self.members_devices.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(device) = self.cursor.core.query(move |core| core.possible_device((queue, q_mgr))).await?
+        let Some(device) = self
+            .cursor
+            .core
+            .query(move |core| core.placement.possible_device(queue, q_mgr, &core.stores))
+            .await?
         else {
             return Ok(false);
         };

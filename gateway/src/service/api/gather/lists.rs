@@ -128,7 +128,7 @@ impl Members {
 
     pub(super) async fn delivery(&self, message_id: &str) -> Result<DeliveryReport, Problem> {
         let msg_id = parse_msg_id(message_id).map_err(Problem::malformed)?;
-        let is_routing = self.shard.core.query(move |core| core.is_routing(msg_id)).await?;
+        let is_routing = self.shard.core.query(move |core| core.placement.is_routing(msg_id)).await?;
         let mut sum = match self.get_all(&format!("/deliveries/{msg_id}")).await {
             Ok(reports) => merge_by(reports, |_| (), DeliveryReport::add).pop().unwrap_or_default(),
             Err(problem) if problem.status == 404 && is_routing => {
@@ -177,7 +177,7 @@ impl Members {
     /// Corrects the sum of the members' records of a listed message.
     async fn complete(&self, mut report: DeliveryReport) -> Result<DeliveryReport, Problem> {
         let msg_id = parse_msg_id(&report.message_id).map_err(Problem::unavailable)?;
-        if self.shard.core.query(move |core| core.is_routing(msg_id)).await? {
+        if self.shard.core.query(move |core| core.placement.is_routing(msg_id)).await? {
             mark_incomplete(&mut report);
         }
         Ok(report.without_moved())

@@ -10,7 +10,6 @@ use serde_json::json;
 
 use super::{Answers, Members, successes};
 use crate::clock;
-use crate::core::Core;
 use crate::core::sharding::{MemberName, Phase, Topology};
 use crate::schema::{
     BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, GROUP_CHANGE_DEVICES_MAX, Operation,
@@ -196,9 +195,14 @@ impl Members {
             if deliveries::is_delayed(&core, msg_id).await? {
                 return deliveries::cancel(&core, message_id).await;
             }
-            core.update_durably(move |core, turn| core.route_operators_cancellation(msg_id, turn)).await?;
+            core.update_durably(move |core, turn| {
+                core.placement.route_operators_cancellation(msg_id, &mut core.stores, turn)
+            })
+            .await?;
             let deadline = clock::instant() + QUEUE_WAIT_MAX;
-            while core.query(Core::has_routed_cancellations).await? && clock::instant() < deadline {
+            while core.query(|core| core.placement.has_routed_cancellations(&core.stores)).await?
+                && clock::instant() < deadline
+            {
                 tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
             }
             let answers =
@@ -215,7 +219,9 @@ impl Members {
         }
         let mut lines =
             describe_cancellation(&self.delivery(message_id).await.map_err(as_refusal)?, is_dry_run);
-        if !is_dry_run && self.shard.core.query(Core::has_routed_cancellations).await? {
+        if !is_dry_run
+            && self.shard.core.query(|core| core.placement.has_routed_cancellations(&core.stores)).await?
+        {
             lines.push(
                 "a member has yet to take the cancellation from its queue: see `members list`".to_owned(),
             );

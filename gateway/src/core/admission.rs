@@ -1,0 +1,256 @@
+//! Takes one message to its destination, within a unit. Local and remote sources, devices' puts, `send`, retries and dry runs
+//! share these checks and reports.
+
+mod emitted;
+pub(super) mod redrive;
+pub(super) mod remote;
+pub(super) mod transfer;
+
+use std::borrow::Cow;
+
+use mq_wire::{QMgrName, QName, Reason};
+use mqe::area::{EnqueueError, Intake};
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut};
+
+use self::emitted::put_emitted;
+use self::redrive::redrive_to_outbox;
+use crate::core::messages::{Delivery, Disposition, Refusal, RefusalSource, Transfer};
+use crate::core::placement::Placement;
+use crate::core::placement::control::is_control_queue;
+use crate::core::placement::sharding::Sender;
+use crate::core::turn::Turn;
+use crate::core::undelivered::letter::dead_letter;
+use crate::core::unit::Unit;
+use crate::core::unit::puts::gateway_put_identity;
+use crate::core::unit::reports::{reporter, requested_report};
+use crate::core::unit::stores::Stores;
+
+/// A message for the device store.
+struct Offer<'a> {
+    device: DeviceName,
+    message: Cow<'a, DeviceMessage>,
+    intake: Intake,
+}
+
+/// Takes a message to its destination. The state that its exits wrote joins the unit, unless it is undelivered.
+pub(super) fn deliver(
+    transfer: &Transfer,
+    intake: Intake,
+    placement: &mut Placement,
+    unit: &mut Unit<'_>,
+) -> Result<Disposition, Refusal> {
+    let disposition = deliver_message(transfer, intake, placement, unit)?;
+    let is_undelivered = match &transfer.delivery {
+        Delivery::DeadLetter(_) | Delivery::Discard(_) => true,
+        // Unlike one that is parked for its device, such a message runs through the exits again.
+        Delivery::Park { device, .. } => placement.is_gateway_name(device),
+        _ => false,
+    };
+    if !is_undelivered {
+        unit.stores.exit_state.stage(transfer.state.as_deref(), unit.id, unit.turn.now.wall_ms);
+    }
+    Ok(disposition)
+}
+
+fn deliver_message(
+    transfer: &Transfer,
+    intake: Intake,
+    placement: &mut Placement,
+    unit: &mut Unit<'_>,
+) -> Result<Disposition, Refusal> {
+    if let Some(body) = &transfer.shared_body {
+        unit.turn.batch.share_body(body.clone());
+    }
+    if let Some(Offer { device, message, intake }) = offer_in(&transfer.delivery, intake, unit.stores) {
+        let report = if intake == Intake::Park {
+            placement.store_here(device, &message, intake, unit)
+        } else {
+            let sender = if intake == Intake::Retry { Sender::DeadLetterQueue } else { Sender::Application };
+            placement.accept(device, &message, transfer.before_exits.as_deref(), sender, unit)
+        };
+        let report = report.map_err(|error| unit.stores.refusal_by_store(&error, device, intake))?;
+        if let Some(report) = report {
+            unit.report_at_source(reporter(&device), message.origin_qmgr, &report);
+        }
+        let Delivery::Park { detail, .. } = &transfer.delivery else { return Ok(Disposition::Moved) };
+        if placement.is_gateway_name(&device) {
+            unit.stores.last_park_reason = Some(detail.clone());
+        }
+        return Ok(Disposition::Parked);
+    }
+    match &transfer.delivery {
+        Delivery::Queue { message } if is_control_queue(&message.queue) => {
+            for report in placement.accept_control(message, unit)? {
+                unit.report_at_source(None, message.origin_qmgr, &report);
+            }
+            Ok(Disposition::Moved)
+        }
+        Delivery::Queue { message } if !unit.is_remote() => put_to_gateway_queue(message, unit),
+        // A put to the embedded queue manager could not share a unit of work with the remote one.
+        Delivery::Queue { .. } => {
+            let context = "the gateway has no queue for messages of this source";
+            Err(Refusal::from_reason(Reason::UNKNOWN_OBJECT_NAME, context, RefusalSource::Destination))
+        }
+        Delivery::Outbox { source, message } if !unit.is_remote() => {
+            redrive_to_outbox(source, message, placement, unit)
+                .map(|()| Disposition::Moved)
+                .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusalSource::Destination))
+        }
+        Delivery::Outbox { .. } => Err(Refusal::undeliverable(
+            Reason::UNKNOWN_REMOTE_Q_MGR,
+            "a remote source cannot forward to an outbox",
+        )),
+        Delivery::Emitted(put) => put_emitted(put, placement, unit),
+        Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
+        Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
+            dispose_of(transfer, *reason, placement, unit)
+        }
+        _ => Ok(Disposition::Discarded),
+    }
+}
+
+/// Runs the checks of [`Self::deliver`] for a retry, and stores nothing.
+pub(super) fn predict_delivery(
+    delivery: &Delivery,
+    placement: &Placement,
+    stores: &mut Stores,
+    turn: &Turn,
+) -> Result<(), Refusal> {
+    if let Some(Offer { device, message, intake }) = offer_in(delivery, Intake::Retry, stores) {
+        return placement
+            .check_retry(device, &message, intake, stores, turn)
+            .map_err(|error| stores.refusal_by_store(&error, device, intake));
+    }
+    match delivery {
+        Delivery::Queue { message } if is_control_queue(&message.queue) => {
+            placement.check_control(message, None, stores).map(drop)
+        }
+        Delivery::Queue { message } => match plan_gateway_put(message, stores, turn)? {
+            Some(put) => predict_put(put.queue, put.q_mgr, put.body.len(), stores),
+            None => Ok(()),
+        },
+        Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether the device store would withdraw a delivery's message as soon as it has it.
+pub(super) fn is_withdrawn(
+    delivery: &Delivery,
+    intake: Intake,
+    placement: &Placement,
+    stores: &Stores,
+    turn: &Turn,
+) -> Result<bool, EnqueueError> {
+    // Only the member that gets a routed message can tell.
+    let offer = offer_in(delivery, intake, stores).filter(|_| placement.has_whole_fleet());
+    let Some(Offer { device, message, intake }) = offer else {
+        return Ok(false);
+    };
+    Ok(stores.area.plan(turn.mqe_now(), device, &message, intake, None)?.is_withdrawn())
+}
+
+/// Returns what a delivery stores for a device. A message to the gateway itself is for a device if its queue is a reply
+/// token.
+fn offer_in<'a>(delivery: &'a Delivery, intake: Intake, stores: &Stores) -> Option<Offer<'a>> {
+    match delivery {
+        Delivery::Device { device, message } => {
+            Some(Offer { device: *device, message: Cow::Borrowed(message), intake })
+        }
+        Delivery::Park { device, message, .. } => {
+            Some(Offer { device: *device, message: Cow::Borrowed(message), intake: Intake::Park })
+        }
+        Delivery::Queue { message } => {
+            let (device, queue) = stores.tokens.find(&message.queue)?;
+            let message = Cow::Owned(DeviceMessage { queue, ..(**message).clone() });
+            Some(Offer { device, message, intake })
+        }
+        _ => None,
+    }
+}
+
+/// Makes a message a dead letter or discards it, with the exception report that it requests.
+fn dispose_of(
+    transfer: &Transfer,
+    reason: Reason,
+    placement: &Placement,
+    unit: &mut Unit<'_>,
+) -> Result<Disposition, Refusal> {
+    let mut letter = dead_letter(&transfer.original, transfer.file.clone(), reason);
+    letter.explanation.clone_from(&transfer.explanation);
+    let is_discarded = matches!(transfer.delivery, Delivery::Discard(_));
+    let disposition =
+        if is_discarded { Disposition::Discarded } else { Disposition::for_dead_letter(&letter) };
+    match disposition {
+        // The source puts the letter or report at its own queue manager.
+        _ if unit.is_remote() => {}
+        Disposition::Discarded => {
+            unit.report_before_discard(&letter, transfer.reporter).map_err(|reason| {
+                Refusal::from_reason(reason, "its exception report", RefusalSource::ReportQueues)
+            })?;
+        }
+        _ => {
+            placement.put_dead_letter(letter, transfer.reporter, unit).map_err(|reason| {
+                Refusal::from_reason(reason, "the dead-letter queue", RefusalSource::DeadLetterQueue)
+            })?;
+        }
+    }
+    Ok(disposition)
+}
+
+/// Returns the put for a message to a local queue of the embedded queue manager, or `None` if it has expired. Remote
+/// queues are refused, because the message could loop back here forever.
+fn plan_gateway_put(
+    message: &DeviceMessage,
+    stores: &mut Stores,
+    turn: &Turn,
+) -> Result<Option<TransactionalPut>, Refusal> {
+    match stores.queue_manager.explain_route(message.queue, QMgrName::BLANK).outcome {
+        RouteOutcome::Local { .. } => {}
+        RouteOutcome::Refused(reason) => return Err(refusal_by_gateway_queue(reason)),
+        _ => return Err(refusal_by_gateway_queue(Reason::UNKNOWN_OBJECT_NAME)),
+    }
+    let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else { return Ok(None) };
+    stores
+        .queue_manager
+        .may_put_for(md.user_identifier, message.queue, QMgrName::BLANK)
+        .map_err(refusal_by_gateway_queue)?;
+    Ok(Some(TransactionalPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body }))
+}
+
+fn put_to_gateway_queue(message: &DeviceMessage, unit: &mut Unit<'_>) -> Result<Disposition, Refusal> {
+    let Some(put) = plan_gateway_put(message, unit.stores, unit.turn)? else {
+        if let Some(report) = requested_report(ReportKind::Expiration, message, unit.turn) {
+            unit.report(None, &report);
+        }
+        return Ok(Disposition::Discarded);
+    };
+    unit.put(&gateway_put_identity(Rights::Device), put, message.file.clone())
+        .map(|_| Disposition::Moved)
+        .map_err(refusal_by_gateway_queue)
+}
+
+pub(super) fn predict_put(
+    queue: QName,
+    q_mgr: QMgrName,
+    length: usize,
+    stores: &Stores,
+) -> Result<(), Refusal> {
+    let outcome = match stores.queue_manager.explain_route(queue, q_mgr).outcome {
+        RouteOutcome::Local { queue } | RouteOutcome::Remote { transmission_queue: queue, .. } => {
+            stores.queue_manager.predict_put(queue, length)
+        }
+        RouteOutcome::Model { .. } => Err(Reason::Q_TYPE_ERROR),
+        RouteOutcome::Refused(reason) => Err(reason),
+    };
+    outcome.map_err(|reason| refused_by(queue, reason))
+}
+
+fn refusal_by_gateway_queue(reason: Reason) -> Refusal {
+    Refusal::from_reason(reason, "a queue of the gateway", RefusalSource::Destination)
+}
+
+pub(super) fn refused_by(queue: QName, reason: Reason) -> Refusal {
+    Refusal::from_reason(reason, &format!("queue {queue}"), RefusalSource::Destination)
+}

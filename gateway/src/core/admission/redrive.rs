@@ -1,0 +1,108 @@
+//! Lets dead-letter handlers reach the destinations that only the gateway knows: devices, and the queue
+//! managers of its sources.
+//!
+//! A handler retries a dead letter with an ordinary MQPUT1 that passes the message's context. The embedded
+//! queue manager cannot resolve these destinations, so an administrator's put of that kind is diverted to one
+//! transmission queue. A dedicated source drains that queue in every configuration, which keeps the retry
+//! exactly-once and the same for `re-drive` and `runmqdlq`.
+
+use mq_wire::{Chars, OpenOptions, PutOptions, QMgrName, QName, Reason};
+use mqe::outbox::{EntryKind, OutboxEntry};
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
+
+use crate::core::placement::Placement;
+use crate::core::turn::Turn;
+use crate::core::undelivered::letter::keep_shared;
+use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
+
+const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
+
+/// Applies an MQI call from a client.
+pub(in crate::core) fn handle_mq_call(
+    conn: ConnId,
+    call: CallId,
+    verb: Verb,
+    extras: CallExtras,
+    placement: &Placement,
+    stores: &mut Stores,
+    turn: &mut Turn,
+) {
+    if is_async_put(&verb) {
+        turn.async_puts.insert((conn, call));
+    }
+    let passes_context = match &verb {
+        // Such a put passes on a message that the application got, typically a dead letter.
+        Verb::Put1(put) | Verb::Put1File(put, _)
+            if put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT) =>
+        {
+            keep_shared(&put.md, &put.body, &mut turn.batch);
+            Some(&put.od)
+        }
+        Verb::Put(put) | Verb::PutFile(put, _) if put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT) => {
+            keep_shared(&put.md, &put.body, &mut turn.batch);
+            None
+        }
+        Verb::Open(open) => open.options.contains(OpenOptions::PASS_ALL_CONTEXT).then_some(&open.od),
+        _ => None,
+    };
+    let diverted = passes_context.is_some_and(|od| {
+        stores.queue_manager.has_all_rights(conn)
+            && placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores)
+    });
+    let (now, manager) = (turn.qmgr_now(), &mut stores.queue_manager);
+    if !diverted {
+        return manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
+    }
+    if manager.explain_route(redrive_queue(), QMgrName::BLANK).outcome
+        == RouteOutcome::Refused(Reason::UNKNOWN_OBJECT_NAME)
+    {
+        let define = format!(
+            "DEFINE QLOCAL({QUEUE}) USAGE(XMITQ) PUT(ENABLED) GET(ENABLED) MAXDEPTH(999999999) MAXMSGL(104857600) \
+                 DESCR('Retried dead letters for devices and sources')"
+        );
+        if let Ok(define) = mqsc::read_command(&define) {
+            // If the definition fails, the put fails with a reason code.
+            manager.run(now, &define, &mut turn.batch, &mut turn.mq_effects);
+        }
+    }
+    manager.divert(Some(redrive_queue()));
+    manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
+    manager.divert(None);
+}
+
+/// Adds a retried dead letter to an outbox.
+pub(super) fn redrive_to_outbox(
+    source: &str,
+    message: &DeviceMessage,
+    placement: &Placement,
+    unit: &mut Unit<'_>,
+) -> Result<(), Reason> {
+    // The dead letter of a device's put has the device as its user, which `context = "set-identity"`
+    // passes on.
+    let user = DeviceName::new(&message.descriptor.user_identifier.text()).ok();
+    let device = user.filter(|user| unit.stores.area.device(user).is_some());
+    let q_mgr = if placement.source_for(&message.via_qmgr, unit.stores).is_some() {
+        QMgrName::BLANK
+    } else {
+        message.via_qmgr
+    };
+    let entry = OutboxEntry { kind: EntryKind::Put, device, q_mgr, message: message.clone() };
+    unit.add_outbox_entry(source, device.as_ref(), &entry).map(drop)
+}
+
+/// Returns the name of the transmission queue for retried dead letters. The queue is defined on first use.
+pub(crate) fn redrive_queue() -> QName {
+    QName(Chars::truncated(QUEUE))
+}
+
+/// Returns whether the call is an asynchronous put.
+pub(in crate::core) fn is_async_put(verb: &Verb) -> bool {
+    let options = match verb {
+        Verb::Put(put) | Verb::PutFile(put, _) => put.pmo.options,
+        Verb::Put1(put) | Verb::Put1File(put, _) => put.pmo.options,
+        _ => return false,
+    };
+    options.contains(PutOptions::ASYNC_RESPONSE)
+}

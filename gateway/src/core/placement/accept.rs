@@ -1,0 +1,121 @@
+//! Accepts a message for a device or group: stores it, holds it, or routes it to its members.
+
+use mqe::area::{EnqueueError, EnqueueOutcome, Intake, Release, Treatment};
+use mqe::slots::SlotSet;
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::ReportKind;
+
+use super::Placement;
+use super::sharding::route::check_route;
+use super::sharding::{Sender, to_trailer};
+use crate::core::turn::Turn;
+use crate::core::unit::Unit;
+use crate::core::unit::reports::{RequestedReport, requested_report};
+use crate::core::unit::stores::Stores;
+
+impl Placement {
+    /// Stores a message in this process's device store. Returns the report that it requests on its arrival, or on expiring
+    /// before that.
+    pub(in crate::core) fn store_here(
+        &self,
+        device: DeviceName,
+        message: &DeviceMessage,
+        intake: Intake,
+        unit: &mut Unit<'_>,
+    ) -> Result<Option<RequestedReport>, EnqueueError> {
+        let now = unit.turn.mqe_now();
+        let admission = unit.stores.area.plan(now, device, message, intake, Some(unit.id));
+        let admission = admission.inspect_err(|error| {
+            unit.stores.area.record_refusal(now, &device, error, &mut unit.turn.batch)
+        })?;
+        Ok(match unit.stores.area.apply(now, admission, unit.id, &mut unit.turn.batch) {
+            EnqueueOutcome::Expired => requested_report(ReportKind::Expiration, message, unit.turn),
+            // It has not arrived yet, so it gets its report when it is put again.
+            EnqueueOutcome::Stored(_) if intake == Intake::Park && self.is_gateway_name(&device) => None,
+            EnqueueOutcome::Stored(_) => requested_report(ReportKind::Arrival, message, unit.turn),
+        })
+    }
+
+    /// Runs the checks of [`Self::accept`] for a retry.
+    pub(in crate::core) fn check_retry(
+        &self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        intake: Intake,
+        stores: &Stores,
+        turn: &Turn,
+    ) -> Result<(), EnqueueError> {
+        match (stores.area.treatment(turn.mqe_now(), to, message)?, &self.sharding) {
+            (Treatment::Ordinary, Some(sharding)) => {
+                check_route(sharding, to, message, Sender::DeadLetterQueue, stores).map(drop)
+            }
+            (Treatment::Ordinary, None) => {
+                stores.area.plan(turn.mqe_now(), to, message, intake, None).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Accepts a new message for a device or group as part of a unit. Returns the report that it requests now.
+    pub(in crate::core) fn accept(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        before_exits: Option<&DeviceMessage>,
+        sender: Sender,
+        unit: &mut Unit<'_>,
+    ) -> Result<Option<RequestedReport>, EnqueueError> {
+        let now = unit.turn.mqe_now();
+        let treatment = unit.stores.area.treatment(now, to, message)?;
+        if let Some(sharding) = self.sharding.as_ref().filter(|_| treatment != Treatment::Ordinary) {
+            check_route(sharding, to, message, sender, unit.stores)?;
+        }
+        match treatment {
+            Treatment::Held { has_waves } => {
+                // Nothing refuses a wave.
+                let before_exits = before_exits.filter(|_| !has_waves);
+                if self.sharding.is_some() {
+                    self.route_hold(to, message, before_exits, unit);
+                } else {
+                    let trailer = to_trailer(message, before_exits);
+                    unit.stores.area.hold(now, (to, message), &trailer, unit.id, &mut unit.turn.batch)?;
+                }
+                // A message that is only scheduled arrives when it is released.
+                Ok(requested_report(ReportKind::Arrival, message, unit.turn).filter(|_| has_waves))
+            }
+            Treatment::Retained => {
+                let release = Release::retained(unit.stores.area.new_version(&mut unit.turn.batch));
+                self.release(to, message, before_exits, release, unit)?;
+                Ok(requested_report(ReportKind::Arrival, message, unit.turn))
+            }
+            _ if self.sharding.is_some() => self.route(to, message, before_exits, sender, unit),
+            _ => {
+                let intake = if sender == Sender::DeadLetterQueue { Intake::Retry } else { Intake::Deliver };
+                self.store_here(to, message, intake, unit)
+            }
+        }
+    }
+
+    pub(in crate::core) fn release(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        before_exits: Option<&DeviceMessage>,
+        release: Release,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), EnqueueError> {
+        if self.sharding.is_some() {
+            return self.route_release(to, message, before_exits, release, unit);
+        }
+        unit.stores
+            .area
+            .accept_release(
+                unit.turn.mqe_now(),
+                (to, SlotSet::ALL),
+                (message, &release),
+                unit.id,
+                &mut unit.turn.batch,
+            )
+            .map(drop)
+    }
+}

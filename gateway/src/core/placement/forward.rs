@@ -1,0 +1,181 @@
+//! Takes a device's put to another device, an outbox, the hub or the embedded queue manager.
+
+use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
+use mqe::area::EnqueueError;
+use mqe::result::{DeviceResult, is_result_queue};
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
+use store::Id;
+
+use super::Placement;
+use super::sharding::Sender;
+use crate::core::messages::DevicePutBody;
+use crate::core::undelivered::letter::DeadLetter;
+use crate::core::unit::Unit;
+use crate::core::unit::reports::reporter;
+
+/// The result of forwarding a device's message in its unit.
+#[derive(Clone, Copy)]
+pub(in crate::core) enum Forwarded {
+    /// The destination has accepted it. The response must wait for this outbox entry, if any.
+    Accepted(Option<Id>),
+    /// The device that it is for has refused it.
+    DeadLetter,
+}
+
+impl Placement {
+    /// Authorises a device's message, and forwards it or sends it to the hub.
+    ///
+    /// Sets `msg_id` if the queue manager
+    /// generates one.
+    pub(in crate::core) fn route_device_message(
+        &mut self,
+        device: DeviceName,
+        body: &DevicePutBody,
+        msg_id: &mut MsgId,
+        unit: &mut Unit<'_>,
+    ) -> Result<Forwarded, Reason> {
+        if is_result_queue(&body.queue) {
+            let result = DeviceResult::parse(&body.message.payload).map_err(|_| Reason::FORMAT_ERROR)?;
+            let subject = MsgId(body.message.descriptor.correl_id.0);
+            return unit
+                .stores
+                .area
+                .accept_result(&device, (subject, result), unit.id)
+                .map(|()| Forwarded::Accepted(None))
+                .map_err(|error| error.reason());
+        }
+        let rights = self.authorise_put(device, body, unit.stores)?;
+        if self.sharding.is_some() {
+            return self.send_put(device, rights, body, unit).map(Forwarded::Accepted);
+        }
+        let is_to_device =
+            DeviceName::try_from(body.q_mgr).is_ok_and(|target| unit.stores.area.device(&target).is_some());
+        self.forward_device_message(device, rights, body, is_to_device, msg_id, unit)
+    }
+
+    /// Forwards a device's message to another device, an outbox or the embedded queue manager. `is_to_device` is whether a
+    /// device has the name of its queue manager.
+    pub(super) fn forward_device_message(
+        &mut self,
+        device: DeviceName,
+        rights: Rights,
+        body: &DevicePutBody,
+        is_to_device: bool,
+        msg_id: &mut MsgId,
+        unit: &mut Unit<'_>,
+    ) -> Result<Forwarded, Reason> {
+        let DevicePutBody { queue, q_mgr, ref message, .. } = *body;
+        // A device that has the name of this queue manager, a source's queue manager or the gateway must not
+        // receive their messages.
+        let is_gateway = self.addressing.names.contains(&q_mgr);
+        let is_local = q_mgr == unit.stores.queue_manager.name() || is_gateway;
+        let is_named = !q_mgr.is_blank() && !is_local;
+        if !is_gateway && let Some(source) = self.source_for(&q_mgr, unit.stores) {
+            return self
+                .put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit)
+                .map(Forwarded::Accepted);
+        }
+        let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
+        if let Some(target) = target.filter(|_| is_to_device) {
+            return self.put_to_device(device, &target, message, unit);
+        }
+        let default = if is_local { None } else { self.addressing.default_source.clone() };
+        let is_device = target.is_some_and(|target| self.may_enrol_anywhere(&target, unit.stores));
+        if !q_mgr.is_blank()
+            && !is_gateway
+            && !is_device
+            && self.is_ambiguous(&q_mgr, default.as_deref(), unit.stores)
+        {
+            tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
+            return Err(Reason::Q_MGR_QUIESCING);
+        }
+        if let Some(source) = default {
+            // An unknown name that may enrol is treated as a device. MQ resolves any other name.
+            if is_device && let Some(target) = target {
+                return self.put_to_device(device, &target, message, unit);
+            }
+            return self
+                .put_into_outbox(&source, &device, q_mgr, message.clone(), unit)
+                .map(Forwarded::Accepted);
+        }
+        let is_local = !is_named;
+        message.check_properties_for_mq()?;
+        let Some((md, payload)) = message.to_mq_with_properties(unit.turn.now.wall_ms) else {
+            // The message expired in transit, so accept it without a put.
+            return Ok(Forwarded::Accepted(None));
+        };
+        let putter = PutIdentity {
+            // Use the authenticated name, never one that the device supplied.
+            user: Chars::truncated(device.as_str()),
+            appl_name: ApplName::truncated(device.as_str()),
+            appl_type: ApplType::USER,
+            rights,
+            context: PutContext::Default,
+        };
+        let put = TransactionalPut { queue, q_mgr, md, body: payload };
+        match unit.put(&putter, put, message.file.clone()) {
+            Ok(generated) => {
+                *msg_id = generated;
+                Ok(Forwarded::Accepted(None))
+            }
+            // The name is not a known queue manager, but may be a device that is not enrolled yet.
+            Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_local => match DeviceName::try_from(q_mgr) {
+                Ok(target) if is_device || self.sharding.is_none() => {
+                    self.put_to_device(device, &target, message, unit)
+                }
+                _ => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
+            },
+            Err(Reason::NOT_AUTHORIZED) => {
+                let user = self.rules(&device, unit.stores).user;
+                Err(self.not_authorized(device, format!("put to {queue}: user {user} is not authorised")))
+            }
+            Err(reason) => Err(reason),
+        }
+    }
+
+    fn put_to_device(
+        &mut self,
+        sender: DeviceName,
+        target: &DeviceName,
+        message: &DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) -> Result<Forwarded, Reason> {
+        match self.accept(*target, message, None, Sender::Device(sender), unit) {
+            Ok(None) => Ok(Forwarded::Accepted(None)),
+            Ok(Some(report)) => {
+                self.put_report(Some(target), message.origin_qmgr, &report, unit)?;
+                Ok(Forwarded::Accepted(None))
+            }
+            Err(error) if is_recipients_fault(&error) => {
+                let dead_letter = DeadLetter::of_message(
+                    message,
+                    message.address(target),
+                    error.reason(),
+                    unit.turn.now.wall_ms,
+                );
+                self.put_dead_letter(dead_letter, reporter(target), unit)?;
+                Ok(Forwarded::DeadLetter)
+            }
+            // The device is unknown only until the enrolment rate limit admits it.
+            Err(EnqueueError::UnknownDevice { .. }) if unit.stores.area.may_enrol(target) => {
+                Err(Reason::Q_SPACE_NOT_AVAILABLE)
+            }
+            // The unit has only this put, and the messages that exits emitted for it.
+            Err(full @ (EnqueueError::AllFull { .. } | EnqueueError::TooMany { .. })) => {
+                let needed = unit.stores.area.unit_usage(unit.id).with_message(message);
+                Err(unit.stores.area.total_limits().check(needed).err().unwrap_or(full).reason())
+            }
+            Err(undelivered) => Err(undelivered.reason()),
+        }
+    }
+}
+
+/// Returns whether a refusal is due to the device that a message is for. Another device's message then becomes a dead
+/// letter, as one from MQ does, so that a full device that never connects cannot block the sender.
+pub(in crate::core) fn is_recipients_fault(error: &EnqueueError) -> bool {
+    matches!(
+        error,
+        EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } | EnqueueError::Disabled { .. }
+    )
+}

@@ -1,0 +1,62 @@
+//! Gives a message that is parked for an unknown device to a known one.
+
+use mq_wire::{QMgrName, QName, ReportOptions};
+use mqe::area::{EnqueueError, Intake};
+use mqe::{DeviceMessage, DeviceName};
+use store::Id;
+
+use super::Placement;
+use super::sharding::member::send_redirect;
+use crate::clock;
+use crate::core::turn::Turn;
+use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
+
+impl Placement {
+    /// Stores a parked message for `to` and deletes it, in one unit. Like a retried dead letter, it never follows a newer
+    /// version. Returns `false` if it is no longer parked, or is about to end as expired.
+    pub(crate) fn redirect_parked(
+        &mut self,
+        from: DeviceName,
+        id: Id,
+        to: DeviceName,
+        message: DeviceMessage,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) -> Result<bool, EnqueueError> {
+        if message.to_mq(turn.now.wall_ms).is_none() {
+            return Ok(false);
+        }
+        // A later dead letter must have the new address, and the arrival was reported when the message was parked.
+        let mut message = message.with_via(QName::BLANK, QMgrName::BLANK);
+        message.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
+        let mut unit = Unit::begin(stores, turn);
+
+        let stored = if self.sharding.is_some() {
+            send_redirect(to, &message, &mut unit);
+            Ok(())
+        } else {
+            self.store_here(to, &message, Intake::Redirect, &mut unit).map(drop)
+        };
+        let outcome = stored.map(|()| unit.stores.area.take_parked(&from, id, &mut unit.record));
+        unit.commit_or_back_out(outcome == Ok(true), self);
+        if let Err(EnqueueError::NotInMemory { device }) = &outcome {
+            _ = stores.area.ensure_loaded(device);
+        }
+        outcome
+    }
+}
+
+/// Checks that a device of this gateway would accept a redirected message now.
+pub(crate) fn check_redirect(
+    to: DeviceName,
+    message: &DeviceMessage,
+    stores: &Stores,
+) -> Result<(), EnqueueError> {
+    let now = clock::now();
+    let now = mqe::Now { wall_ms: now.wall_ms, instant: now.instant };
+    match stores.area.plan(now, to, message, Intake::Redirect, None) {
+        Ok(_) | Err(EnqueueError::NotInMemory { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,246 @@
+//! Both ends of the queues between the hub and its members (sharding.md#queues).
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut};
+use mq_wire::Reason;
+use serde::{Deserialize, Serialize};
+use store::{Commit, Id, Recovered};
+use tokio::sync::oneshot;
+
+use super::resize::ShardingError;
+use super::topology::{MemberName, Phase, StoreTag};
+use crate::core::placement::Placement;
+use crate::core::presence::Presence;
+use crate::core::turn::{NextBatch, Turn};
+use crate::core::unit::stores::Stores;
+
+const APPLIED: &[u8] = b"gHa";
+/// The name of the outbox of [`Queue::ToHub`].
+pub(in crate::core) const HUB_QUEUE: &str = "(hub)";
+/// The maximum number and total size of the entries in a batch.
+const BATCH_MAX: (usize, u64) = (1_000, 4 << 20);
+
+/// An outbox that another member pulls from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Queue {
+    To(MemberName),
+    ToHub,
+}
+
+/// The lane of an entry in a queue to a member. Entries are sent in the order of their ids, whatever their lanes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Lane {
+    /// The step during or after which the entry was routed.
+    pub(super) epoch: u64,
+    /// Whether the entry waits for the end of that step.
+    pub(super) is_held: bool,
+    pub(super) is_cancellation: bool,
+    /// Whether it is a parked message that is moving with its slot.
+    pub(super) is_parked: bool,
+}
+
+/// An entry that its receiver has applied, with the reason if that was to refuse it to its waiting device.
+pub(crate) type Refused = (u64, Option<i32>);
+
+/// A request for the next entries of a queue.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Pull {
+    /// The receiver's store, and the sender's as the receiver knows it.
+    pub(crate) stores: [StoreTag; 2],
+    /// The version of the receiver's topology.
+    pub(crate) version: u64,
+    /// Whether the receiver owns slots in that topology.
+    pub(crate) has_slots: bool,
+    /// The entries whose effects are durable at the receiver.
+    pub(crate) applied: Vec<Refused>,
+    /// The entries that the receiver cannot apply now, and whose lanes should wait.
+    pub(crate) deferred: Vec<u64>,
+    /// Whether the lanes that wait should be sent again now.
+    pub(crate) ends_delays: bool,
+    pub(crate) wants_only_cancellations: bool,
+    /// Whether the response should wait a while for an entry.
+    pub(crate) waits: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct PullOutcome {
+    pub(crate) batch: oneshot::Receiver<NextBatch>,
+    /// Completes when a repeated pull may find more.
+    pub(crate) changed: oneshot::Receiver<()>,
+}
+
+/// For each queue that this member pulls from, the applied entries that their sender may still have.
+#[derive(Debug, Default)]
+pub(super) struct AppliedEntries(BTreeMap<Vec<u8>, Vec<Refused>>);
+
+impl Pull {
+    pub(crate) fn senders_store(&self) -> StoreTag {
+        self.stores[1]
+    }
+}
+
+impl Queue {
+    /// Returns the name of its outbox.
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::To(member) => format!("(member {member})"),
+            Self::ToHub => HUB_QUEUE.to_owned(),
+        }
+    }
+
+    pub(crate) fn is_name(name: &str) -> bool {
+        name == HUB_QUEUE || name.starts_with("(member ")
+    }
+}
+
+impl Lane {
+    pub(super) fn from_key(key: u64) -> Self {
+        Self {
+            epoch: key >> 3,
+            is_held: key & 1 != 0,
+            is_cancellation: key & 2 != 0,
+            is_parked: key & 4 != 0,
+        }
+    }
+
+    pub(super) fn key(self) -> u64 {
+        self.epoch << 3
+            | u64::from(self.is_held)
+            | u64::from(self.is_cancellation) << 1
+            | u64::from(self.is_parked) << 2
+    }
+}
+
+impl AppliedEntries {
+    pub(super) fn recover(recovered: &Recovered) -> Self {
+        let decode = |mut value: &[u8]| {
+            let next = || {
+                Some((
+                    value.try_get_u64().ok()?,
+                    Some(value.try_get_i32().ok()?).filter(|reason| *reason != 0),
+                ))
+            };
+            std::iter::from_fn(next).collect()
+        };
+        let stored = recovered.keyed.iter().filter(|(key, _)| key.starts_with(APPLIED));
+        Self(stored.map(|(key, value)| (key.clone(), decode(value))).collect())
+    }
+
+    /// Adds entries of the queue from `sender`, or from the hub, and forgets those that the sender has deleted.
+    pub(super) fn record(
+        &mut self,
+        sender: Option<MemberName>,
+        deleted: &[Refused],
+        new: Vec<Refused>,
+        commit: &mut Commit,
+    ) {
+        if new.is_empty() {
+            return;
+        }
+        let applied = self.0.entry(Self::key(sender)).or_default();
+        // A pull names the entries in this order.
+        if applied.starts_with(deleted) {
+            applied.drain(..deleted.len());
+        }
+        applied.extend(new);
+        let mut value = Vec::with_capacity(12 * applied.len());
+        for (id, reason) in applied {
+            value.put_u64(*id);
+            value.put_i32(reason.unwrap_or(0));
+        }
+        commit.set(Self::key(sender), value);
+    }
+
+    /// Forgets the entries from the selected senders, whose stores may use their ids again.
+    pub(super) fn clear(&mut self, is_selected: impl Fn(&[u8]) -> bool, commit: &mut Commit) {
+        self.0.extract_if(.., |key, _| is_selected(key)).for_each(|(key, _)| commit.remove(key));
+    }
+
+    pub(super) fn key(sender: Option<MemberName>) -> Vec<u8> {
+        [APPLIED, sender.as_ref().map_or(&[][..], |member| member.0.trimmed())].concat()
+    }
+}
+
+impl Placement {
+    /// Returns the next pull from a member, or from the hub. Send it only when the current batch is durable.
+    pub(crate) fn next_pull(&self, sender: Option<MemberName>) -> Result<Pull, ShardingError> {
+        let sharding = self.accepted_sharding()?;
+        let topology = &sharding.topology;
+        let other = sender.map_or(topology.hub(), |name| topology.member(name));
+        Ok(Pull {
+            stores: [sharding.store, other.ok_or(ShardingError::NotAdded(sharding.name))?.store],
+            version: topology.version,
+            has_slots: topology.member(sharding.name).is_some_and(|own| !own.slots.is_empty()),
+            applied: sharding.applied.0.get(&AppliedEntries::key(sender)).cloned().unwrap_or_default(),
+            ..Pull::default()
+        })
+    }
+
+    /// Deletes the entries that `receiver` has applied, and selects its next ones.
+    pub(crate) fn serve_pull(
+        &mut self,
+        receiver: MemberName,
+        queue: Queue,
+        pull: &Pull,
+        presence: &mut Presence,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) -> Result<PullOutcome, ShardingError> {
+        // A drained member's last pull may be late, but it names this store.
+        if pull.has_slots && self.sharding.as_ref().is_some_and(|own| own.store != pull.senders_store()) {
+            self.note_owner(receiver, presence, stores, turn);
+        }
+        let sharding = self.accepted_sharding()?;
+        let topology = self.topology();
+        let member = topology.member(receiver).ok_or(ShardingError::NotAdded(receiver))?;
+        match pull.stores {
+            [theirs, _] if theirs != member.store => return Err(ShardingError::OtherStore(receiver)),
+            [_, ours] if ours != sharding.store => return Err(ShardingError::OtherStore(sharding.name)),
+            _ => {}
+        }
+        let name = queue.name();
+        let now = turn.mqe_now();
+        delete_applied(&name, &pull.applied, stores, turn);
+        pull.deferred.iter().for_each(|id| _ = stores.outbox.hold(now, &name, Id::from_u64(*id)));
+        if pull.ends_delays {
+            stores.outbox.end_delays(now, &name);
+        }
+        let is_holding = topology
+            .step
+            .as_ref()
+            .is_some_and(|step| step.phase != Phase::Opening || pull.version < step.since);
+        // A group message may have a second entry in a held lane, which its cancellation must not overtake.
+        let may_overtake = pull.wants_only_cancellations
+            && !stores.outbox.lanes(&name).any(|key| Lane::from_key(key).is_held);
+        let is_selected = |key| {
+            let lane = Lane::from_key(key);
+            let is_held = lane.is_held && lane.epoch == topology.epoch && is_holding;
+            queue == Queue::ToHub
+                || (!is_held && (!pull.wants_only_cancellations || lane.is_cancellation && may_overtake))
+        };
+        let entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected).into_iter();
+        let entries = entries.map(|(id, location)| {
+            (id, location, stores.outbox.lane(&name, id).unwrap_or_default(), stores.area.is_awaited(id))
+        });
+        let (responder, batch) = oneshot::channel();
+        turn.outbox.push((responder, 0, entries.collect(), stores.outbox.next_due(&name)));
+        let changed = stores.readers.watch(name);
+        if !pull.applied.is_empty() {
+            self.advance_resize(presence, stores, turn);
+        }
+        Ok(PullOutcome { batch, changed })
+    }
+}
+
+fn delete_applied(queue: &str, applied: &[Refused], stores: &mut Stores, turn: &mut Turn) {
+    let mut commit = Commit::default();
+    for (id, refusal) in applied {
+        let id = Id::from_u64(*id);
+        if stores.outbox.remove(queue, id, &mut commit) && stores.area.is_awaited(id) {
+            let refusal = refusal.map(Reason);
+            stores.complete_puts(&[id], refusal, &mut commit, turn);
+        }
+    }
+    turn.batch.commit(commit);
+}

@@ -1,0 +1,352 @@
+//! The hub applies what a member has for MQ, as if the member's devices were its own.
+
+use std::collections::BTreeSet;
+
+use mq_wire::{Feedback, QMgrName, QName, Reason, ReportOptions};
+use mqe::outbox::{OutboxEntry, device_lane};
+use mqe::slots::Slot;
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{ReportKind, Rights, RouteOutcome};
+use store::DiskSpace;
+
+use super::member::send_to_hub;
+use super::merge::Answer;
+use super::note::Upstream;
+use super::queues::{HUB_QUEUE, Refused};
+use super::route::Sender;
+use super::topology::{MemberName, StoreTag};
+use crate::core::messages::DevicePutBody;
+use crate::core::placement::Placement;
+use crate::core::presence::Presence;
+use crate::core::turn::Turn;
+use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
+use crate::core::unit::Unit;
+use crate::core::unit::reports::{RequestedReport, reporter};
+use crate::core::unit::stores::Stores;
+use crate::core::unit::tokens::reply_token;
+use crate::refusal::RefusedBy;
+
+/// An entry from a member.
+#[derive(Debug)]
+pub(crate) struct UpstreamEntry {
+    pub(crate) id: u64,
+    pub(crate) lane: u64,
+    /// Whether the entry's device waits for the outcome.
+    pub(crate) is_awaited: bool,
+    pub(crate) entry: OutboxEntry,
+    pub(crate) note: Upstream,
+    /// Whether the queue manager that a put names is a device, or `None` if its member cannot say now.
+    pub(crate) is_to_device: Option<bool>,
+    /// The explanation for a dead letter, if an operator has set the entry aside.
+    pub(crate) set_aside: Option<(Reason, String)>,
+}
+
+/// The entries of one pull from a member.
+#[derive(Debug)]
+pub(crate) struct UpstreamBatch {
+    pub(crate) member: MemberName,
+    pub(crate) store: StoreTag,
+    pub(crate) entries: Vec<UpstreamEntry>,
+    /// The applied entries that the member has deleted since the last batch.
+    pub(crate) deleted: Vec<Refused>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct UpstreamOutcome {
+    pub(crate) applied: u64,
+    /// The first entry of each lane that must wait, and the reason.
+    pub(crate) deferred: Vec<(UpstreamEntry, Reason)>,
+}
+
+impl UpstreamEntry {
+    pub(crate) fn is_put(&self) -> bool {
+        matches!(self.note, Upstream::Put | Upstream::Request { .. } | Upstream::Authorised { .. })
+    }
+
+    /// Returns the queue and queue manager that the entry is for.
+    pub(crate) fn destination(&self) -> (QName, QMgrName) {
+        let message = &self.entry.message;
+        match self.note {
+            Upstream::Report { .. } => (message.descriptor.reply_to_q, message.descriptor.reply_to_q_mgr),
+            Upstream::Letter { .. } => (message.via_queue, message.via_qmgr),
+            _ if !message.via_queue.is_blank() && !self.is_put() => (message.via_queue, message.via_qmgr),
+            _ => (message.queue, self.entry.q_mgr),
+        }
+    }
+
+    /// Returns the message that becomes a dead letter if the entry is refused. For a report that is the report itself.
+    fn message_to_dispose_of(&self, own_name: QMgrName, turn: &Turn) -> Option<DeviceMessage> {
+        let OutboxEntry { device, message, .. } = &self.entry;
+        let Upstream::Report { feedback } = self.note else { return Some(message.clone()) };
+        let from = device.as_ref().and_then(reporter).unwrap_or(own_name);
+        let report =
+            RequestedReport::new(report_kind(Feedback(feedback)), message, turn).build(from, turn)?;
+        Some(DeviceMessage::from_mq(
+            report.queue,
+            message.origin_qmgr,
+            &report.md,
+            report.body,
+            turn.now.wall_ms,
+        ))
+    }
+}
+
+impl Placement {
+    /// Returns the device that a put's queue manager may be, if only the owner of its slot can say.
+    pub(crate) fn possible_device(
+        &self,
+        queue: QName,
+        q_mgr: QMgrName,
+        stores: &Stores,
+    ) -> Option<DeviceName> {
+        let is_known = self.addressing.names.contains(&q_mgr)
+            || q_mgr == stores.queue_manager.name()
+            || self.source_for(&q_mgr, stores).is_some();
+        let device = DeviceName::try_from(q_mgr).ok().filter(|_| !q_mgr.is_blank() && !is_known)?;
+        let has_no_route = self.addressing.default_source.is_some()
+            || stores.queue_manager.explain_route(queue, q_mgr).outcome
+                == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR);
+        // Such a name is taken for a device's whether or not the device exists.
+        (!(has_no_route && stores.area.matches_onboarding(&device))).then_some(device)
+    }
+
+    /// Applies a member's entries in one unit.
+    pub(crate) fn apply_upstream(
+        &mut self,
+        UpstreamBatch { member, store, entries, deleted }: UpstreamBatch,
+        presence: &mut Presence,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) -> UpstreamOutcome {
+        let mut outcome = UpstreamOutcome::default();
+        if self.topology().member(member).is_none_or(|known| known.store != store) {
+            return outcome;
+        }
+        let mut unit = Unit::begin(stores, turn);
+
+        let mut applied = Vec::new();
+        let mut marks = Vec::new();
+        let mut waiting_lanes = BTreeSet::new();
+        for entry in entries {
+            if waiting_lanes.contains(&entry.lane) {
+                continue;
+            }
+            if matches!(entry.note, Upstream::Vacated { .. } | Upstream::Announced { .. }) {
+                marks.push(entry.note.clone());
+            }
+            match self.apply_or_keep(member, &entry, &mut unit) {
+                Ok(refusal) => applied.push((entry.id, refusal.map(|reason| reason.0))),
+                Err(reason) => {
+                    waiting_lanes.insert(entry.lane);
+                    outcome.deferred.push((entry, reason));
+                }
+            }
+        }
+        outcome.applied = applied.len() as u64;
+        if let Some(sharding) = &mut self.sharding {
+            sharding.applied.record(Some(member), &deleted, applied, &mut unit.record);
+            sharding.expect_new_status(member);
+        }
+        let marked = self.with_marks(member, &marks, &mut unit.record);
+        unit.commit(self);
+        marked.into_iter().for_each(|topology| self.set_topology(topology, presence, stores, turn));
+        self.advance_resize(presence, stores, turn);
+        turn.urgent = true;
+        outcome
+    }
+
+    /// Like [`Self::apply_or_dispose`], but a moving device's entry waits in the hub's own queue, because the device cannot
+    /// leave its member without it. Its later entries then follow it there.
+    fn apply_or_keep(
+        &mut self,
+        member: MemberName,
+        upstream: &UpstreamEntry,
+        unit: &mut Unit<'_>,
+    ) -> Result<Option<Reason>, Reason> {
+        let Some(device) = upstream.entry.device.filter(|device| device_lane(device) == upstream.lane) else {
+            return self.apply_or_dispose(member, upstream, unit);
+        };
+        let kept_lane = !upstream.lane;
+        let is_moving = |core: &Self| core.topology().step_of(Slot::of(&device)).is_some();
+        if !unit.stores.outbox.has_lane(HUB_QUEUE, kept_lane) || upstream.set_aside.is_some() {
+            match self.apply_or_dispose(member, upstream, unit) {
+                Err(_) if upstream.set_aside.is_none() && is_moving(self) => {}
+                outcome => return outcome,
+            }
+        } else if !unit.stores.outbox.has_room(HUB_QUEUE) && !is_moving(self) {
+            return Err(Reason::Q_FULL);
+        }
+        send_to_hub(kept_lane, &upstream.entry, &upstream.note, unit);
+        Ok(None)
+    }
+
+    /// Returns the reason if the entry's waiting device must be told of a refusal, and fails if the entry must wait.
+    fn apply_or_dispose(
+        &mut self,
+        member: MemberName,
+        upstream: &UpstreamEntry,
+        unit: &mut Unit<'_>,
+    ) -> Result<Option<Reason>, Reason> {
+        let Err(reason) = self.apply_upstream_entry(member, upstream, unit) else {
+            return Ok(None);
+        };
+        let is_final = !RefusedBy::Gateway(reason).is_temporary();
+        if upstream.is_awaited && is_final {
+            return Ok(Some(reason));
+        }
+        let may_dispose = upstream.set_aside.is_some() || (upstream.is_put() && is_final);
+        if !may_dispose || matches!(upstream.note, Upstream::Receipt { .. }) {
+            return Err(reason);
+        }
+        let Some(message) = upstream.message_to_dispose_of(unit.stores.queue_manager.name(), unit.turn)
+        else {
+            return Ok(None);
+        };
+        let (queue, q_mgr) = upstream.destination();
+        let q_mgr = self.q_mgr_for_letter(q_mgr, upstream.is_put(), unit.stores);
+        let (mut md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
+        let (reason, explanation) =
+            upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));
+        let reason = match upstream.note {
+            Upstream::Letter { reason, .. } | Upstream::Park { reason, .. } => Reason(reason),
+            _ => reason,
+        };
+        if explanation.is_some() {
+            md.report.remove(ReportOptions::DISCARD_MSG);
+        }
+        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation };
+        if let Err(refused) = self.put_dead_letter(letter, None, unit) {
+            let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
+            self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, unit)?;
+        }
+        Ok(None)
+    }
+
+    fn apply_upstream_entry(
+        &mut self,
+        member: MemberName,
+        upstream: &UpstreamEntry,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
+        let OutboxEntry { device, q_mgr, ref message, .. } = upstream.entry;
+        if unit.turn.disk_space == DiskSpace::Short && !message.payload.is_empty() {
+            return Err(Reason::STORAGE_MEDIUM_FULL);
+        }
+        let origin = message.origin_qmgr;
+        match &upstream.note {
+            Upstream::Put | Upstream::Request { .. } | Upstream::Authorised { .. } => {
+                let device = device.ok_or(Reason::UNEXPECTED_ERROR)?;
+                let is_to_device = upstream.is_to_device.ok_or(Reason::Q_MGR_QUIESCING)?;
+                if let Upstream::Request { reply_queue }
+                | Upstream::Authorised { reply_queue: Some(reply_queue) } = &upstream.note
+                {
+                    let queue = QName::new(reply_queue).map_err(|_| Reason::MISSING_REPLY_TO_Q)?;
+                    unit.add_reply_token(reply_token(&device, &queue), device, queue)?;
+                }
+                let body = DevicePutBody {
+                    queue: message.queue,
+                    q_mgr,
+                    token: None,
+                    may_emit: None,
+                    message: message.clone(),
+                };
+                let rights = match upstream.note {
+                    Upstream::Authorised { .. } => Rights::Device,
+                    _ => Rights::DeviceAs(self.rules(&device, unit.stores).user),
+                };
+                self.forward_device_message(
+                    device,
+                    rights,
+                    &body,
+                    is_to_device,
+                    &mut Default::default(),
+                    unit,
+                )
+                .map(drop)
+            }
+            Upstream::Event => self.put_members_event(q_mgr, message, unit),
+            Upstream::Report { feedback } => {
+                let kind = report_kind(Feedback(*feedback));
+                let report = RequestedReport::new(kind, message, unit.turn);
+                let dropped = self.put_report(device.as_ref(), origin, &report, unit)?;
+                let is_exception = matches!(kind, ReportKind::Exception(_));
+                let waits =
+                    dropped.filter(|reason| is_exception || RefusedBy::Gateway(*reason).is_temporary());
+                waits
+                    .inspect(|_| unit.stores.queue_manager.retract_dropped_report(unit.id))
+                    .map_or(Ok(()), Err)
+            }
+            Upstream::Letter { reason, explanation } => {
+                let letter = DeadLetter::of_message(
+                    message,
+                    (message.via_queue, self.q_mgr_for_letter(message.via_qmgr, false, unit.stores)),
+                    Reason(*reason),
+                    unit.turn.now.wall_ms,
+                );
+                let letter = DeadLetter { explanation: explanation.clone(), ..letter };
+                self.dead_letter_to_origin(device.as_ref(), origin, letter, unit)
+            }
+            Upstream::Park { reason, detail } => {
+                if self.park_under_gateway_name(message.clone(), detail, unit).is_ok() {
+                    return Ok(());
+                }
+                let letter = DeadLetter::of_message(
+                    message,
+                    upstream.destination(),
+                    Reason(*reason),
+                    unit.turn.now.wall_ms,
+                );
+                self.dead_letter_to_origin(None, origin, letter, unit)
+            }
+            Upstream::Reroute { is_parked, original } => {
+                self.reroute(&upstream.entry, original.as_ref(), *is_parked, unit);
+                Ok(())
+            }
+            Upstream::Redirect => {
+                let to = device.ok_or(Reason::UNEXPECTED_ERROR)?;
+                let answer =
+                    unit.stores.area.check_routing(to, message).unwrap_or(false).then_some(Answer::Summary);
+                self.route_direct(to, &upstream.entry, None, Sender::DeadLetterQueue, answer, unit)
+                    .map_err(|error| error.reason())
+            }
+            Upstream::Receipt { stub, is_stored, refusal } => {
+                let refusal = refusal.map(Reason);
+                let merges = self.sharding.as_ref().map(|sharding| &sharding.merges);
+                if let Some(reason) =
+                    merges.and_then(|merges| merges.refusal_after(*stub, *is_stored, refusal))
+                {
+                    let is_kept = merges.is_some_and(|merges| merges.is_kept(*stub));
+                    let address =
+                        device.map_or_else(|| upstream.destination(), |group| message.address(&group));
+                    self.dead_letter_to_origin(
+                        device.as_ref(),
+                        origin,
+                        DeadLetter::of_message(message, address, reason, unit.turn.now.wall_ms),
+                        unit,
+                    )?;
+                    // Each member has retained it, in case another had its group.
+                    if is_kept {
+                        self.route_withdrawal(stub.subject.0, unit);
+                    }
+                }
+                let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
+                merges.for_each(|merges| {
+                    merges.add_receipt(member, *stub, *is_stored, refusal, &mut unit.record)
+                });
+                Ok(())
+            }
+            Upstream::Part(part) => {
+                let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
+                merges
+                    .for_each(|merges| merges.add_part(member, (**part).clone(), message, &mut unit.record));
+                Ok(())
+            }
+            Upstream::Vacated { .. } | Upstream::Announced { .. } => Ok(()),
+        }
+    }
+}
+
+fn report_kind(feedback: Feedback) -> ReportKind {
+    let kinds = [ReportKind::Arrival, ReportKind::Delivery, ReportKind::Expiration];
+    kinds.into_iter().find(|kind| kind.feedback() == feedback).unwrap_or(ReportKind::Exception(feedback))
+}

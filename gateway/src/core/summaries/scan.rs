@@ -1,0 +1,90 @@
+//! Counts and lists a message's copies.
+
+use mq_wire::MsgId;
+use mqe::area::{CopyCounts, CopyRef, CopyState, CopyView};
+
+use crate::core::placement::Placement;
+use crate::core::unit::stores::Stores;
+use crate::schema::{CopyFilter, CopyReport};
+
+/// The maximum number of copies that one query examines.
+const STEP_COPIES_MAX: usize = 4_096;
+
+/// The progress of a scan over a message's copies.
+#[derive(Debug, Clone)]
+pub(crate) struct CopyScan {
+    pub(crate) msg_id: MsgId,
+    /// The next copy to examine, or `None` at the end.
+    pub(crate) next: Option<CopyRef>,
+    /// The copies that were examined, by state.
+    pub(crate) counts: CopyCounts,
+    /// The number of them that came with their devices from another gateway or member.
+    pub(crate) imported: u64,
+    pub(crate) listed: Vec<CopyReport>,
+    /// Whether it leaves out the copies that another member has counted in its part of a summary.
+    pub(in crate::core) is_summary: bool,
+    /// The copies to list, and the number at which the scan stops.
+    selection: Option<(CopyFilter, usize)>,
+}
+
+impl CopyScan {
+    pub(crate) fn new(msg_id: MsgId, from: CopyRef, selection: Option<(CopyFilter, usize)>) -> Self {
+        Self {
+            msg_id,
+            next: Some(from),
+            counts: CopyCounts::default(),
+            imported: 0,
+            listed: Vec::new(),
+            is_summary: false,
+            selection,
+        }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.next.is_none() || self.is_full()
+    }
+
+    /// Lets a scan whose list is full count the remaining copies.
+    pub(in crate::core) fn count_beyond_list(&mut self) {
+        if self.is_full() {
+            self.selection = None;
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.selection.is_some_and(|(_, max)| self.listed.len() >= max)
+    }
+}
+
+/// Advances a scan by one step.
+pub(crate) fn scan_copies(mut scan: CopyScan, placement: &Placement, stores: &Stores) -> CopyScan {
+    let Some(from) = scan.next.take() else { return scan };
+    for (examined, copy) in stores.area.copies(scan.msg_id, from).enumerate() {
+        if examined == STEP_COPIES_MAX || scan.is_full() {
+            scan.next = Some(copy.at);
+            break;
+        }
+        if scan.is_summary && copy.is_summarized {
+            continue;
+        }
+        scan.counts[copy.state] += 1;
+        scan.imported += u64::from(copy.is_imported);
+        // The member that has the copy now lists it.
+        let is_elsewhere = copy.state == CopyState::Moved && !placement.has_whole_fleet();
+        if !is_elsewhere && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state, copy.result))
+        {
+            scan.listed.push(copy_report(copy, stores));
+        }
+    }
+    scan
+}
+
+fn copy_report(CopyView { at, number, state, result, .. }: CopyView, stores: &Stores) -> CopyReport {
+    CopyReport {
+        name: stores.area.name_of(number).map(|name| name.to_string()),
+        id: stores.area.name_of(number).and_then(|name| stores.distinct_id(&name)),
+        state: state.name().to_owned(),
+        result: result.map(|result| result.name().to_owned()),
+        text: stores.area.failure_text(at).map(str::to_owned),
+    }
+}

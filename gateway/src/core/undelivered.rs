@@ -1,0 +1,4 @@
+//! The outcome for a message that its destination has refused.
+
+pub(super) mod explanation;
+pub(super) mod letter;

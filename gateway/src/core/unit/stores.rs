@@ -1,0 +1,100 @@
+//! The state that a unit changes.
+
+use mq_wire::Reason;
+use mqe::DeviceName;
+use mqe::area::{Area, Counter, EnqueueError, Intake, TraceEventKind};
+use mqe::outbox::Outbox;
+use qmgr::QueueManager;
+use store::{Commit, Id, UnitId};
+
+use super::dropped_reports::DroppedReports;
+use super::readers::OutboxReaders;
+use super::tokens::ReplyTokens;
+use crate::core::exit_state::{ExitState, Holder};
+use crate::core::messages::{Delivery, Disposition, Refusal, RefusalSource, Transfer};
+use crate::core::turn::Turn;
+use crate::core::undelivered::letter::dead_letter;
+
+/// The state machines that share the journal.
+#[derive(Debug)]
+pub(crate) struct Stores {
+    pub(crate) queue_manager: QueueManager,
+    pub(in crate::core) area: Area,
+    pub(in crate::core) outbox: Outbox,
+    pub(in crate::core) exit_state: ExitState,
+    pub(in crate::core) tokens: ReplyTokens,
+    pub(in crate::core) readers: OutboxReaders,
+    pub(in crate::core) dropped_reports: DroppedReports,
+    /// Why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted it.
+    pub(in crate::core) dead_letter_refusal: Option<Reason>,
+    /// Why the last message was parked under the gateway's own name.
+    pub(in crate::core) last_park_reason: Option<String>,
+}
+
+impl Stores {
+    pub(in crate::core) fn refusal_by_store(
+        &self,
+        error: &EnqueueError,
+        device: DeviceName,
+        intake: Intake,
+    ) -> Refusal {
+        let source = if intake == Intake::Park { RefusalSource::Park } else { RefusalSource::Destination };
+        let mut refusal = Refusal::from_undelivered(error, source);
+        // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
+        refusal.temporary |= matches!(error, EnqueueError::ParkFull { .. }) && self.area.may_enrol(&device);
+        refusal
+    }
+
+    /// Returns whether the exits must run again before a message can be the next in `unit`.
+    pub(in crate::core) fn has_outdated_state(
+        &self,
+        transfer: &Transfer,
+        unit: Option<UnitId>,
+        turn: &Turn,
+    ) -> bool {
+        !self.exit_state.is_current(transfer.state.as_deref(), unit, turn.now.wall_ms)
+    }
+
+    /// Records a dead-lettered or discarded message in the message history.
+    pub(in crate::core) fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
+        let reason = match transfer.delivery {
+            Delivery::DeadLetter(reason) | Delivery::Discard(reason) => reason,
+            Delivery::DiscardedByExit => Reason::NONE,
+            _ => return,
+        };
+        let event = match disposition {
+            Disposition::DeadLettered => {
+                TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(reason))
+            }
+            _ if matches!(transfer.delivery, Delivery::DiscardedByExit) => TraceEventKind::Discarded(None),
+            // An exit's own reason code may not fit an event.
+            _ => TraceEventKind::Discarded(
+                TraceEventKind::reason(reason).or(TraceEventKind::reason(mqe_exits::STOPPED_BY_MSG_EXIT)),
+            ),
+        };
+        let msg_id = dead_letter(&transfer.original, None, reason).md.msg_id;
+        match transfer.reporter.and_then(|device| DeviceName::try_from(device).ok()) {
+            Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),
+            None => self.area.note_undelivered(&msg_id, event),
+        }
+    }
+
+    /// Completes the puts that have waited for these outbox entries, with the state that their exits wrote.
+    pub(in crate::core) fn complete_puts(
+        &mut self,
+        entries: &[Id],
+        refused: Option<Reason>,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) {
+        self.area.on_outbox_entries_completed(entries, refused, commit, &turn.batch, &mut turn.area_effects);
+        for entry in entries {
+            self.exit_state.decide(Holder::Entry(*entry), refused.is_none(), commit, turn.now.wall_ms);
+        }
+    }
+
+    /// Returns a device's id, unless that is its name.
+    pub(crate) fn distinct_id(&self, name: &DeviceName) -> Option<String> {
+        self.area.id_of(name).filter(|id| id.as_str() != name.as_str()).map(|id| id.to_string())
+    }
+}
