@@ -85,9 +85,9 @@ pub(crate) use operator::groups::{GroupSummary, MemberRequest, class_overlaps};
 pub(crate) use operator::inspect::{
     InspectCommand, InspectedMessage, MessageOperation, MessageOwner, TraceResult,
 };
-pub(crate) use operator::kept::plan::{CommandId, ScriptPlan};
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::OperationResult;
+pub(crate) use operator::startup::plan::{CommandId, ScriptPlan};
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitError, Submitted};
 pub(crate) use outboxes::undelivered::{FailedEntry, retry_outbox_entry, set_aside_entry};

@@ -21,8 +21,8 @@ use crate::core::handle::{CoreHandle, Generation};
 use crate::core::lanes::{LaneSender, Lanes};
 use crate::core::operator::incidents::collect_incidents;
 use crate::core::operator::inspect::Inspector;
-use crate::core::operator::kept::KeptChanges;
 use crate::core::operator::scan::DeviceScans;
+use crate::core::operator::startup::StartupRecords;
 use crate::core::outboxes::reply_to_outboxes;
 use crate::core::placement::Placement;
 use crate::core::presence::Presence;
@@ -66,7 +66,7 @@ pub(crate) struct Core {
     pub(super) channels: WaitingChannels,
     pub(super) inspector: Inspector,
     pub(super) device_scans: DeviceScans,
-    pub(super) kept: KeptChanges,
+    pub(super) startup: StartupRecords,
     /// The receiving half of the command queues, until [`Core::run`] takes it.
     pub(super) lanes: Option<Lanes<Command>>,
     pub(super) generation: Arc<Generation>,

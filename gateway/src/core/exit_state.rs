@@ -192,7 +192,7 @@ impl ExitState {
             // A salvage renumbers the entries, which are still put. An older version commits a unit without its writes.
             self.decide(holder, true, &mut commit, now_ms);
         }
-        self.release_overdue(&mut commit, now_ms);
+        self.commit_overdue(&mut commit, now_ms);
         let mut tables = self.shared.tables();
         for table in tables.values_mut() {
             let pages = STEP_PAGES.max(table.pages().count() / UPKEEP_STEPS);
@@ -233,19 +233,19 @@ impl ExitState {
     }
 
     /// Commits the writes of the puts that have kept others waiting, as for puts that do not wait for their outbox.
-    fn release_overdue(&mut self, commit: &mut Commit, now_ms: u64) {
+    fn commit_overdue(&mut self, commit: &mut Commit, now_ms: u64) {
         self.overdue.retain(|_, until_ms| now_ms < *until_ms);
-        let mut released = Vec::new();
+        let mut overdue_holders = Vec::new();
         for (holder, held) in self.held.iter_mut().filter(|(holder, _)| matches!(holder, Holder::Entry(_))) {
             let awaited = held.lock.awaited_keys();
             if !awaited.is_empty()
                 && *held.awaited_since_ms.get_or_insert(now_ms) + ENTRY_HOLD_MAX_MS <= now_ms
             {
                 self.overdue.extend(awaited.into_iter().map(|key| (key, now_ms + OVERDUE_MS)));
-                released.push(*holder);
+                overdue_holders.push(*holder);
             }
         }
-        for holder in released {
+        for holder in overdue_holders {
             let Some(mut held) = self.held.remove(&holder) else { continue };
             self.apply(&self.take_overdue(&mut held.writes), commit, now_ms);
             commit.remove(holder.key());

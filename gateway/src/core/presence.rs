@@ -193,10 +193,10 @@ impl Presence {
 
     /// Stores the enrolments and removals in these slots that are yet to be announced, because the next member does not
     /// announce them. Call it before the slots begin to move.
-    pub(super) fn keep_unannounced(&mut self, slots: &SlotSet, stores: &mut Stores, turn: &mut Turn) {
+    pub(super) fn save_unannounced(&mut self, slots: &SlotSet, stores: &mut Stores, turn: &mut Turn) {
         self.observe_changes(self.settings.queue, stores, turn);
         let mut commit = Commit::default();
-        self.backlog.keep_unannounced(|id| slots.covers(&id.name()), &mut commit);
+        self.backlog.save_unannounced(|id| slots.covers(&id.name()), &mut commit);
         turn.batch.commit(commit);
     }
 
@@ -320,8 +320,8 @@ impl Presence {
         };
         let mut commit = Commit::default();
         match present {
-            Some(id) if is_move && is_held => backlog.keep_arrival(number, id, &mut commit),
-            None if !is_move && !is_owned => backlog.keep_removal(number, &mut commit),
+            Some(id) if is_move && is_held => backlog.save_arrival(number, id, &mut commit),
+            None if !is_move && !is_owned => backlog.save_removal(number, &mut commit),
             _ => {}
         }
         turn.batch.commit(commit);

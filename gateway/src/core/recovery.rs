@@ -34,8 +34,8 @@ use crate::core::handle::Generation;
 use crate::core::lanes::Lane;
 use crate::core::operator::incidents::Incidents;
 use crate::core::operator::inspect::Inspector;
-use crate::core::operator::kept::KeptChanges;
 use crate::core::operator::scan::DeviceScans;
+use crate::core::operator::startup::StartupRecords;
 use crate::core::placement::Placement;
 use crate::core::placement::sharding::Sharding;
 use crate::core::placement::sources::OutboxTargets;
@@ -105,7 +105,7 @@ pub(super) struct RecoveredState {
     pub(super) dropped_reports: DroppedReports,
     pub(super) blocked_puts: BlockedPuts,
     pub(super) exit_state: ExitState,
-    pub(super) kept: KeptChanges,
+    pub(super) startup: StartupRecords,
     first_position: Position,
 }
 
@@ -154,7 +154,7 @@ impl RecoveredState {
         let dropped_reports = DroppedReports::recover(&recovered);
         let blocked_puts = BlockedPuts::recover(&recovered);
         let exit_state = ExitState::recover(&recovered, exit_state)?;
-        let kept = KeptChanges::recover(&recovered, &mut batch);
+        let startup = StartupRecords::recover(&recovered, &mut batch);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let presence = Presence::recover(&recovered);
         let mut enrolment_times = EnrolmentTimes::recover(&recovered);
@@ -176,7 +176,7 @@ impl RecoveredState {
             dropped_reports,
             blocked_puts,
             exit_state,
-            kept,
+            startup,
             first_position,
         })
     }
@@ -390,7 +390,7 @@ impl Core {
             channels: WaitingChannels::default(),
             inspector: Inspector::default(),
             device_scans: DeviceScans::new(),
-            kept: state.kept,
+            startup: state.startup,
             lanes: Some(lanes),
             generation,
             clock_jumps_seen: clock::accepted_jump_count(),

@@ -45,7 +45,7 @@ pub(super) async fn restore_source_states(backend: &Backend, config: &Config) ->
     if !config.gateway.keep_operator_changes {
         // The sources run now, so their old states must not return with the setting.
         let names = Vec::from_iter(halted.into_keys());
-        backend.core.update(move |_, turn| Core::keep_source_states(&names, None, turn)).await?;
+        backend.core.update(move |_, turn| Core::save_source_states(&names, None, turn)).await?;
         return Ok(());
     }
     for control in backend.sources.iter_including_hidden() {

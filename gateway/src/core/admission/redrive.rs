@@ -13,7 +13,7 @@ use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
 
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::keep_shared;
+use crate::core::undelivered::letter::share_data;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -37,11 +37,11 @@ pub(in crate::core) fn handle_mq_call(
         Verb::Put1(put) | Verb::Put1File(put, _)
             if put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT) =>
         {
-            keep_shared(&put.md, &put.body, &mut turn.batch);
+            share_data(&put.md, &put.body, &mut turn.batch);
             Some(&put.od)
         }
         Verb::Put(put) | Verb::PutFile(put, _) if put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT) => {
-            keep_shared(&put.md, &put.body, &mut turn.batch);
+            share_data(&put.md, &put.body, &mut turn.batch);
             None
         }
         Verb::Open(open) => open.options.contains(OpenOptions::PASS_ALL_CONTEXT).then_some(&open.od),

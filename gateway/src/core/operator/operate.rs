@@ -144,7 +144,7 @@ impl Core {
     }
 
     /// Releases or purges the messages parked for one device, or for all.
-    pub(crate) fn release_or_purge_parked(
+    pub(crate) fn apply_park_command(
         &mut self,
         action: ParkAct,
         device: Option<&str>,

@@ -14,7 +14,7 @@ use crate::core::exit_state::ExitAttempt;
 use crate::core::messages::{Delivery, Refusal, Transfer};
 use crate::core::placement::Placement;
 use crate::core::turn::{LockedBody, Turn};
-use crate::core::undelivered::letter::keep_shared;
+use crate::core::undelivered::letter::share_data;
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::schema::Problem;
@@ -254,7 +254,7 @@ fn write_submission(
             transfers.iter().try_for_each(|transfer| deliver(transfer, intake, placement, unit).map(drop))
         }
         Submission::Put(put, file) => {
-            keep_shared(&put.md, &put.body, &mut unit.turn.batch);
+            share_data(&put.md, &put.body, &mut unit.turn.batch);
             let queue = put.queue;
             let put = unit.put(&gateway_put_identity(Rights::Admin), *put, file);
             put.map(drop).map_err(|reason| refused_by(queue, reason))

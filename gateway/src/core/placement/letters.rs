@@ -9,7 +9,7 @@ use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
 use super::Placement;
 use super::sharding::member::{send_letter, send_report, send_reroute};
 use super::sources::without_alias;
-use crate::core::undelivered::letter::{DeadLetter, keep_shared, to_mq_even_if_expired};
+use crate::core::undelivered::letter::{DeadLetter, share_data, to_mq_even_if_expired};
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::{RequestedReport, entry_reporter, reporter};
@@ -169,7 +169,7 @@ impl Placement {
 
         let (md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
         let (queue, q_mgr) = message.address(device);
-        keep_shared(&md, &body, &mut unit.turn.batch);
+        share_data(&md, &body, &mut unit.turn.batch);
         let source = self
             .source_for(&message.origin_qmgr, unit.stores)
             .or_else(|| self.source_for(&q_mgr, unit.stores));
@@ -215,7 +215,7 @@ impl Placement {
             return self.put_dead_letter(letter, device.and_then(reporter), unit);
         };
         let DeadLetter { reason, queue, q_mgr, md, body, file, .. } = letter;
-        keep_shared(&md, &body, &mut unit.turn.batch);
+        share_data(&md, &body, &mut unit.turn.batch);
         let message = DeviceMessage::from_mq(queue, origin, &md, body, unit.turn.now.wall_ms);
         let message = message.with_via(queue, q_mgr).with_file(file);
         let entry = OutboxEntry {

@@ -138,7 +138,7 @@ impl Sharding {
         }
         let topology = if sharding.is_hub && topology.members.len() <= 1 {
             // Unless a member says otherwise, no other store depends on this one, so a restore needs no operator.
-            sharding.release_queues(outbox, batch);
+            sharding.unblock_restored(outbox, batch);
             let is_new = topology.hub().map_or(area.device_count() == 0, |hub| hub.store != sharding.store);
             let waits_until_ms = if is_new { now.wall_ms + MEMBERS_CALL_MS } else { 0 };
             Topology { waits_until_ms, ..topology.of_one(name, sharding.store) }
@@ -211,7 +211,7 @@ impl Sharding {
     }
 
     /// Lets the entries that a restore has brought back be sent.
-    fn release_queues(&self, outbox: &mut Outbox, batch: &mut Batch) {
+    fn unblock_restored(&self, outbox: &mut Outbox, batch: &mut Batch) {
         let mut commit = Commit::default();
         for name in Vec::from_iter(outbox.targets().filter(|name| Queue::is_name(name)).map(str::to_owned)) {
             outbox.release_restored(&name, &mut commit);
@@ -292,7 +292,7 @@ impl Placement {
         if let Some(step) =
             topology.step.as_ref().filter(|step| Some(step.from) == own_name && step.phase == Phase::Moving)
         {
-            presence.keep_unannounced(&step.slots, stores, turn);
+            presence.save_unannounced(&step.slots, stores, turn);
         }
         let now = turn.mqe_now();
         let Some(sharding) = &mut self.sharding else { return };

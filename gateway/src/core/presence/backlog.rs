@@ -163,7 +163,7 @@ impl Backlog {
     }
 
     /// Stores the waiting enrolments and removals of the selected devices, which could not be told from moves after a crash.
-    pub(super) fn keep_unannounced(&mut self, is_selected: impl Fn(DeviceId) -> bool, commit: &mut Commit) {
+    pub(super) fn save_unannounced(&mut self, is_selected: impl Fn(DeviceId) -> bool, commit: &mut Commit) {
         let mut changed = Vec::new();
         for (number, Waiting { id, events, .. }) in self.waiting.iter().filter(|(_, it)| is_selected(it.id)) {
             let is_new = events[0].from == State::Absent && !events[0].is_silent();
@@ -180,13 +180,13 @@ impl Backlog {
     }
 
     /// Stores that another member has announced a device.
-    pub(super) fn keep_arrival(&mut self, number: u32, id: DeviceId, commit: &mut Commit) {
+    pub(super) fn save_arrival(&mut self, number: u32, id: DeviceId, commit: &mut Commit) {
         self.announced.insert(number, Announced::new(id, self.stream, State::Offline));
         self.save(&[number], commit);
     }
 
     /// Stores that an announced device is absent because it was removed.
-    pub(super) fn keep_removal(&mut self, number: u32, commit: &mut Commit) {
+    pub(super) fn save_removal(&mut self, number: u32, commit: &mut Commit) {
         self.announced.entry(number).and_modify(|announced| announced.is_removed = true);
         self.save(&[number], commit);
     }
@@ -334,7 +334,7 @@ mod tests {
         let mut backlog = Backlog::default();
         let mut commit = Commit::default();
         observe(&mut backlog, 7, State::Offline);
-        backlog.keep_unannounced(|_| true, &mut commit);
+        backlog.save_unannounced(|_| true, &mut commit);
 
         let mut backlog = Backlog::default();
         for change in commit.changes {
@@ -361,7 +361,7 @@ mod tests {
         }
         backlog.publish(9, 0, &mut commit, |_, _, _| Ok::<(), ()>(())).unwrap();
         observe(&mut backlog, 7, State::Absent);
-        backlog.keep_unannounced(|_| true, &mut commit);
+        backlog.save_unannounced(|_| true, &mut commit);
 
         let mut backlog = Backlog::default();
         for change in commit.changes {

@@ -76,7 +76,7 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
 
 /// Lets a message that is being stored again share its data with the other copies of a group message
 /// (store.md#bodies). Call it just before the message is added to the batch.
-pub(in crate::core) fn keep_shared(md: &Mqmd, body: &Bytes, batch: &mut Batch) {
+pub(in crate::core) fn share_data(md: &Mqmd, body: &Bytes, batch: &mut Batch) {
     let data = application_data(md, body);
     // Longer data keeps its body file, and its digest would delay the core.
     if data.len() <= mqe::frame::FRAME_BYTES_MAX {

@@ -8,7 +8,7 @@ use store::{BodyFile, Id};
 
 use super::Unit;
 use super::reports::RequestedReport;
-use crate::core::undelivered::letter::{APPL_NAME, DeadLetter, dead_letter_message, keep_shared};
+use crate::core::undelivered::letter::{APPL_NAME, DeadLetter, dead_letter_message, share_data};
 
 impl Unit<'_> {
     /// Puts a message to the embedded queue manager, and returns its MsgId.
@@ -115,7 +115,7 @@ impl Unit<'_> {
         let Some(queue) = self.stores.queue_manager.dead_letter_queue() else {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
-        keep_shared(&letter.md, &letter.body, &mut self.turn.batch);
+        share_data(&letter.md, &letter.body, &mut self.turn.batch);
         let (md, body) = dead_letter_message(&letter, self.turn.now.wall_ms);
         let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
         self.put(&gateway_put_identity(Rights::Admin), put, letter.file).map(drop)

@@ -93,7 +93,7 @@ pub(in crate::service) async fn apply_to(
             StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
         }
         Operation::Park { act, device: None } => {
-            StateMutation::new(move |core, turn| core.release_or_purge_parked(act, None, turn))
+            StateMutation::new(move |core, turn| core.apply_park_command(act, None, turn))
         }
         Operation::AddToGroup { group, devices } => member_mutation(group, devices, true),
         Operation::RemoveFromGroup { group, devices } => member_mutation(group, devices, false),
@@ -157,7 +157,7 @@ pub(super) fn device_mutation(operation: Operation) -> Result<StateMutation, Pro
             StateMutation::new(move |core, turn| core.reset_device(&device, turn))
         }
         Operation::Park { act, device: Some(device) } => {
-            StateMutation::new(move |core, turn| core.release_or_purge_parked(act, Some(&device), turn))
+            StateMutation::new(move |core, turn| core.apply_park_command(act, Some(&device), turn))
         }
         Operation::AddToGroup { group, devices } if devices.len() == 1 => {
             member_mutation(group, devices, true)
@@ -346,7 +346,7 @@ async fn control_source(
         let names = Vec::from_iter(controls.iter().map(|control| control.name()));
         let core = backend.core.live_connection().await?;
         let ((), position) =
-            core.update(move |_, turn| Core::keep_source_states(&names, is_paused, turn)).await?;
+            core.update(move |_, turn| Core::save_source_states(&names, is_paused, turn)).await?;
         core.wait_durable(Some(position)).await?;
     }
     let duration = if is_paused.is_some() && !is_kept { " until the gateway restarts" } else { "" };

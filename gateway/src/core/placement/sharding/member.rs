@@ -25,7 +25,7 @@ use crate::core::placement::Placement;
 use crate::core::placement::forward::is_recipients_fault;
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::{DeadLetter, dead_letter, keep_shared};
+use crate::core::undelivered::letter::{DeadLetter, dead_letter, share_data};
 use crate::core::unit::Unit;
 use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
@@ -109,7 +109,7 @@ impl Placement {
             turn.batch.commit(commit);
             sharding.sent_marks.clear();
         }
-        sharding.release_queues(&mut stores.outbox, &mut turn.batch);
+        sharding.unblock_restored(&mut stores.outbox, &mut turn.batch);
         self.set_topology(new, presence, stores, turn);
     }
 
@@ -445,7 +445,7 @@ pub(in crate::core::placement) fn send_letter(
     letter: DeadLetter,
     unit: &mut Unit<'_>,
 ) {
-    keep_shared(&letter.md, &letter.body, &mut unit.turn.batch);
+    share_data(&letter.md, &letter.body, &mut unit.turn.batch);
     let entry = letter_entry(device, origin, &letter, unit.turn);
     let note = Upstream::Letter { reason: letter.reason.0, explanation: letter.explanation };
     send_to_hub(lane_of(device), &entry, &note, unit);

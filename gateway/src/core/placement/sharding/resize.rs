@@ -282,7 +282,7 @@ impl Placement {
             let mut commit = Commit::default();
             sharding.applied.clear(|_| true, &mut commit);
             turn.batch.commit(commit);
-            sharding.release_queues(&mut stores.outbox, &mut turn.batch);
+            sharding.unblock_restored(&mut stores.outbox, &mut turn.batch);
         }
         self.publish(topology, presence, stores, turn);
         changed

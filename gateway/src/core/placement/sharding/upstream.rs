@@ -134,7 +134,7 @@ impl Placement {
             if matches!(entry.note, Upstream::Vacated { .. } | Upstream::Announced { .. }) {
                 marks.push(entry.note.clone());
             }
-            match self.apply_or_keep(member, &entry, &mut unit) {
+            match self.apply_or_requeue(member, &entry, &mut unit) {
                 Ok(refusal) => applied.push((entry.id, refusal.map(|reason| reason.0))),
                 Err(reason) => {
                     waiting_lanes.insert(entry.lane);
@@ -157,7 +157,7 @@ impl Placement {
 
     /// Like [`Self::apply_or_dispose`], but a moving device's entry waits in the hub's own queue, because the device cannot
     /// leave its member without it. Its later entries then follow it there.
-    fn apply_or_keep(
+    fn apply_or_requeue(
         &mut self,
         member: MemberName,
         upstream: &UpstreamEntry,
@@ -166,9 +166,9 @@ impl Placement {
         let Some(device) = upstream.entry.device.filter(|device| device_lane(device) == upstream.lane) else {
             return self.apply_or_dispose(member, upstream, unit);
         };
-        let kept_lane = !upstream.lane;
+        let requeued_lane = !upstream.lane;
         let is_moving = |core: &Self| core.topology().step_of(Slot::of(&device)).is_some();
-        if !unit.stores.outbox.has_lane(HUB_QUEUE, kept_lane) || upstream.set_aside.is_some() {
+        if !unit.stores.outbox.has_lane(HUB_QUEUE, requeued_lane) || upstream.set_aside.is_some() {
             match self.apply_or_dispose(member, upstream, unit) {
                 Err(_) if upstream.set_aside.is_none() && is_moving(self) => {}
                 outcome => return outcome,
@@ -176,7 +176,7 @@ impl Placement {
         } else if !unit.stores.outbox.has_room(HUB_QUEUE) && !is_moving(self) {
             return Err(Reason::Q_FULL);
         }
-        send_to_hub(kept_lane, &upstream.entry, &upstream.note, unit);
+        send_to_hub(requeued_lane, &upstream.entry, &upstream.note, unit);
         Ok(None)
     }
 

@@ -58,7 +58,7 @@ impl ScriptRecord {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct KeptChanges {
+pub(in crate::core) struct StartupRecords {
     /// The stored records, by the label of their subject, until the scripts have run.
     scripts: BTreeMap<String, ScriptRecord>,
     /// Whether the scripts may have run without leaving records.
@@ -67,17 +67,19 @@ pub(in crate::core) struct KeptChanges {
     sources: BTreeMap<String, bool>,
 }
 
-impl KeptChanges {
+impl StartupRecords {
     pub(in crate::core) fn recover(recovered: &Recovered, batch: &mut Batch) -> Self {
-        let mut kept = Self { predates_records: !recovered.keyed.is_empty(), ..Self::default() };
+        let mut records = Self { predates_records: !recovered.keyed.is_empty(), ..Self::default() };
         for (key, value) in &recovered.keyed {
             if key == SCRIPTS {
-                kept.predates_records = false;
+                records.predates_records = false;
             } else if let Some(label) = key.strip_prefix(SCRIPTS) {
                 let record = ScriptRecord::from_bytes(value).unwrap_or_default();
-                kept.scripts.insert(String::from_utf8_lossy(label).into_owned(), record);
+                records.scripts.insert(String::from_utf8_lossy(label).into_owned(), record);
             } else if let Some(source) = key.strip_prefix(SOURCES) {
-                kept.sources.insert(String::from_utf8_lossy(source).into_owned(), value.first() == Some(&1));
+                records
+                    .sources
+                    .insert(String::from_utf8_lossy(source).into_owned(), value.first() == Some(&1));
             }
         }
         if recovered.keyed.is_empty() {
@@ -85,7 +87,7 @@ impl KeptChanges {
             commit.set(SCRIPTS, Vec::new());
             batch.commit(commit);
         }
-        kept
+        records
     }
 }
 
@@ -94,12 +96,12 @@ impl Core {
     pub(crate) fn plan_scripts(&self, mut plan: ScriptPlan, keeps_changes: bool) -> ScriptPlan {
         let mut profiles = self.profile_settings(&plan);
         for (subject, commands) in &mut plan.commands {
-            let record = self.kept.scripts.get(&subject.label());
+            let record = self.startup.scripts.get(&subject.label());
             for (digest, is_applied) in &mut *commands {
                 *is_applied = keeps_changes && record.is_some_and(|record| record.commands.contains(digest));
             }
             let will_run = commands.values().any(|is_applied| !is_applied);
-            if will_run && (record.is_some() || self.kept.predates_records) {
+            if will_run && (record.is_some() || self.startup.predates_records) {
                 let settings = self.settings_of(*subject, &mut profiles);
                 if record.is_none_or(|record| record.settings != digests(&settings)) {
                     plan.changed.insert(*subject, settings);
@@ -112,7 +114,7 @@ impl Core {
     /// Saves the records after the scripts have run, and reports the changes that they have undone.
     pub(crate) fn finish_scripts(&mut self, plan: &ScriptPlan, keeps_changes: bool, turn: &mut Turn) {
         let mut profiles = self.profile_settings(plan);
-        let mut previous = std::mem::take(&mut self.kept.scripts);
+        let mut previous = std::mem::take(&mut self.startup.scripts);
         let mut overridden = Vec::new();
         let mut commit = Commit::default();
         let mut write = |label: &str, value: Option<Vec<u8>>| {
@@ -152,7 +154,7 @@ impl Core {
         if !plan.commands.is_empty() {
             previous.keys().for_each(|label| write(label, None));
         }
-        if std::mem::take(&mut self.kept.predates_records) {
+        if std::mem::take(&mut self.startup.predates_records) {
             write("", Some(Vec::new()));
         }
         turn.batch.commit(commit);
@@ -161,11 +163,11 @@ impl Core {
 
     /// Returns the sources that were stopped or paused before this start, and whether each is only paused.
     pub(crate) fn halted_sources(&self) -> BTreeMap<String, bool> {
-        self.kept.sources.clone()
+        self.startup.sources.clone()
     }
 
     /// Records that sources are stopped or paused, or with `None` that they run.
-    pub(crate) fn keep_source_states(sources: &[String], is_paused: Option<bool>, turn: &mut Turn) {
+    pub(crate) fn save_source_states(sources: &[String], is_paused: Option<bool>, turn: &mut Turn) {
         let mut commit = Commit::default();
         for source in BTreeSet::from_iter(sources) {
             let key = [SOURCES, source.as_bytes()].concat();
