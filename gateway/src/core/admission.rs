@@ -79,6 +79,7 @@ fn deliver_message(
         }
         return Ok(Disposition::Parked);
     }
+
     match &transfer.delivery {
         Delivery::Queue { message } if is_control_queue(&message.queue) => {
             for report in placement.accept_control(message, unit)? {

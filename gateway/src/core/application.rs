@@ -39,6 +39,7 @@ impl Application {
         core.send(Lane::Control, Command::Mq(MqCommand::Opened { conn: core.conn(), out }))
             .await
             .map_err(connection_broken)?;
+
         let guard =
             DisconnectGuard::new(Arc::clone(&core), Command::Mq(MqCommand::Closed { conn: core.conn() }));
         let mut application =
@@ -74,6 +75,7 @@ impl Application {
         let MqReply::Message(got, records) = self.call(Verb::Get(Box::new(request))).await? else {
             return Err(Reason::UNEXPECTED_ERROR);
         };
+
         let needed = got.deliver_length as usize;
         let _permit = self.bodies.acquire(records.bytes_up_to(needed, got.body_length as usize)).await;
         let record = records.read_up_to(needed).await.map_err(|error| {

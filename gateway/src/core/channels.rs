@@ -290,6 +290,7 @@ pub(super) fn add_channel_status(report: &mut StatusReport, stores: &Stores) {
         dropped: undelivered.dropped,
         backed_out: undelivered.backed_out,
     };
+
     let stopped = stopped.iter().filter(|(_, waiting)| *waiting > 0).map(|(name, waiting)| {
         let waiting = human::count(waiting, "message");
         let fact = format!("channel {name} is STOPPED with {waiting} waiting; see the log for the cause");

@@ -107,6 +107,7 @@ pub(super) fn display_step(
             DisplayPage { objects: Vec::new(), next_cursor: None, after_durable: None, refusal },
         );
     }
+
     if after.is_none() {
         stores.queue_manager.raise_display_event(user, display);
     }
@@ -138,6 +139,7 @@ pub(super) fn replace_messages(
         let allowed = requested_by.map_or(Ok(()), |user| manager.may_put_for(user, put.queue, put.q_mgr));
         let result = allowed.and_then(|()| unit.put(&putter, put, file.clone()));
         let Err(reason) = result else { continue };
+
         let TransactionalPut { queue, q_mgr, md, body } = copy;
         outcome = match dead_letter_on_refusal {
             true => unit.put_dead_letter_only(DeadLetter {

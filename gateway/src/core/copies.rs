@@ -131,6 +131,7 @@ impl Copies {
             let page = ProcessedPage { id, address, original, outcomes: CopyOutcomes::new() };
             return self.run_copy_exits(chain, origin, message, members, page);
         }
+
         // A reload may have removed the exits.
         page.take_if(|page| page.is_exhausted);
         let was_begun = stores.area.pending_report(id).is_some();
@@ -164,6 +165,7 @@ impl Copies {
                 }
             }
         };
+
         stores.area.fan_out_with(
             turn.mqe_now(),
             (id, address),
@@ -172,6 +174,7 @@ impl Copies {
             &mut turn.batch,
             &mut turn.area_effects,
         );
+
         let has_more = stores.area.pending_report(id) == Some(PendingReport::Copies);
         if has_more {
             self.cached_original = Some((id, turn.batch.with_offered_place(record)));
@@ -179,6 +182,7 @@ impl Copies {
         if has_more && problem.is_none() {
             self.pages.extend(page.map(|page| (id, page)));
         }
+
         // A step that only made early copies of a queued message says nothing about the one that is being copied.
         if was_begun {
             self.problem = problem;

@@ -33,6 +33,7 @@ impl Core {
                 )
                 | Command::Object(ObjectCommand::DisplayStep { .. })
         );
+
         match command {
             Command::Mq(command) => self.handle_mq_command(command, turn),
             Command::Device(command) => self.handle_device_command(command, turn),

@@ -112,6 +112,7 @@ impl Core {
                 self.generation.journal_failed.cancel();
                 return Some(error);
             }
+
             let fresh = turn.is_none();
             let mut current = turn.take().unwrap_or_else(|| self.begin_turn());
             current.now = clock::now();
@@ -119,11 +120,13 @@ impl Core {
             current.is_serving = self.context.serving.load(Ordering::Acquire);
             self.stores.area.set_wall_clock(current.now.wall_ms);
             self.storage.check_disk_space(&mut self.stores);
+
             // Compact first in a new batch, so that a backlog of commands cannot starve compaction.
             let compacted = fresh && notifier.take_wakeup_request();
             if compacted {
                 self.storage.compact(&mut self.stores, &mut current);
             }
+
             let mut applied = 0;
             while applied < TURN_COMMANDS_MAX && current.batch.bytes() < BATCH_BYTES_FULL && !self.stopped {
                 let taken = lanes.drain_weighted(|command| self.apply(command, &mut current));
@@ -132,6 +135,7 @@ impl Core {
                 }
                 applied += taken;
             }
+
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
             self.presence.step_presence(&mut self.placement, &mut self.stores, &mut current);
@@ -145,6 +149,7 @@ impl Core {
             self.summaries.step_summaries(&mut self.placement, &mut self.stores, &mut current);
             self.placement.step_sharding(&self.presence, &mut self.stores, &mut current);
             self.channels.dispatch_to_waiting_channels(&mut self.stores, &mut current);
+
             // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
                 && current.batch.bytes() < BATCH_BYTES_FULL
@@ -159,6 +164,7 @@ impl Core {
             // Respond after the submit, so that sending overlaps with the write.
             self.clients.send_durable_replies(&self.storage);
         }
+
         if let Some(turn) = turn {
             self.submit(turn);
         }
@@ -215,6 +221,7 @@ impl Core {
             );
             *mq_effects_checked = mq_effects.len();
         }
+
         let in_flight = self.storage.store.in_flight();
         let free = in_flight == 0
             || (turn.batch.bytes() >= BATCH_BYTES_FULL && in_flight < BATCHES_IN_FLIGHT_MAX)
@@ -231,6 +238,7 @@ impl Core {
             self.submit(turn);
             return None;
         }
+
         if !turn.has_relocations {
             self.reads.begin_reads(&self.storage, &self.stores);
         }
@@ -249,6 +257,7 @@ impl Core {
             async_puts,
             ..
         } = turn;
+
         self.stores.dropped_reports.collect(&mut self.stores.queue_manager, &mut batch);
         self.devices.handle_notices(&mut batch, &self.placement, &mut self.stores);
         collect_incidents(&mut self.devices, &mut self.process.incidents, &mut self.stores);
@@ -260,6 +269,7 @@ impl Core {
         for effect in mq_effects {
             self.dispatch_mq_effect(effect, &async_puts);
         }
+
         for effect in area_effects {
             match effect {
                 AreaEffect::Owes { id, place, device, owed } => {
@@ -280,6 +290,7 @@ impl Core {
                 ),
             }
         }
+
         for (responder, locked) in locked {
             let bodies = locked.into_iter().map(|locked| LockedBody {
                 body: self.storage.store.body(locked.id, locked.place),
@@ -289,6 +300,7 @@ impl Core {
             // The requester may have exited during shutdown, which also ends its locks.
             reply(responder, Ok(bodies.collect()));
         }
+
         reply_to_channels(channels, position, &self.storage);
         reply_to_outboxes(outbox, latest, &self.storage);
         self.reply_to_inspections();
@@ -320,6 +332,7 @@ impl Core {
         if due(self.stores.area.poll_timeout()) {
             self.run_area_timers(turn);
         }
+
         let maintain = now >= self.storage.next_maintenance();
         if maintain || self.stopped {
             self.stores.area.save_last_seen(&mut turn.batch);

@@ -118,6 +118,7 @@ impl ExitState {
             let number = key.try_into().map(u64::from_be_bytes).context(DAMAGED)?;
             logs.entry(exit).or_default().push((number, record));
         }
+
         let now_ms = clock::now().wall_ms;
         let tables = logs.into_iter().map(|(exit, log)| Some((exit, Table::recover(&log, now_ms)?)));
         *shared.tables() = tables.collect::<Option<_>>().context(DAMAGED)?;

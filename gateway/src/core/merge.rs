@@ -88,6 +88,7 @@ impl Merger<'_> {
             core.stores.tokens.add_all(tokens, &mut commit);
             turn.batch.commit(commit);
         })?;
+
         let mut held = self.held_messages(&copy)?;
         let mut merged = Fingerprints::decode(&self.progress.lock());
         let (mut report, mut unit, mut last_file) = (MergeReport::default(), MergeUnit::default(), None);
@@ -145,12 +146,14 @@ impl Merger<'_> {
             });
             Ok::<Vec<_>, StoreError>(bodies.collect())
         })??;
+
         let mut held = Fingerprints::default();
         for (body, device) in bodies {
             if let Ok(record) = body.read() {
                 held.add(Fingerprint::of(body.id(), device, &record));
             }
         }
+
         // A message from before the fork must not be mistaken for an identical one that was put after it.
         for message in &copy.shared {
             if let Ok(record) = copy.read(message) {

@@ -168,6 +168,7 @@ impl Presence {
         // connections. The next start reports the difference.
         let queue = self.settings.queue.filter(|_| turn.is_serving);
         self.observe_changes(queue, stores, turn);
+
         let Some(queue) = queue else { return };
         if let Some(slots) = self.slots
             && slots.version != self.topology_version
@@ -178,6 +179,7 @@ impl Presence {
                 self.observe_presence(number, None, stores, turn);
             }
         }
+
         while let Some(number) = self.idle.first_due(now) {
             self.observe_presence(number, Some(DisconnectReason::Idle), stores, turn);
         }
@@ -248,6 +250,7 @@ impl Presence {
         *self = Self { settings, slots, held, backlog, sent, queue, ..Self::default() };
         stores.area.watch_presence(queue.is_some());
         let Some(queue) = queue else { return self.backlog.clear() };
+
         let stream = [&stores.area.store_identity().0, queue.to_string().as_bytes()].concat();
         let is_new_stream = !self.backlog.has_stream(&stream);
         let mut numbers = self.backlog.restart(stream);
@@ -307,6 +310,7 @@ impl Presence {
             let has_left = stores.area.absence_reason(number) == DisconnectReason::Moved;
             return if has_left { SlotChange::Moved } else { SlotChange::None };
         };
+
         let is_held = slots.arriving.covers(&id.name());
         self.held.extend(is_held.then_some(number));
         let is_owned = stores.area.owns(&id.name());
@@ -324,6 +328,7 @@ impl Presence {
             None if !is_move && !is_owned => backlog.save_removal(number, &mut commit),
             _ => {}
         }
+
         turn.batch.commit(commit);
         match (is_held, is_move) {
             (true, _) => SlotChange::Held,
@@ -357,6 +362,7 @@ impl Presence {
             Some(source) => stores.outbox.free_entries(source, ENTRY_BYTES_MAX) / OUTBOX_SHARE,
             None => usize::MAX,
         };
+
         let mut unit = Unit::begin(stores, turn);
         let mut announced = Commit::default();
         let outcome = self.backlog.publish(
@@ -376,6 +382,7 @@ impl Presence {
                 Ok(())
             },
         );
+
         let has_events = !announced.is_empty();
         unit.record.changes.extend(announced.changes);
         unit.commit_or_back_out(has_events, placement);

@@ -148,6 +148,7 @@ impl RecoveredState {
         let mut state_machines = state_factory.build(&recovered, clock::now(), &mut batch)?;
         state_machines.area.start_offloading(summaries)?;
         state_machines.complete_orphaned_puts(&mut batch);
+
         let remotes = RemoteStates::recover(&recovered, &mut state_machines.area)?;
         let tokens = ReplyTokens::recover(&recovered);
         let targets = OutboxTargets::recover(&recovered);
@@ -160,11 +161,13 @@ impl RecoveredState {
         let mut enrolment_times = EnrolmentTimes::recover(&recovered);
         enrolment_times.record(state_machines.area.next_device_number(), clock::now().wall_ms, &mut batch);
         drop(recovered);
+
         let first_position = store.submit(batch);
         // Until a segment is measured it counts in full, which matters only near the gateway-wide limits.
         if !state_machines.area.has_room(state_machines.area.total_usage()) {
             store.measure_live_bytes();
         }
+
         Ok(Self {
             store,
             state_machines,
@@ -266,12 +269,14 @@ impl Core {
         if is_mirrored || is_replaced || !self.context.serving.load(Ordering::Acquire) {
             anyhow::bail!("cannot write the journal; only durable data was acknowledged: {error}");
         }
+
         tracing::error!(%error, "cannot write the journal; dropping all connections and recovering the store");
         // The remaining fields are discarded, including the senders to connections and their pending
         // responses.
         let Self { mut storage, mut stores, context, mut process, .. } = self;
         // Wait for the load jobs, because the recovery reopens the index files.
         storage.wait_for_jobs().await;
+
         let (store, log) = storage.into_parts();
         let last_park_reason = stores.last_park_reason.take();
         process.recoveries.begin().await;

@@ -120,6 +120,7 @@ impl Releases {
         if self.is_reading || self.next_check.is_some_and(|at| at > now) {
             return;
         }
+
         self.next_check = Some(now + CHECK_INTERVAL);
         self.is_active = false;
         if placement.is_leaving() {
@@ -128,6 +129,7 @@ impl Releases {
         if !placement.holds_messages() || !turn.is_serving {
             return;
         }
+
         self.delayed.retain(|_, due| *due > now);
         self.without_room.retain(|_, due| *due > now);
         self.review_rollouts(placement, stores, turn);
@@ -140,6 +142,7 @@ impl Releases {
             })
             || placement.member_to_supply().is_some()
             || stores.area.scheduled().next().is_some_and(|(at_ms, _)| at_ms < soon.wall_ms);
+
         // A relocated message is readable only after its batch is submitted.
         if !due.is_empty() && !turn.has_relocations {
             self.read_kept(due, storage, turn);
@@ -326,6 +329,7 @@ fn send_scheduled(
     if let Err(EnqueueError::UnknownDevice { .. }) = outcome {
         outcome = placement.store_here(to, message, Intake::Park, unit);
     }
+
     let origin = message.origin_qmgr;
     match outcome {
         Ok(None) => Ok(()),

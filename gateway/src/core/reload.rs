@@ -60,6 +60,7 @@ impl Core {
                 problems.push(OperationError::ListedWhileRemoving(*device));
             }
         }
+
         problems.extend(to_add.iter().filter_map(|device| self.check_device_name(device).err()));
         if let Some(device) = to_add.first().filter(|_| self.storage.store.room() == DiskSpace::Short) {
             problems.push(OnboardError::NoRoom { device: **device }.into());
@@ -74,12 +75,14 @@ impl Core {
                 .map(|device| self.predict_removal(device, new.remove.unwrap_or_default(), false));
             return added.chain(removed).collect();
         }
+
         // A removal warns if the configuration lists its device.
         self.context.state_factory = new.state_factory;
         let mut lines = Vec::new();
         for device in to_add {
             lines.extend(self.add_device(&device.to_string(), turn)?);
         }
+
         for device in to_remove {
             lines.extend(self.remove_device(
                 &device.to_string(),
@@ -88,6 +91,7 @@ impl Core {
                 turn,
             )?);
         }
+
         let old_classes = self.stores.area.classes().clone();
         self.stores.area.set_rules(new.rules);
         self.stores.area.set_payload_limits(new.payload_limits);
@@ -96,6 +100,7 @@ impl Core {
         if self.placement.has_whole_fleet() {
             self.stores.area.set_peers(turn.mqe_now(), new.peers);
         }
+
         self.context.presence = new.presence;
         self.presence.configure(new.presence);
         let old_rights = std::mem::replace(&mut self.context.device_rights, Arc::new(new.rights));

@@ -101,6 +101,7 @@ impl PendingReports {
             if let Some(previous) = previous {
                 _ = previous.await;
             }
+
             let (record, permit) = match cached {
                 Some(record) => (Ok(record), jobs.bodies.acquire_for(&body).await),
                 None => read_for(pending, body, &jobs.bodies, files).await,
@@ -188,6 +189,7 @@ fn put_pending_report(
         PendingReport::Again => return placement.retry_put(device, message, unit),
         _ => {}
     }
+
     let Some(kind) = report_kind(pending) else { return Ok(()) };
     match placement.put_report(
         Some(device),
@@ -219,6 +221,7 @@ async fn read_for(
             return (start.map(ShareableRecord::from), permit);
         }
     }
+
     let permit = bodies.acquire_for(&body).await;
     let mut read = read_shareable(body).await;
     // A long body needs a file, because copies in different journal segments cannot share it.

@@ -96,6 +96,7 @@ impl<T> Receiver<T> {
         if let Some(seen) = check(&self.get()) {
             return Ok(seen);
         }
+
         loop {
             let mut changed = pin!(self.0.changed.notified());
             // Register before checking the value, so that no change is missed.

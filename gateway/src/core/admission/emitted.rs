@@ -21,6 +21,7 @@ pub(super) fn put_emitted(
     if queue.trimmed().starts_with(b"SYSTEM.") {
         return Err(refusal(Reason::NOT_AUTHORIZED));
     }
+
     message.check_properties_for_mq().map_err(refusal)?;
     let is_authorised = placement.is_authorised_by_section(may_emit.as_deref(), &queue, *q_mgr, unit.stores);
     if let Some(source) = placement.source_for(q_mgr, unit.stores) {
@@ -39,6 +40,7 @@ pub(super) fn put_emitted(
         unit.add_outbox_entry(&source, None, &entry).map_err(refusal)?;
         return Ok(Disposition::Moved);
     }
+
     if unit.is_remote() {
         let detail = "the embedded queue manager cannot share a transaction with a remote source";
         return Err(Refusal::undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, detail));
@@ -46,6 +48,7 @@ pub(super) fn put_emitted(
     if !is_authorised {
         return put_to_gateway_queue(message, unit);
     }
+
     let Some((md, body)) = message.to_mq_with_properties(unit.turn.now.wall_ms) else {
         return Ok(Disposition::Discarded);
     };

@@ -47,6 +47,7 @@ pub(in crate::core) fn handle_mq_call(
         Verb::Open(open) => open.options.contains(OpenOptions::PASS_ALL_CONTEXT).then_some(&open.od),
         _ => None,
     };
+
     let diverted = passes_context.is_some_and(|od| {
         stores.queue_manager.has_all_rights(conn)
             && placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores)

@@ -94,6 +94,7 @@ impl RemoteStates {
                 .ok_or_else(|| anyhow::anyhow!("cannot read the stored state of source {name}"))?;
             remotes.0.insert(name, state);
         }
+
         for prepared in &recovered.prepared {
             let Some((source, number, expired, msg_ids)) = decode_prepare_metadata(&prepared.note) else {
                 continue;
@@ -232,6 +233,7 @@ impl RemoteStates {
         let Some(PreparedBatch { unit, .. }) = state.prepared.take_if(|batch| batch.number == number) else {
             return;
         };
+
         state.after_durable = Some(turn.batch.position());
         let refusals = std::mem::take(&mut state.refusals);
         let mut unit = Unit::resume(unit, stores, turn);

@@ -132,6 +132,7 @@ impl BlockedPuts {
             self.waiting.retain(|_, put| is_recent(put, now_ms));
             self.passed.retain(|id, _| self.waiting.contains_key(id));
         }
+
         if self.waiting.len() >= TRACKED_MAX && !self.waiting.contains_key(&id) {
             return;
         }

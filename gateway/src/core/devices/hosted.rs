@@ -161,6 +161,7 @@ impl Devices {
         if turn.disk_space == DiskSpace::Short {
             (body, options.refused_body) = (Err(Reason::MEDIUM_FULL), None);
         }
+
         let mut unit = Unit::begin(stores, turn);
         let written = write_or_dead_letter(device, body, &mut options, can_wait, placement, &mut unit);
         let Err(reason) = written.outcome else {
@@ -169,6 +170,7 @@ impl Devices {
             self.record_put(device, &written, &mut unit);
             return unit.commit(placement);
         };
+
         unit.back_out(placement);
         if can_wait && RefusedBy::Gateway(reason).is_temporary() {
             return;

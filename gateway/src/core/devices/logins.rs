@@ -62,6 +62,7 @@ impl Devices {
                 join.window = rules.burst.map_or(join.window, |burst| join.window.min(burst.messages));
                 join.drops_expired = !rules.repeat_expired;
             }
+
             stores.area.set_login_params(conn, id, join);
             stores.area.hello_from(
                 caller.address,

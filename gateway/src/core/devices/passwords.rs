@@ -80,6 +80,7 @@ impl Devices {
         let Some(hash) = stores.area.password_to_check(&login.hello, login.caller).map(str::to_owned) else {
             return self.complete_login(conn, login, placement, storage, stores, turn);
         };
+
         let mut check = Box::new(PasswordCheck { conn, login, hash, matches: None });
         let checks = &mut self.password_checks;
         let pending = checks.pending.entry(check.client()).or_default();
@@ -88,6 +89,7 @@ impl Devices {
         if is_over_limit || checks.shared.contains_key(&check.hash) {
             return self.finish_password_check(*check, placement, storage, stores, turn);
         }
+
         let threads = Arc::clone(&checks.threads);
         self.password_jobs.spawn("password check", |jobs| async move {
             if let Ok(_permit) = tokio::time::timeout(WAIT_MAX, threads.acquire()).await {
@@ -111,6 +113,7 @@ impl Devices {
         if let Some(count @ 2..) = pending.remove(&check.client()) {
             pending.insert(check.client(), count - 1);
         }
+
         let matches = check.matches.or_else(|| Some(*shared.get(&check.hash)? == check.digest()));
         if matches == Some(true) {
             if shared.len() >= SHARED_MAX {
@@ -119,6 +122,7 @@ impl Devices {
             shared.insert(check.hash.clone(), check.digest());
             stores.area.accept_password(&check.login.hello, &check.hash);
         }
+
         let PasswordCheck { conn, login, .. } = check;
         if matches.is_none() {
             self.refuse_as_busy(conn, login.request, login.hello.device, turn);

@@ -87,6 +87,7 @@ impl Devices {
         self.blocked_puts.apply_mark(id, &mut body, &mut options);
         let to = body.as_ref().ok().map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
         let can_wait = !options.is_set_aside;
+
         let mut unit = Unit::begin(stores, turn);
         let written = write_or_dead_letter(device, body, &mut options, can_wait, placement, &mut unit);
         // For a dead letter, the outcome is that of the dead-letter queue.
@@ -107,6 +108,7 @@ impl Devices {
                 }
             }
         }
+
         let entry = match written.outcome {
             Ok(entry) => entry,
             Err(reason) => {
@@ -121,6 +123,7 @@ impl Devices {
                     }
                     return false;
                 }
+
                 self.record_refused_put(device, RefusedAction::Put, &written, reason, stores);
                 stores.area.put_refused(
                     conn,
@@ -138,6 +141,7 @@ impl Devices {
                 return true;
             }
         };
+
         let decided = match entry {
             Some(entry) => unit.stores.area.put_in_unit_with_entry(conn, sequence, entry, &mut unit.record),
             None => unit.stores.area.put_in_unit(conn, sequence, &mut unit.record),
@@ -233,6 +237,7 @@ pub(super) fn write_or_dead_letter(
         }
         routed
     });
+
     if outcome.is_ok() {
         unit.stores.exit_state.stage(options.exits.state.as_deref(), unit.id, unit.turn.now.wall_ms);
     }
@@ -328,6 +333,7 @@ fn dead_letter_for(
     if is_forbidden && options.no_dead_letter_if_forbidden {
         return Err(Reason::NOT_AUTHORIZED);
     }
+
     let DevicePutBody { mut queue, mut q_mgr, mut message, .. } = body;
     if is_forbidden && !queue.is_blank() {
         // Neither a re-drive nor a report may reach a queue that the device cannot put to.
@@ -341,6 +347,7 @@ fn dead_letter_for(
         md.reply_to_q_mgr = QMgrName::BLANK;
         md.msg_type = MsgType::DATAGRAM;
     }
+
     if options.is_set_aside {
         message.descriptor.report.remove(ReportOptions::DISCARD_MSG);
     }
@@ -350,6 +357,7 @@ fn dead_letter_for(
     } else {
         add_sender_property(device, &mut message, placement, stores)?;
     }
+
     let explanation = forbidden_action.map(|action| format!("device {device} may not {action}"));
     let q_mgr = placement.q_mgr_for_letter(q_mgr, !queue.is_blank(), stores);
     let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);

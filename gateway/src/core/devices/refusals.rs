@@ -88,6 +88,7 @@ impl RefusalLog {
         if !matches!(action, RefusedAction::Put | RefusedAction::DeadLetteredPut) {
             self.unrecorded.entry(device).or_default().1 = format!("{action}: {explanation}");
         }
+
         let last = self.last.entry(device).or_insert_with(|| {
             self.order.push_back(device);
             LastRefusals::default()
@@ -102,6 +103,7 @@ impl RefusalLog {
             | RefusedAction::Publication
             | RefusedAction::Will => &mut last.sending,
         };
+
         *description =
             Some(format!("{action} was refused at {}: {explanation}", format_time(clock::now().wall_ms)));
         if self.order.len() > REFUSALS_MAX

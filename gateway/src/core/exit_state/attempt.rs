@@ -71,6 +71,7 @@ impl ExitAttempt {
             }
             self.reservation = Some(reservation);
         }
+
         if processed.outcomes.is_empty() {
             processed = chain.process_with_state(messages, &self.pending).await;
         }

@@ -54,6 +54,7 @@ impl Table {
                 written.push(Entry::decode(&mut record)?);
             }
         }
+
         // The sort is stable, so the latest write of a key stays last.
         written.sort_by_key(|entry| entry.key);
         let latest = written.chunk_by(|left, right| left.key == right.key).filter_map(<[_]>::last).copied();

@@ -59,6 +59,7 @@ impl StoreCopy {
             "{} is not a store directory",
             directory.display()
         );
+
         let options = OpenOptions::new(directory, DurabilityNotifier::new().0);
         let (journal, recovered) = Journal::open_unchanged(options)?;
         let now = clock::now();
@@ -89,6 +90,7 @@ impl StoreCopy {
         if (1..=clock::now().wall_ms).contains(&message.expiry_ms) {
             return Err(Outcome::Expired);
         }
+
         let owner = if is_outbox(message.owner) {
             let source = self.outbox.targets().find(|source| self.outbox.lane(source, message.id).is_some());
             source.map(|source| Owner::Outbox(source.to_owned()))

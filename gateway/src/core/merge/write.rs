@@ -116,6 +116,7 @@ fn merge_message(
             ));
         }
     };
+
     let (md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
     Ok(merge_dead_letter(
         DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None },
@@ -139,6 +140,7 @@ fn merge_dead_letter(letter: DeadLetter, unit: &mut Unit<'_>) -> Outcome {
             &mut unit.turn.batch,
         )
     });
+
     match written {
         Ok(()) => Outcome::DeadLetter,
         Err(refused) => Outcome::Refused(format!(

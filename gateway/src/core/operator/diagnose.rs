@@ -33,6 +33,7 @@ impl Core {
                 let fact = format!("the transfer with gateway {peer} is blocked: {trouble}");
                 found.obstacle("moving", Advice::new(fact, &self.lost_gateway_remedy(name, moving.role)));
             }
+
             match moving.role {
                 Role::Home | Role::Leaving => {}
                 Role::Away => {
@@ -46,12 +47,14 @@ impl Core {
                     format!("delivery resumes when its move to or from gateway {peer} finishes"),
                 ),
             }
+
             if !matches!(moving.role, Role::Home | Role::Leaving) {
                 // The device must log in here to be redirected, so refusals still matter.
                 refusals.add_finding(name, &mut found);
                 return Ok(found);
             }
         }
+
         diagnose_access(&view, &mut found);
         let lacks_token = states.contains(DeviceState::NoToken);
         if lacks_token {
@@ -59,6 +62,7 @@ impl Core {
             let remedy = Remedy::EnrolDevices { device: found.device.id.clone() };
             found.obstacle("no-token", remedy.advise(fact, ": run ", ", unless it uses a certificate"));
         }
+
         refusals.add_finding(name, &mut found);
         // A refusal shows that the device has the right name and address.
         let is_explained = lacks_token || refusals.describe(name).is_some() && view.last_seen_ms.is_none();
@@ -67,6 +71,7 @@ impl Core {
         {
             self.diagnose_session(&view, states.contains(DeviceState::Stuck), &mut found);
         }
+
         self.diagnose_suspect(name, &mut found);
         unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", text));
         if states.contains(DeviceState::Full) {
@@ -80,6 +85,7 @@ impl Core {
             let text = format!("it is at or near its limit of {limit}; further messages {effect}");
             found.obstacle("full", text);
         }
+
         if states.contains(DeviceState::NotReceiving)
             && !found.findings.iter().any(|finding| finding.is_obstacle)
         {
@@ -160,6 +166,7 @@ impl Core {
                 .map_or_else(String::new, |parked| format!("; {}", parked.text));
             return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
         }
+
         let unknown = format!("unknown device {name}");
         let device = name.to_string();
         let mut advice = match self.stores.area.parked().find(|parked| parked.device == *name) {
@@ -187,6 +194,7 @@ impl Core {
             }
             None => Remedy::AddDevice { device }.advise(unknown, "; create it with ", ""),
         };
+
         if let Some(refusal) = self.devices.refusals.describe(name) {
             advice.fact += &format!("; {refusal}");
             advice.text += &format!("; {refusal}");
@@ -241,6 +249,7 @@ fn diagnose_intake(view: &DeviceView, found: &mut DeviceDiagnosis) {
         let clause = format!("; see `dead-letters list --device {}`", view.name);
         found.note("refused-messages", Advice::new(text, &clause));
     }
+
     match counted(Counter::Accepted) {
         _ if view.waiting + view.in_doubt > 0 => {}
         0 if refusals.iter().any(|(times, _)| *times > 0) => {}

@@ -134,6 +134,7 @@ impl Core {
         if *is_member && !self.storage.is_store_upgraded() {
             return Err(GroupError::StoreNotUpgraded.into());
         }
+
         let names: Result<BTreeSet<_>, _> =
             devices.iter().map(|device| self.resolve_device(device)).collect();
         let names = Vec::from_iter(names?);

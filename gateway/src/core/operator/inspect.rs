@@ -209,6 +209,7 @@ impl Core {
                 }
                 Err(problem) => Err(problem),
             };
+
             let (responder, views) = match operation {
                 MessageOperation::List { from, count, responder } => {
                     (responder, ready.map(|()| self.messages_from(&device, from, count)))
@@ -236,6 +237,7 @@ impl Core {
                     continue;
                 }
             };
+
             match views {
                 Ok(views) => self.inspector.found.push((responder, views)),
                 Err(problem) => reply(responder, Err(problem)),

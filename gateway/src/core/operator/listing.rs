@@ -105,6 +105,7 @@ impl DeviceListBuilder {
         if let Some(pattern) = query.name.as_mut().filter(|_| query.ignore_case) {
             pattern.make_ascii_uppercase();
         }
+
         let limit = query.limit.unwrap_or(PAGE_DEVICES).clamp(1, PAGE_DEVICES_MAX);
         let (after_cursor, before_cursor) =
             (FirstKeys::new(limit, query.reverse), FirstKeys::new(limit + 1, !query.reverse));

@@ -206,6 +206,7 @@ impl Core {
                 human::count(messages, "message")
             ));
         }
+
         let mut count = 0;
         loop {
             let step = match is_redrive {
@@ -217,6 +218,7 @@ impl Core {
             if count == 0 {
                 return Err(OperationError::NothingParked(*device));
             }
+
             if step == 0 || count >= PURGE_MAX {
                 let more = if step == 0 { "" } else { "; more remain, so run the command again" };
                 return Ok(match is_redrive {

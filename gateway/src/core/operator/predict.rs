@@ -145,6 +145,7 @@ impl Core {
                 )),
             }
         }
+
         match named {
             Some(device) if lines.is_empty() => Err(OperationError::NothingParked(device)),
             _ => Ok(lines),

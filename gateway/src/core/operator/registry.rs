@@ -246,6 +246,7 @@ impl Core {
             &mut turn.area_effects,
         )?;
         self.devices.refusals.clear_reset_needed(&device);
+
         let removed = match (is_removed, messages) {
             (true, 0) => format!("device {device} is removed"),
             (true, _) => format!(
@@ -259,6 +260,7 @@ impl Core {
                 )
             }
         };
+
         let returns = self.context.state_factory.lists(&device).then(|| {
             format!("warning: the next reload or start adds device {device} again, unless you take it out of [devices] listed")
         });

@@ -142,6 +142,7 @@ impl Core {
                     area.in_doubt += view.in_doubt as u64;
                     area.bytes += view.bytes;
                     area.devices_with_messages += u64::from(messages > 0);
+
                     let age_s = view.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
                     area.oldest_age_s = area.oldest_age_s.max(age_s);
                     totals.backlog.add(messages);
@@ -163,6 +164,7 @@ impl Core {
                 ScanKind::Devices { list, .. } => list.offer(self, &view, group.as_ref()),
             }
         }
+
         let is_complete = matches!(&scan.kind, ScanKind::Devices { list, .. } if list.is_complete());
         if visited == STEP_DEVICES_MAX && !is_complete {
             return Some(scan);
@@ -202,6 +204,7 @@ impl Core {
                 examples,
             });
         }
+
         // A member has only the groups of its own devices.
         let unknown = totals
             .scope
@@ -227,6 +230,7 @@ impl Core {
             }
             self.status(self.with_area_stats(totals.into()))
         };
+
         let not_receiving =
             report.area.causes.iter().find(|cause| cause.state == DeviceState::NotReceiving.name());
         let problem = not_receiving.map(|cause| {

@@ -82,6 +82,7 @@ impl StartupRecords {
                     .insert(String::from_utf8_lossy(source).into_owned(), value.first() == Some(&1));
             }
         }
+
         if recovered.keyed.is_empty() {
             let mut commit = Commit::default();
             commit.set(SCRIPTS, Vec::new());
@@ -127,6 +128,7 @@ impl Core {
                 turn.batch.commit(std::mem::take(&mut commit));
             }
         };
+
         for (subject, commands) in &plan.commands {
             let label = subject.label();
             let old = previous.remove(&label);
@@ -137,6 +139,7 @@ impl Core {
                 after = self.settings_of(*subject, &mut profiles);
                 record.settings = digests(&after);
             }
+
             if let Some(before) = plan.changed.get(subject) {
                 // Without a record, assume that the scripts have left the same as now.
                 let left = old.as_ref().map_or(&record.settings, |old| &old.settings).clone();
@@ -150,6 +153,7 @@ impl Core {
                 write(&label, Some(record.to_bytes()));
             }
         }
+
         // A start without scripts, perhaps with the wrong configuration, must not make the next one run them all.
         if !plan.commands.is_empty() {
             previous.keys().for_each(|label| write(label, None));
@@ -188,6 +192,7 @@ impl Core {
             tracing::warn!(changes = unlisted.join(", "), "the startup scripts undid further changes");
             overridden.push(format!("and {} more", unlisted.len()));
         }
+
         let remedy = match keeps_changes {
             true => {
                 "their commands are new or were edited, so make the changes again if they are still needed"
@@ -258,6 +263,7 @@ fn describe_override(
     if lost.is_empty() && restored.is_empty() {
         return None;
     }
+
     Some(match (subject.is_profile(), before.is_empty()) {
         (true, _) if lost.is_empty() => format!("{label} [the removal of {}]", restored.join("; ")),
         (true, _) => format!("{label} [{}]", lost.join("; ")),

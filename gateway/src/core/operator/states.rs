@@ -88,6 +88,7 @@ impl Core {
                 .with(DeviceState::MoveBlocked, is_stuck)
                 .with(DeviceState::Attention, is_stuck);
         }
+
         let is_revoked = view.standing.credential == Credential::Revoked;
         let is_held = view.standing.paused || is_revoked || !view.standing.access.may_connect();
         let age_ms = view.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms));

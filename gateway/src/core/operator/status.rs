@@ -129,6 +129,7 @@ impl Core {
                 )],
             );
         }
+
         if let Some(reason) = self.reports.refusal()
             && report.area.owed > 0
         {
@@ -143,6 +144,7 @@ impl Core {
             );
             report.add_problems(ProblemKind::Queue, [problem]);
         }
+
         report.add_problems(ProblemKind::Delivery, self.stores.area.blocked_fan_outs().map(|(class, copies)| {
             format!(
                 "a message to {class} has reached {} and waits for space: raise [devices] total_bytes_max or \
@@ -155,6 +157,7 @@ impl Core {
         report.problems.extend(self.presence.presence_problem(&self.stores));
         report.problems.extend(self.tracking_problems());
         add_channel_status(&mut report, &self.stores);
+
         let unsynced = crate::clock::instant().saturating_duration_since(self.storage.last_progress());
         if unsynced >= STALLED_AFTER {
             let seconds = unsynced.as_secs();
@@ -166,6 +169,7 @@ impl Core {
             let is_at_limit = self.context.lease.as_ref().is_some_and(|lease| lease.is_full());
             report.problems.push(if is_at_limit { AT_LIMIT } else { DISK_FULL }.to_owned());
         }
+
         if let Some(recovered) = &report.store.recovered {
             report.problems.push(format!(
                 "the store recovered from {} since startup, most recently \
@@ -173,6 +177,7 @@ impl Core {
                 human::count(report.store.recoveries, "journal write failure")
             ));
         }
+
         report.problems.extend(report.store.damaged.iter().map(|description| {
             format!(
                 "damaged: {description}; its segment cannot be compacted; stop the service and run `mqe-gateway \
@@ -184,6 +189,7 @@ impl Core {
             let problem = "the queue index cannot be written, so memory grows with the backlog: see the log for the reason";
             report.problems.push(problem.to_owned());
         }
+
         report.add_problems(ProblemKind::Move, self.describe_stalled_moves());
         report.add_problems(
             ProblemKind::Source,

@@ -119,6 +119,7 @@ impl Core {
         {
             return Ok(device);
         }
+
         Err(
             match group_or_class_address(id).ok().filter(|address| self.stores.area.group(address).is_some())
             {

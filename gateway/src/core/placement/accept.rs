@@ -70,6 +70,7 @@ impl Placement {
         if let Some(sharding) = self.sharding.as_ref().filter(|_| treatment != Treatment::Ordinary) {
             check_route(sharding, to, message, sender, unit.stores)?;
         }
+
         match treatment {
             Treatment::Held { has_waves } => {
                 // Nothing refuses a wave.

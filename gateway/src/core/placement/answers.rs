@@ -88,6 +88,7 @@ impl Placement {
             msg_flags: Default::default(),
             ..asked
         };
+
         let kind = ReportKind::Exception(feedback);
         let dropped =
             self.put_report(None, request.origin_qmgr, &RequestedReport { kind, md, data: body }, unit)?;

@@ -71,6 +71,7 @@ impl Placement {
                     .map_err(tracking_refusal),
             }
         });
+
         let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
         let details = json!({ "message_id": message_id, "queue_manager": request.origin_qmgr.to_string() });
         let entry = Entry::new(actor, action.unwrap_or("cancel-message"), details);

@@ -76,6 +76,7 @@ impl Placement {
                 .put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit)
                 .map(Forwarded::Accepted);
         }
+
         let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
         if let Some(target) = target.filter(|_| is_to_device) {
             return self.put_to_device(device, &target, message, unit);
@@ -90,6 +91,7 @@ impl Placement {
             tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
             return Err(Reason::Q_MGR_QUIESCING);
         }
+
         if let Some(source) = default {
             // An unknown name that may enrol is treated as a device. MQ resolves any other name.
             if is_device && let Some(target) = target {
@@ -99,12 +101,14 @@ impl Placement {
                 .put_into_outbox(&source, &device, q_mgr, message.clone(), unit)
                 .map(Forwarded::Accepted);
         }
+
         let is_local = !is_named;
         message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(unit.turn.now.wall_ms) else {
             // The message expired in transit, so accept it without a put.
             return Ok(Forwarded::Accepted(None));
         };
+
         let putter = PutIdentity {
             // Use the authenticated name, never one that the device supplied.
             user: Chars::truncated(device.as_str()),

@@ -62,6 +62,7 @@ impl Placement {
                 }
             }
         };
+
         // Put the report last, because there is nothing to report if the entry has to stay.
         let failed = FailedPut { device, reporter, md: &md, body: &body };
         self.report_exception(source, failed, Feedback(reason.0), unit)?;
@@ -211,11 +212,13 @@ impl Placement {
             send_letter(device.copied(), origin, letter, unit);
             return Ok(());
         }
+
         let Some(source) = self.source_for(&origin, unit.stores) else {
             return self.put_dead_letter(letter, device.and_then(reporter), unit);
         };
         let DeadLetter { reason, queue, q_mgr, md, body, file, .. } = letter;
         share_data(&md, &body, &mut unit.turn.batch);
+
         let message = DeviceMessage::from_mq(queue, origin, &md, body, unit.turn.now.wall_ms);
         let message = message.with_via(queue, q_mgr).with_file(file);
         let entry = OutboxEntry {

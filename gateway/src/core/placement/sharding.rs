@@ -101,11 +101,13 @@ impl Sharding {
             .is_on()
             .then(|| MemberName(config.sharding.member.unwrap_or(config.gateway.name)));
         let Some(name) = stored_name.or(configured) else { return Ok(None) };
+
         if let Some(configured) = configured.filter(|configured| *configured != name) {
             anyhow::bail!(
                 "the store is that of {name}, but [sharding] makes this {configured}; a member cannot be renamed"
             );
         }
+
         let topology = stored(TOPOLOGY).map(|value| serde_json::from_slice(value)).transpose();
         let topology: Topology = topology.context("cannot read the stored topology")?.unwrap_or_default();
         let mut sharding = Self {
@@ -126,6 +128,7 @@ impl Sharding {
 
             refuses_applications: false,
         };
+
         let mut commit = Commit::default();
         if stored_name.is_none() {
             sharding.begin(area, &mut commit)?;
@@ -136,6 +139,7 @@ impl Sharding {
         if has_ended {
             return Ok(None);
         }
+
         let topology = if sharding.is_hub && topology.members.len() <= 1 {
             // Unless a member says otherwise, no other store depends on this one, so a restore needs no operator.
             sharding.unblock_restored(outbox, batch);
@@ -197,6 +201,7 @@ impl Sharding {
             let bytes_max = self.settings.queue_bytes_max;
             outbox.set_target(TargetSettings { name: queue.name(), messages_max, bytes_max }, batch);
         }
+
         let peers = topology.members.iter().filter(|member| member.name != self.name);
         area.set_peers(
             now,

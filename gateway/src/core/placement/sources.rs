@@ -168,6 +168,7 @@ impl Placement {
             // The device keeps the message and retries.
             return Err(Reason::Q_MGR_QUIESCING);
         }
+
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
         let is_hubs_unit = self.sharding.is_some() && !Queue::is_name(source);
         match unit.add_outbox_entry(source, Some(device), &entry) {

@@ -206,6 +206,7 @@ impl Backlog {
             self.push(number, old_id, Event { from, to });
             from = State::Offline;
         }
+
         while from != observed.state {
             let state = if from == State::Offline { observed.state } else { State::Offline };
             self.push(number, id.unwrap_or(old_id), Event { from, to: Observation { state, ..observed } });
@@ -245,6 +246,7 @@ impl Backlog {
                     self.announced
                         .insert(number, Announced { id: *id, stream: self.stream, state, is_removed })
                 }
+
             };
             if events.is_empty() {
                 self.waiting.remove(&number);

@@ -51,6 +51,7 @@ pub(super) fn build(
         protocol: to.protocol.filter(|_| to.state == State::Online),
         reason: to.reason.filter(|_| to.state < from).map(DisconnectReason::name),
     };
+
     let md = Mqmd {
         format: FormatName::STRING,
         ccsid: Ccsid::UTF_8,
@@ -66,6 +67,7 @@ pub(super) fn build(
             _ = properties.set(&format!("{folder}.{name}"), value.to_owned().into());
         }
     }
+
     // Strings and integers always serialize.
     let json = serde_json::to_vec(&body).unwrap_or_default().into();
     let (DataDescription { format, encoding, ccsid }, data) =

@@ -68,6 +68,7 @@ impl Identity {
             }
             return Ok(identity);
         }
+
         let [one, two] = [random::<8>()?, random::<8>()?].map(u64::from_be_bytes);
         let created = Timestamp::from_millisecond(i64::try_from(now.wall_ms)?)?;
         let identity = Self {

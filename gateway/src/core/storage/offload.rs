@@ -112,6 +112,7 @@ impl Storage {
                 |read| LoadResult::Scanned(load, read.unwrap_or(Err(StoreError::Stopped))),
             );
         }
+
         if stores.area.next_offload().is_some_and(|at| at <= now.instant) {
             let mut index = self.store.queue_index();
             self.index_is_ready = index.as_ref().is_none_or(store::QueueIndex::is_ready);

@@ -43,6 +43,7 @@ impl Storage {
         if disk_space == self.space.disk_space() {
             return;
         }
+
         match disk_space {
             DiskSpace::Short if self.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
                 tracing::error!(

@@ -114,6 +114,7 @@ pub(crate) fn split_xqh(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
     if !xqh.remote_q_name.trimmed().is_ascii() || !xqh.remote_q_mgr_name.trimmed().is_ascii() {
         return None;
     }
+
     let (md, data) = (&mut xqh.msg_desc, message.into_payload());
     if md.format.trimmed() != b"MQHMDE" {
         return Some((xqh, data));
@@ -171,6 +172,7 @@ pub(crate) fn dead_letter_message_with_appl_name(
         put_time,
         ..Mqdlh::default()
     };
+
     let format = FormatName::DEAD_LETTER_HEADER;
     let mut bytes = BytesMut::with_capacity(Mqdlh::length(1) + explanation.len() + body.len());
     header.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));

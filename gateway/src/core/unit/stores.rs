@@ -72,6 +72,7 @@ impl Stores {
                 TraceEventKind::reason(reason).or(TraceEventKind::reason(mqe_exits::STOPPED_BY_MSG_EXIT)),
             ),
         };
+
         let msg_id = dead_letter(&transfer.original, None, reason).md.msg_id;
         match transfer.reporter.and_then(|device| DeviceName::try_from(device).ok()) {
             Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),

@@ -27,6 +27,7 @@ impl Placement {
             self.sharding.is_some(),
             "the copy is of a sharded gateway, but the configuration has no [sharding]"
         );
+
         let note = OutboxEntry::split_note(envelope).0;
         if queue == HUB_QUEUE {
             return Ok(Some(match parse_note(note)? {
@@ -37,6 +38,7 @@ impl Placement {
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),
             }));
         }
+
         let topology = self.topology();
         let (note, original) = match parse_note(note)? {
             Routed::Changed { original, note } => (*note, Some(original)),

@@ -357,6 +357,7 @@ impl Placement {
         } else {
             return;
         };
+
         let mut unit = Unit::begin(stores, turn);
         send_to_hub(lane, &to_entry(None, &empty_message()), &note, &mut unit);
         unit.commit(self);

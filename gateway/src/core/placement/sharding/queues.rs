@@ -191,6 +191,7 @@ impl Placement {
         if pull.has_slots && self.sharding.as_ref().is_some_and(|own| own.store != pull.senders_store()) {
             self.note_owner(receiver, presence, stores, turn);
         }
+
         let sharding = self.accepted_sharding()?;
         let topology = self.topology();
         let member = topology.member(receiver).ok_or(ShardingError::NotAdded(receiver))?;
@@ -199,6 +200,7 @@ impl Placement {
             [_, ours] if ours != sharding.store => return Err(ShardingError::OtherStore(sharding.name)),
             _ => {}
         }
+
         let name = queue.name();
         let now = turn.mqe_now();
         delete_applied(&name, &pull.applied, stores, turn);
@@ -206,6 +208,7 @@ impl Placement {
         if pull.ends_delays {
             stores.outbox.end_delays(now, &name);
         }
+
         let is_holding = topology
             .step
             .as_ref()
@@ -225,6 +228,7 @@ impl Placement {
         });
         let (responder, batch) = oneshot::channel();
         turn.outbox.push((responder, 0, entries.collect(), stores.outbox.next_due(&name)));
+
         let changed = stores.readers.watch(name);
         if !pull.applied.is_empty() {
             self.advance_resize(presence, stores, turn);

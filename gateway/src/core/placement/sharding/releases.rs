@@ -73,6 +73,7 @@ impl Placement {
         {
             return Err(error);
         }
+
         let topology = self.topology();
         let mut entry = to_entry(Some(to), message);
         let original = before_exits.and_then(|original| Original::attach(&mut entry, original));

@@ -201,6 +201,7 @@ impl Placement {
         if let Some(owner) = topology.unknown_owner {
             return Err(ShardingError::UnknownOwner(owner));
         }
+
         let count = topology.members.len();
         let hub = topology.hub().map_or(name, |hub| hub.name);
         self.sharding.iter_mut().for_each(|sharding| _ = sharding.supplied.remove(&name));
@@ -265,12 +266,14 @@ impl Placement {
             Topology::clone(&own)
         };
         topology.unknown_owner = None;
+
         let mut changed = Vec::new();
         for member in &mut topology.members {
             addresses.remove(&member.name).into_iter().for_each(|address| member.address = address);
             let store = tags.get(&member.name).copied().unwrap_or(member.store);
             changed.extend((std::mem::replace(&mut member.store, store) != store).then_some(member.name));
         }
+
         for member in topology.members.iter_mut().skip(1).filter(|member| changed.contains(&member.name)) {
             member.lacks_current = self.keeps_messages(stores);
         }
@@ -320,6 +323,7 @@ impl Placement {
         else {
             return;
         };
+
         let current = &sharding.topology;
         let is_due = match &current.step {
             Some(step) => has_phase_ended(sharding, step, stores),
@@ -328,6 +332,7 @@ impl Placement {
         if !is_due {
             return;
         }
+
         let mut topology = Topology::clone(current);
         let since = topology.version + 1;
         match topology.step.take() {

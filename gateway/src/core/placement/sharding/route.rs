@@ -49,6 +49,7 @@ impl Placement {
             self.route_direct(to, &entry, original, sender, answer, unit)?;
             return Ok(None);
         }
+
         if message.to_mq(unit.turn.now.wall_ms).is_none() {
             unit.stores.area.note_undelivered(&msg_id, TraceEventKind::Ended(Counter::Expired, None));
             return Ok(requested_report(ReportKind::Expiration, message, unit.turn));
@@ -101,6 +102,7 @@ impl Placement {
         if sharding.merges.is_uncommitted_elsewhere(msg_id, unit.id) {
             return Err(EnqueueError::Tracking(TrackingError::NoRecord(msg_id)));
         }
+
         let topology = self.topology();
         let entry = to_entry(None, request);
         let note = |stub| Routed::Cancel { subject: Subject(msg_id), is_operators: false, stub };
@@ -111,6 +113,7 @@ impl Placement {
         for (member, _) in members.clone().filter(|(_, is_held)| *is_held) {
             self.add_routed((member, false), &entry, &note(None), unit);
         }
+
         let md = &request.descriptor;
         let answer = (!md.reply_to_q.is_blank()).then_some(Answer::Cancellation(Subject(md.msg_id)));
         let entries = members.map(|destination| (destination, |stub| note(Some(stub))));
@@ -231,6 +234,7 @@ pub(in crate::core::placement) fn check_route(
     if !sharding.is_routing() {
         return Err(EnqueueError::NotRouting);
     }
+
     // A held cancellation would otherwise hit this later message at only some members.
     if topology.step.is_some() && sharding.merges.is_being_cancelled(message.descriptor.msg_id) {
         return Err(EnqueueError::BehindCancellation);
@@ -239,6 +243,7 @@ pub(in crate::core::placement) fn check_route(
     if matches!(sender, Sender::Device(device) if topology.step_of(Slot::of(&device)).is_some()) {
         return Ok(wants_summary);
     }
+
     let members = topology.members.iter().map(|member| member.name).filter(|_| to.is_class());
     let owner = topology.destination(Slot::of(&to)).filter(|_| !to.is_class());
     let mut members = members.chain(owner.map(|(member, _)| member));

@@ -187,6 +187,7 @@ impl Topology {
             }
             _ => {}
         }
+
         let others = self
             .members
             .iter()

@@ -194,6 +194,7 @@ impl Placement {
         if upstream.is_awaited && is_final {
             return Ok(Some(reason));
         }
+
         let may_dispose = upstream.set_aside.is_some() || (upstream.is_put() && is_final);
         if !may_dispose || matches!(upstream.note, Upstream::Receipt { .. }) {
             return Err(reason);
@@ -202,6 +203,7 @@ impl Placement {
         else {
             return Ok(None);
         };
+
         let (queue, q_mgr) = upstream.destination();
         let q_mgr = self.q_mgr_for_letter(q_mgr, upstream.is_put(), unit.stores);
         let (mut md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
@@ -214,6 +216,7 @@ impl Placement {
         if explanation.is_some() {
             md.report.remove(ReportOptions::DISCARD_MSG);
         }
+
         let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation };
         if let Err(refused) = self.put_dead_letter(letter, None, unit) {
             let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
@@ -232,6 +235,7 @@ impl Placement {
         if unit.turn.disk_space == DiskSpace::Short && !message.payload.is_empty() {
             return Err(Reason::STORAGE_MEDIUM_FULL);
         }
+
         let origin = message.origin_qmgr;
         match &upstream.note {
             Upstream::Put | Upstream::Request { .. } | Upstream::Authorised { .. } => {
@@ -243,6 +247,7 @@ impl Placement {
                     let queue = QName::new(reply_queue).map_err(|_| Reason::MISSING_REPLY_TO_Q)?;
                     unit.add_reply_token(reply_token(&device, &queue), device, queue)?;
                 }
+
                 let body = DevicePutBody {
                     queue: message.queue,
                     q_mgr,
@@ -329,6 +334,7 @@ impl Placement {
                         self.route_withdrawal(stub.subject.0, unit);
                     }
                 }
+
                 let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
                 merges.for_each(|merges| {
                     merges.add_receipt(member, *stub, *is_stored, refusal, &mut unit.record)
