@@ -9,7 +9,7 @@ use mq_wire::QMgrName;
 use crate::config::default_message_bytes_max;
 use crate::devices::NoDevices;
 use crate::emitted::Emitted;
-use crate::{DeviceDirectory, DeviceInfo, ExitError, ExitMessage, ExitState, StableId};
+use crate::{DeviceDirectory, DeviceInfo, EarlierAttempt, ExitError, ExitMessage, ExitState, StableId};
 
 /// The direction in which a message travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -49,6 +49,13 @@ impl Origin {
     #[must_use]
     pub fn local(self) -> Self {
         Self { is_local: true, ..self }
+    }
+
+    /// Returns the origin of a message that first came from this remote source or device.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_source(&self, source: &str, direction: Direction) -> Self {
+        Self { dry_run: self.dry_run, ..Self::new(source, direction) }
     }
 
     /// Like [`Self::source`], but returns `local` for the embedded queue manager, as the configuration does.
@@ -142,6 +149,7 @@ pub struct ExitContext {
     origin: Origin,
     message_number: u64,
     pub(crate) stable_id: StableId,
+    pub(crate) earlier_attempt: Option<EarlierAttempt>,
     pub(crate) state: ExitState,
     /// The number of times that this exit has asked to retry the message.
     pub(crate) retries: u32,
@@ -164,6 +172,7 @@ impl ExitContext {
         Self {
             state: ExitState::new(Arc::clone(&init.exit_name)),
             stable_id: StableId::default(),
+            earlier_attempt: None,
             init,
             origin,
             message_number: 0,
@@ -215,6 +224,12 @@ impl ExitContext {
     /// dead letter that is retried, count as new messages.
     pub fn stable_id(&self) -> StableId {
         self.stable_id
+    }
+
+    /// Returns the earlier attempt, if the message is a dead letter or parked message that is being retried. A sender cannot
+    /// forge this. Exits whose changes the letter already has are not called again.
+    pub fn retry_of(&self) -> Option<EarlierAttempt> {
+        self.earlier_attempt
     }
 
     /// Looks up a device's class and groups. Pass [`ExitMessage::device`] for the destination, or [`Self::source`]

@@ -40,6 +40,7 @@ mod size_limit;
 mod stable_id;
 mod state;
 pub mod testing;
+mod trail;
 mod undelivered;
 
 pub use access_list::AccessList;
@@ -71,6 +72,7 @@ pub use setup::{ConfigPath, ExitSetup, OptionsTable, Secret, read_secret};
 pub use size_limit::SizeLimit;
 pub use stable_id::StableId;
 pub use state::{ExitState, PendingWrites, StateAccess, StateKey, StateReader, StateWrite};
+pub use trail::{EarlierAttempt, Stage, Trail};
 pub use undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 
 /// Re-exported for custom exits, along with the crates whose types appear in the traits.

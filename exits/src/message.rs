@@ -12,7 +12,7 @@ use mq_wire::{
     Reader, Writer,
 };
 
-use crate::{Direction, Origin, StableId};
+use crate::{Direction, EarlierAttempt, Origin, StableId, Trail};
 use application::SeparateProperties;
 pub(crate) use application::decode;
 use content::Content;
@@ -29,6 +29,8 @@ pub struct ExitMessage {
     pub(crate) stable_id: Option<StableId>,
     /// For an emitted message that leaves the chain, the `may_emit` of its exit's section.
     pub(crate) may_emit: Option<Arc<[String]>>,
+    pub(crate) trail: Option<Arc<Trail>>,
+    pub(crate) earlier_attempt: Option<Arc<EarlierAttempt>>,
 }
 
 /// # Headers and raw bytes
@@ -46,6 +48,8 @@ impl ExitMessage {
             separate_properties: None,
             stable_id: None,
             may_emit: None,
+            trail: None,
+            earlier_attempt: None,
         }
     }
 
@@ -225,6 +229,16 @@ impl ExitMessage {
     /// Freezes modified bytes, so that clones are cheap again.
     pub(crate) fn freeze(&mut self) {
         self.content.freeze();
+    }
+
+    /// Returns whether this message differs from `other` in more than its address.
+    pub(crate) fn is_changed_from(&self, other: &Self) -> bool {
+        let (header, payload) = self.content.parts();
+        let (other_header, other_payload) = other.content.parts();
+        header.get(Mqxqh::MSG_DESC_OFFSET..) != other_header.get(Mqxqh::MSG_DESC_OFFSET..)
+            || self.descriptor.expiry != other.descriptor.expiry
+            || self.changed_properties() != other.changed_properties()
+            || !std::ptr::eq(payload, other_payload) && payload != other_payload
     }
 }
 

@@ -28,6 +28,10 @@ impl StableId {
         Self(std::array::from_fn(|index| digest[index]))
     }
 
+    pub(crate) fn from_hex(text: &str) -> Option<Self> {
+        MsgId::from_hex(text).map(|id| Self(id.0))
+    }
+
     /// Returns the id of a message that enters the chain.
     pub(crate) fn of(message: &ExitMessage) -> Self {
         let msg_id = message.descriptor().msg_id;

@@ -135,15 +135,17 @@ impl ExitState {
     }
 
     /// Ends a call, and adds its changes to those of the message if it `is_successful`.
-    pub(crate) fn end(&mut self, is_successful: bool) {
+    /// Returns whether the call has written any.
+    pub(crate) fn end(&mut self, is_successful: bool) -> bool {
         let call = self.call.take();
         if self.writes.is_empty() {
-            return;
+            return false;
         }
         let writes = std::mem::take(&mut self.writes);
-        if let Some(call) = call.filter(|_| is_successful) {
+        if is_successful && let Some(call) = call {
             call.run.add_writes(&call, writes);
         }
+        true
     }
 
     fn write(&mut self, key: &[u8], write: Option<StateWrite>) -> ExitResult<()> {

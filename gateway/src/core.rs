@@ -59,7 +59,7 @@ pub(crate) use channels::{ChannelCommand, ChannelStarterRequest};
 pub(crate) use clients::{MqReply, MqResponse};
 pub(crate) use command::{ChannelSettings, Command, StateMutation};
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
-pub(crate) use copies::{SharedChain, copy_for_exits};
+pub(crate) use copies::{SharedChain, apply_copy_changes, copy_for_exits};
 pub(crate) use devices::downloads::{DownloadCommand, DownloadReport, DownloadSource};
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::logins::DeviceLogin;
@@ -70,14 +70,14 @@ pub(crate) use devices::recent_logins::LoginOrder;
 pub(crate) use devices::refusals::RefusedAction;
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
-pub(crate) use exit_state::{ExitAttempt, KeyRange};
+pub(crate) use exit_state::{ExitAttempt, KeyRange, StateUse};
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard, write_body_file};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use merge::{MergeProgress, MergeReport, Merger, predict_merge};
 pub(crate) use messages::{
     BatchLimits, Delivery, DevicePut, DevicePutBody, DevicePutOptions, EmittedPut, ExitEffects, MessageKey,
-    MqscResult, RefusalSource, RefusedMessage, Transfer, TransferResult,
+    MqscResult, RefusedMessage, Transfer, TransferResult,
 };
 pub(crate) use operator::delayed::{DelayedPage, browse_delayed, cancel_delayed};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
@@ -112,6 +112,9 @@ pub(crate) use undelivered::letter::{
     APPL_NAME, DeadLetter, FALLBACK_EXPIRY, application_data, data_for_file, dead_letter,
     dead_letter_message, dead_letter_message_with_appl_name, split_xqh, to_mq_even_if_expired,
 };
+pub(crate) use undelivered::policy::{Custody, Fallbacks, RefusalSource, Verdict};
+pub(crate) use undelivered::seal::{LetterRecord, Seal, without_record};
+pub(crate) use undelivered::trail::{set_trail, trail_of};
 pub(crate) use unit::readers::OutboxShared;
 pub(crate) use unit::reports::{entry_reporter, reporter};
 pub(crate) use unit::tokens::reply_token;

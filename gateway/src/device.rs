@@ -34,11 +34,12 @@ pub(crate) use download::{Layouts, Turns as DownloadTurns};
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use mqtt::{NoticeAddress, describe_mqtt};
 pub(crate) use parts::MultipartPuts;
+pub(crate) use peer_link::peer_secret;
 pub(crate) use peer_link::{IDLE_TIMEOUT, Link, Peer, Peers, peers};
 pub(crate) use policy::{fleet_rules, token_digest};
 #[cfg(test)]
 pub(crate) use puts::put_fingerprint;
-pub(crate) use puts::{AddressingRules, wrap_message};
+pub(crate) use puts::{AddressingRules, unwrap_from_exits, wrap_message};
 pub(crate) use traffic::TrafficLimiter;
 
 use crate::clock::ClockReading;

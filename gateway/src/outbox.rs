@@ -435,7 +435,11 @@ impl OutboxTask {
         let sync = SyncQueue::open(&mut link, queue, key).await;
         let mut sync = sync.map_err(|failure| Interruption::Retry(failure.description().to_owned()))?;
         self.recover(core, &mut link, &mut sync).await?;
-        let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
+        let dead_letters = DeadLetterWriter::new(
+            self.settings.dead_letter_queue.or(link.dead_letter_queue),
+            core,
+            self.settings.explain_dead_letters,
+        );
         self.open = Some(OpenConnection {
             link,
             is_asynchronous,

@@ -13,6 +13,7 @@ mod headers;
 mod listener;
 mod local;
 mod remote;
+mod returned;
 mod set_aside;
 mod undelivered;
 mod waiting;

@@ -51,6 +51,7 @@ pub(super) async fn run_exits(
         let config = &spec.section.config;
         let is_copy = item.message.origin().is_copy;
         if spec.is_suppressed.load(Relaxed)
+            || item.has_passed(spec)
             || is_copy && !spec.receives_copies.load(Relaxed)
             || !spec.section.selector.selects(&item.message, &*pool.settings.devices)
         {
@@ -63,15 +64,15 @@ pub(super) async fn run_exits(
         let Some(StartedExit { exit, context, .. }) = started.filter(may_run) else { break };
 
         let is_tapped = spec.monitor.taps.is_active();
-        let before = (config.on_failure == OnFailure::Pass || is_tapped || is_copy).then(|| {
-            item.message.freeze();
-            item.clone()
-        });
+        item.message.freeze();
+        let input = item.message.clone();
+        let before = (config.on_failure == OnFailure::Pass || is_tapped).then(|| item.clone());
         let start = now.unwrap_or_else(|| pool.settings.mode.now());
         slot.inspect(|slot| slot.enter_exit(item.next_exit, before.as_ref(), start));
         let had_header = has_header.unwrap_or_else(|| item.message.has_xqh());
         context.begin(item.message.origin(), item.number);
         context.stable_id = item.stable_id;
+        context.earlier_attempt = item.earlier_attempt.as_deref().copied();
         context.state.begin(Call {
             run: Arc::clone(&item.run),
             input: item.input,
@@ -98,10 +99,13 @@ pub(super) async fn run_exits(
         let result = result.and_then(|response| context.emitted.check().map(|()| response));
         let emitted = context.emitted.take();
         let lost_header = !*has_header.insert(item.message.has_xqh()) && had_header;
-        let copy = if is_copy { before.as_ref().map(|copy| &copy.message) } else { None };
+        let copy = is_copy.then_some(&input);
         let result =
             result.and_then(|response| spec.check(response, &item.message, &emitted, lost_header, copy));
-        context.state.end(result.as_ref().is_ok_and(ExitResponse::accepts));
+        let has_written = context.state.end(result.as_ref().is_ok_and(ExitResponse::accepts));
+        if result.is_ok() && (has_written || !emitted.is_empty() || item.message.is_changed_from(&input)) {
+            item.record_change(spec.name());
+        }
         if is_tapped && let Some(before) = &before {
             item.message.freeze();
             spec.monitor.taps.offer(&CallSample {
@@ -234,6 +238,7 @@ impl ExitSpec {
         }
         stats.emitted.inc_by(emitted.len() as u64);
         items.extend(emitted.into_iter().enumerate().map(|(index, message)| Item {
+            trail: item.trail.as_deref().map(|trail| Arc::new(trail.for_emitted(&message))),
             message,
             stable_id: item.stable_id.of_emitted(exit, index),
             is_emitted: true,

@@ -8,9 +8,10 @@ use std::sync::atomic::AtomicUsize;
 use mq_wire::Reason;
 
 use super::ChainOutcome;
+use super::call::ExitSpec;
 use crate::attempts::RetryCounts;
 use crate::state::Run;
-use crate::{ExitMessage, StableId};
+use crate::{Direction, EarlierAttempt, ExitMessage, StableId, Trail};
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -21,6 +22,11 @@ pub(super) struct Item {
     /// The input's number since the chain was started.
     pub(super) number: u64,
     pub(super) stable_id: StableId,
+    /// This is not in `message`, which an exit can replace.
+    pub(super) trail: Option<Arc<Trail>>,
+    pub(super) earlier_attempt: Option<Arc<EarlierAttempt>>,
+    /// The number of exits at the start of the chain that an earlier attempt has passed.
+    pub(super) passed_exits: usize,
     pub(super) is_emitted: bool,
     /// The destinations that the section of the emitting exit authorises.
     pub(super) may_emit: Option<Arc<[String]>>,
@@ -32,6 +38,31 @@ pub(super) struct Item {
     pub(super) is_out_of_turn: bool,
     /// The index within the current stage of the first exit that has yet to run.
     pub(super) next_exit: usize,
+}
+
+impl Item {
+    /// Returns whether an exit must not be called, because the message has had its effects.
+    pub(super) fn has_passed(&self, exit: &ExitSpec) -> bool {
+        let has_changed =
+            |trail: &Arc<Trail>| trail.exits(self.message.origin()).iter().any(|name| name == exit.name());
+        exit.number <= self.passed_exits
+            || self.passed_exits == 0
+                && self.earlier_attempt.is_some()
+                && self.trail.as_ref().is_some_and(has_changed)
+    }
+
+    /// Adds the exit that has produced the message to its trail. A device's put never returns halfway, so it needs none.
+    pub(super) fn record_change(&mut self, exit: &str) {
+        if self.message.origin().direction() == Direction::FromMq {
+            Arc::make_mut(self.trail.get_or_insert_default()).add(exit, &self.message);
+        }
+    }
+
+    fn into_message(mut self) -> ExitMessage {
+        self.message.may_emit = self.may_emit;
+        self.message.trail = self.trail;
+        self.message
+    }
 }
 
 /// The result of running a message through some exits.
@@ -106,12 +137,9 @@ impl Progress {
         let end = self.halt.as_ref().map_or(inputs.end, |(input, _)| *input);
         let outcome = |input| {
             let message =
-                items.next_if(|item| item.input == input && !item.is_emitted).map(|item| item.message);
+                items.next_if(|item| item.input == input && !item.is_emitted).map(Item::into_message);
             let emitted = std::iter::from_fn(|| items.next_if(|item| item.input == input));
-            let emitted = Vec::from_iter(emitted.map(|mut item| {
-                item.message.may_emit = item.may_emit;
-                item.message
-            }));
+            let emitted = Vec::from_iter(emitted.map(Item::into_message));
             self.refused.remove(&input).unwrap_or(ChainOutcome::Passed { message, emitted })
         };
         (inputs.start..end).map(outcome).collect()

@@ -91,7 +91,10 @@ impl Batch<'_> {
     async fn run_inputs(&self, inputs: Range<usize>, is_sequential: bool) -> Results {
         let run = Run::new(self.stages.settings.state.clone(), self.pending.clone(), is_sequential);
         let item = |input: usize| Item {
-            message: self.messages[input].clone(),
+            message: self.messages[input].clone().resumed(),
+            trail: self.messages[input].trail.clone(),
+            earlier_attempt: self.messages[input].earlier_attempt.clone(),
+            passed_exits: self.stages.passed_by(&self.messages[input]),
             input,
             number: self.first_number + input as u64,
             stable_id: StableId::of(&self.messages[input]),

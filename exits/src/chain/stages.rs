@@ -60,6 +60,14 @@ impl Stages {
         self.pools.iter().flat_map(|pool| &pool.exits)
     }
 
+    /// Returns the number of exits up to the last one that has changed a message. The earlier ones would not see what they
+    /// saw then. If the chain no longer has that exit, any other may be the same under a new name, so all count.
+    pub(super) fn passed_by(&self, message: &crate::ExitMessage) -> usize {
+        let trail = message.trail().filter(|trail| trail.address.is_some());
+        let Some(last) = trail.and_then(|trail| trail.exits(message.origin()).last()) else { return 0 };
+        self.exits().filter(|exit| exit.name() == last).last().map_or(usize::MAX, |exit| exit.number)
+    }
+
     /// Returns the first of `count` new message numbers.
     pub(super) fn take_numbers(&self, count: usize) -> u64 {
         self.submitted.fetch_add(count as u64, Relaxed) + 1

@@ -1,29 +1,29 @@
 //! Takes one message to its destination, within a unit. Local and remote sources, devices' puts, `send`, retries and dry runs
 //! share these checks and reports.
 
-mod emitted;
+mod puts;
 pub(super) mod redrive;
 pub(super) mod remote;
 pub(super) mod transfer;
 
 use std::borrow::Cow;
 
-use mq_wire::{QMgrName, QName, Reason};
+use mq_wire::{MsgId, QMgrName, QName, Reason};
 use mqe::area::{EnqueueError, Intake};
 use mqe::{DeviceMessage, DeviceName};
-use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut};
+use qmgr::{Rights, RouteOutcome};
 
-use self::emitted::put_emitted;
-use self::redrive::redrive_to_outbox;
-use crate::core::messages::{Delivery, Disposition, Refusal, RefusalSource, Transfer};
+use self::puts::PlannedPut;
+
+use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer};
 use crate::core::placement::Placement;
 use crate::core::placement::control::is_control_queue;
 use crate::core::placement::sharding::Sender;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::dead_letter;
+use crate::core::undelivered::policy::RefusalSource;
 use crate::core::unit::Unit;
-use crate::core::unit::puts::gateway_put_identity;
-use crate::core::unit::reports::{reporter, requested_report};
+use crate::core::unit::reports::reporter;
 use crate::core::unit::stores::Stores;
 
 /// A message for the device store.
@@ -87,27 +87,16 @@ fn deliver_message(
             }
             Ok(Disposition::Moved)
         }
-        Delivery::Queue { message } if !unit.is_remote() => put_to_gateway_queue(message, unit),
-        // A put to the embedded queue manager could not share a unit of work with the remote one.
-        Delivery::Queue { .. } => {
-            let context = "the gateway has no queue for messages of this source";
-            Err(Refusal::from_reason(Reason::UNKNOWN_OBJECT_NAME, context, RefusalSource::Destination))
+        Delivery::DevicePut { device, body, is_authorised } if !unit.is_remote() => {
+            let rights = rights_of_retry(*device, body, *is_authorised, placement, unit.stores)?;
+            let routed = placement.route_with_rights(*device, rights, body, &mut MsgId::default(), unit);
+            routed.map(|_| Disposition::Moved).map_err(|reason| refused_by(body.queue, reason))
         }
-        Delivery::Outbox { source, message } if !unit.is_remote() => {
-            redrive_to_outbox(source, message, placement, unit)
-                .map(|()| Disposition::Moved)
-                .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusalSource::Destination))
-        }
-        Delivery::Outbox { .. } => Err(Refusal::undeliverable(
-            Reason::UNKNOWN_REMOTE_Q_MGR,
-            "a remote source cannot forward to an outbox",
-        )),
-        Delivery::Emitted(put) => put_emitted(put, placement, unit),
-        Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
         Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
             dispose_of(transfer, *reason, placement, unit)
         }
-        _ => Ok(Disposition::Discarded),
+        delivery => PlannedPut::plan(delivery, unit.is_remote(), placement, unit.stores)?
+            .map_or(Ok(Disposition::Discarded), |put| put.apply(unit)),
     }
 }
 
@@ -127,12 +116,17 @@ pub(super) fn predict_delivery(
         Delivery::Queue { message } if is_control_queue(&message.queue) => {
             placement.check_control(message, None, stores).map(drop)
         }
-        Delivery::Queue { message } => match plan_gateway_put(message, stores, turn)? {
-            Some(put) => predict_put(put.queue, put.q_mgr, put.body.len(), stores),
-            None => Ok(()),
-        },
-        Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
-        _ => Ok(()),
+        Delivery::DevicePut { device, body, is_authorised } => {
+            rights_of_retry(*device, body, *is_authorised, placement, stores)?;
+            if body.q_mgr == stores.queue_manager.name()
+                && placement.source_for(&body.q_mgr, stores).is_none()
+            {
+                predict_put(body.queue, body.q_mgr, body.message.payload.len(), stores)?;
+            }
+            Ok(())
+        }
+        _ => PlannedPut::plan(delivery, false, placement, stores)?
+            .map_or(Ok(()), |put| put.predict(stores, turn)),
     }
 }
 
@@ -200,38 +194,6 @@ fn dispose_of(
     Ok(disposition)
 }
 
-/// Returns the put for a message to a local queue of the embedded queue manager, or `None` if it has expired. Remote
-/// queues are refused, because the message could loop back here forever.
-fn plan_gateway_put(
-    message: &DeviceMessage,
-    stores: &mut Stores,
-    turn: &Turn,
-) -> Result<Option<TransactionalPut>, Refusal> {
-    match stores.queue_manager.explain_route(message.queue, QMgrName::BLANK).outcome {
-        RouteOutcome::Local { .. } => {}
-        RouteOutcome::Refused(reason) => return Err(refusal_by_gateway_queue(reason)),
-        _ => return Err(refusal_by_gateway_queue(Reason::UNKNOWN_OBJECT_NAME)),
-    }
-    let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else { return Ok(None) };
-    stores
-        .queue_manager
-        .may_put_for(md.user_identifier, message.queue, QMgrName::BLANK)
-        .map_err(refusal_by_gateway_queue)?;
-    Ok(Some(TransactionalPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body }))
-}
-
-fn put_to_gateway_queue(message: &DeviceMessage, unit: &mut Unit<'_>) -> Result<Disposition, Refusal> {
-    let Some(put) = plan_gateway_put(message, unit.stores, unit.turn)? else {
-        if let Some(report) = requested_report(ReportKind::Expiration, message, unit.turn) {
-            unit.report(None, &report);
-        }
-        return Ok(Disposition::Discarded);
-    };
-    unit.put(&gateway_put_identity(Rights::Device), put, message.file.clone())
-        .map(|_| Disposition::Moved)
-        .map_err(refusal_by_gateway_queue)
-}
-
 pub(super) fn predict_put(
     queue: QName,
     q_mgr: QMgrName,
@@ -248,10 +210,19 @@ pub(super) fn predict_put(
     outcome.map_err(|reason| refused_by(queue, reason))
 }
 
-fn refusal_by_gateway_queue(reason: Reason) -> Refusal {
-    Refusal::from_reason(reason, "a queue of the gateway", RefusalSource::Destination)
-}
-
 pub(super) fn refused_by(queue: QName, reason: Reason) -> Refusal {
     Refusal::from_reason(reason, &format!("queue {queue}"), RefusalSource::Destination)
+}
+
+fn rights_of_retry(
+    device: DeviceName,
+    body: &DevicePutBody,
+    is_authorised: bool,
+    placement: &Placement,
+    stores: &Stores,
+) -> Result<Rights, Refusal> {
+    if is_authorised {
+        return Ok(Rights::Device);
+    }
+    placement.authorise_put(device, body, stores).map_err(|reason| refused_by(body.queue, reason))
 }

@@ -140,17 +140,8 @@ pub(super) fn replace_messages(
         let result = allowed.and_then(|()| unit.put(&putter, put, file.clone()));
         let Err(reason) = result else { continue };
 
-        let TransactionalPut { queue, q_mgr, md, body } = copy;
         outcome = match dead_letter_on_refusal {
-            true => unit.put_dead_letter_only(DeadLetter {
-                reason,
-                queue,
-                q_mgr,
-                md,
-                body,
-                file,
-                explanation: None,
-            }),
+            true => unit.put_dead_letter_only(DeadLetter::new(copy, file, reason)),
             false => Err(reason),
         };
         if outcome.is_err() {

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use mq_wire::{Mqmd, Mqxqh, PropertyValue};
+use mq_wire::{Mqmd, Mqxqh, PropertyValue, Reason};
 use mqe::area::{CopyDecision, PendingReport};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId};
+use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId, Stage};
 use store::{Id, Record, ShareableRecord};
 
 use crate::clock;
@@ -18,6 +18,7 @@ use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
 use crate::core::undelivered::explanation::{EXPLANATION_PROPERTY, explanation_value};
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::stores::Stores;
 use crate::schema::{Advice, Remedy};
 use crate::settings::LOCAL_SOURCE;
@@ -101,7 +102,7 @@ impl Copies {
     /// Makes the next copies of a group message, or first asks the exits about them.
     pub(super) fn make_copies(
         &mut self,
-        GroupMessage { id, address, message, record }: GroupMessage,
+        GroupMessage { id, address, mut message, record }: GroupMessage,
         placement: &Placement,
         stores: &mut Stores,
         turn: &mut Turn,
@@ -135,15 +136,13 @@ impl Copies {
         // A reload may have removed the exits.
         page.take_if(|page| page.is_exhausted);
         let was_begun = stores.area.pending_report(id).is_some();
+        mark_as_copy(&mut message, &[]);
         let mut problem = None;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
             let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {
-                Some(ChainOutcome::Passed { message: Some(passed), .. }) => {
-                    let changed =
-                        passed.changed_properties().map_or(Ok(()), |new| copy.set_flat_properties(new));
-                    changed.map_or_else(CopyDecision::Refuse, |()| CopyDecision::Store)
-                }
+                Some(ChainOutcome::Passed { message: Some(passed), .. }) => apply_copy_changes(passed, copy)
+                    .map_or_else(CopyDecision::Refuse, |()| CopyDecision::Store),
                 Some(ChainOutcome::Passed { message: None, .. }) => CopyDecision::Skip,
                 Some(ChainOutcome::Refused { reason, why }) => {
                     let explanation: (_, PropertyValue) =
@@ -254,4 +253,24 @@ async fn process_page(chain: &Chain, copies: Vec<ExitMessage>) -> Vec<ChainOutco
         }
     }
     outcomes
+}
+
+/// Gives a copy the properties with which it has left the exits.
+pub(crate) fn apply_copy_changes(passed: &ExitMessage, copy: &mut DeviceMessage) -> Result<(), Reason> {
+    if let Some(properties) = passed.changed_properties() {
+        copy.set_flat_properties(properties)?;
+    }
+    if let Some(trail) = passed.trail() {
+        mark_as_copy(copy, &trail.copy_changed_by);
+    }
+    Ok(())
+}
+
+/// Records that only the exits for copies apply to a message. An unchanged one can run through the whole chain again.
+fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
+    let mut trail = trail_of(message, None);
+    trail.copy_changed_by = changed_by.to_vec();
+    trail.address = None;
+    trail.stage = Stage::Copy;
+    set_trail(message, trail.is_changed().then_some(&trail));
 }

@@ -26,6 +26,7 @@ use crate::core::outboxes::OutboxCommand;
 use crate::core::placement::sources::NameClash;
 use crate::core::storage::durable::{DurabilityWatcher, NotDurable};
 use crate::core::turn::{Turn, reply};
+use crate::core::undelivered::seal::Seal;
 use crate::core::watch;
 use crate::erased::{Erased, boxed};
 use crate::schema::Problem;
@@ -45,6 +46,7 @@ pub(crate) struct Generation {
     pub(super) disk_space: watch::Receiver<DiskSpace>,
     pub(super) starts_services: bool,
     pub(super) audit: Audit,
+    pub(super) seal: Arc<Seal>,
     pub(super) lease: Option<Arc<Lease>>,
     pub(super) exit_state: Arc<SharedState>,
 }
@@ -244,6 +246,10 @@ impl CoreHandle {
 
     pub(crate) fn audit(&self) -> &Audit {
         &self.generation.audit
+    }
+
+    pub(crate) fn seal(&self) -> &Arc<Seal> {
+        &self.generation.seal
     }
 
     /// Returns the files that hold large bodies.

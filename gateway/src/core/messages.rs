@@ -13,6 +13,7 @@ use store::{BodyFile, Position, SharedBody};
 
 use crate::core::exit_state::StateUse;
 use crate::core::undelivered::letter::DeadLetter;
+use crate::core::undelivered::policy::{Cause, RefusalSource};
 use crate::refusal::RefusedBy;
 use crate::settings::QueueAddress;
 
@@ -129,6 +130,13 @@ pub(crate) enum Delivery {
     Queue { message: Box<DeviceMessage> },
     /// Puts an emitted message to a queue manager.
     Emitted(Box<EmittedPut>),
+    /// Forwards the retried dead letter of a device's put, which has passed the exits only now.
+    DevicePut {
+        device: DeviceName,
+        body: Box<DevicePutBody>,
+        /// Whether it goes where its letter or the operator said. Otherwise it needs the device's rights.
+        is_authorised: bool,
+    },
     /// The message has no valid destination. It is always refused, so that the configured rule for
     /// undelivered messages applies.
     Undeliverable { reason: Reason, detail: String },
@@ -166,18 +174,6 @@ pub(crate) struct RefusedMessage {
     /// Whether a retry may succeed without intervention.
     pub(crate) temporary: bool,
     pub(crate) refused_by: RefusalSource,
-}
-
-/// The destination that refused a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RefusalSource {
-    /// The device's queue, or one of the gateway's own queues.
-    Destination,
-    Park,
-    DeadLetterQueue,
-    /// The reply-to queue and the dead-letter queue, which refused the exception report of a message that was
-    /// to be discarded.
-    ReportQueues,
 }
 
 /// The outcome of an MQSC command, and the position at which it is durable.
@@ -248,6 +244,10 @@ impl Refusal {
         Self { reason, detail: detail.to_owned(), temporary: false, refused_by: RefusalSource::Destination }
     }
 
+    pub(super) fn cause(&self) -> Cause {
+        Cause { is_temporary: self.temporary, ..Cause::new(RefusedBy::Gateway(self.reason), self.refused_by) }
+    }
+
     pub(super) fn for_message(self, key: MessageKey) -> RefusedMessage {
         let Self { reason, detail, temporary, refused_by } = self;
         RefusedMessage { key, reason, detail, temporary, refused_by }
@@ -262,5 +262,11 @@ impl TransferResult {
             Disposition::DeadLettered => self.dead_lettered += 1,
             Disposition::Discarded => self.discarded += 1,
         }
+    }
+}
+
+impl RefusedMessage {
+    pub(crate) fn cause(&self) -> Cause {
+        Cause { is_temporary: self.temporary, ..Cause::new(RefusedBy::Gateway(self.reason), self.refused_by) }
     }
 }

@@ -6,12 +6,14 @@
 //! keep running. If the recovery fails too, or the failure happens during startup, the process exits and
 //! leaves recovery to the next one.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use mq_wire::QMgrName;
 use mqe::area::Area;
 use mqe::outbox::Outbox;
 use qmgr::QueueManager;
@@ -51,6 +53,7 @@ use crate::core::storage::read_first::{PendingReads, ReadPurpose};
 use crate::core::storage::uptime::Uptime;
 use crate::core::storage::{Storage, StorageLog, StoredTimes};
 use crate::core::summaries::Summaries;
+use crate::core::undelivered::seal::Seal;
 use crate::core::unit::dropped_reports::DroppedReports;
 use crate::core::unit::readers::OutboxReaders;
 use crate::core::unit::stores::Stores;
@@ -77,6 +80,10 @@ pub(crate) trait StateFactory: Debug + Send + Sync {
     /// Returns whether [`Self::build`] creates this device if it is missing.
     fn lists(&self, _device: &mqe::DeviceName) -> bool {
         false
+    }
+
+    fn peer_secrets(&self) -> BTreeMap<QMgrName, Vec<u8>> {
+        BTreeMap::new()
     }
 }
 
@@ -317,7 +324,8 @@ impl Core {
         previous: Option<(ProcessState, StorageLog)>,
     ) -> Self {
         let RecoveredState { store, state_machines, times, mut presence, .. } = state;
-        let StateMachines { queue_manager, area, outbox, sharding, .. } = state_machines;
+        let StateMachines { queue_manager, area, outbox, sharding, identity } = state_machines;
+        let seal = Arc::new(Seal::new(identity.origin(), context.state_factory.peer_secrets()));
         let (process, log) = previous.unzip();
         let (sender, lanes) = lanes::lanes();
 
@@ -327,6 +335,7 @@ impl Core {
             lanes: sender.for_connection(),
             durable,
             journal_failed: CancellationToken::new(),
+            seal: Arc::clone(&seal),
             body_files: storage.store.body_files(),
             disk_space: storage.watch_disk_space(),
             audit: context.audit.clone(),
@@ -357,6 +366,7 @@ impl Core {
                 outbox,
                 exit_state: state.exit_state,
                 tokens: state.tokens,
+                seal,
                 readers: OutboxReaders::new(context.outboxes.clone()),
                 dropped_reports: state.dropped_reports,
                 dead_letter_refusal: None,

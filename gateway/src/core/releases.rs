@@ -344,8 +344,7 @@ fn send_scheduled(
         Err(error) if error.is_temporary() => Err(Obstacle::Address(error.reason())),
         Err(error) => {
             let original = before_exits.unwrap_or(message);
-            let mut letter =
-                DeadLetter::of_message(original, message.address(&to), error.reason(), unit.turn.now.wall_ms);
+            let mut letter = DeadLetter::for_device(original, &to, error.reason(), unit.turn.now.wall_ms);
             letter.explanation = Some(error.to_string());
             placement.dead_letter_to_origin(Some(&to), origin, letter, unit).map_err(Obstacle::Own)
         }

@@ -78,6 +78,7 @@ impl Core {
 
         // A removal warns if the configuration lists its device.
         self.context.state_factory = new.state_factory;
+        self.stores.seal.set_peers(self.context.state_factory.peer_secrets());
         let mut lines = Vec::new();
         for device in to_add {
             lines.extend(self.add_device(&device.to_string(), turn)?);

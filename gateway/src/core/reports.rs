@@ -20,7 +20,7 @@ use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
 use crate::core::storage::Storage;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
+use crate::core::undelivered::letter::DeadLetter;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
@@ -177,13 +177,10 @@ fn put_pending_report(
     placement: &Placement,
     unit: &mut Unit<'_>,
 ) -> Result<(), Reason> {
-    let (md, data) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
     match pending {
         PendingReport::DeadLetter(reason) => {
-            let (queue, q_mgr) = message.address(device);
-            let DeviceMessage { file, origin_qmgr, .. } = message;
-            let letter = DeadLetter { reason, queue, q_mgr, md, body: data, file, explanation: None };
-            return placement.dead_letter_to_origin(Some(device), origin_qmgr, letter, unit);
+            let letter = DeadLetter::for_device(&message, device, reason, unit.turn.now.wall_ms);
+            return placement.dead_letter_to_origin(Some(device), message.origin_qmgr, letter, unit);
         }
 
         PendingReport::Again => return placement.retry_put(device, message, unit),
@@ -194,7 +191,7 @@ fn put_pending_report(
     match placement.put_report(
         Some(device),
         message.origin_qmgr,
-        &RequestedReport { kind, md, data },
+        &RequestedReport::new(kind, &message, unit.turn),
         unit,
     )? {
         // The report is the only trace of a displaced message, so it must not be dropped.

@@ -2,3 +2,6 @@
 
 pub(super) mod explanation;
 pub(super) mod letter;
+pub(super) mod policy;
+pub(super) mod seal;
+pub(super) mod trail;

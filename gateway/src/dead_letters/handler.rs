@@ -296,7 +296,7 @@ impl<W: Write> Handler<W> {
         let rules: Vec<_> =
             self.settings.table.rules.iter().filter(|rule| rule.matches(letter)).cloned().collect();
         for rule in rules {
-            let refused = match rule.put(letter) {
+            let refused = match rule.put(letter, self.connection.qmgr_name()) {
                 Ok(None) => None,
                 Ok(Some(put)) => match self.loop_error(&put) {
                     None => {
@@ -358,7 +358,7 @@ impl<W: Write> Handler<W> {
             Err(error) => return Err(error.into()),
         };
         let letter = ParsedDeadLetter::parse(letter.md, letter.data);
-        let failure = match letter.as_ref().map(|letter| rule.put(letter)) {
+        let failure = match letter.as_ref().map(|letter| rule.put(letter, self.connection.qmgr_name())) {
             Some(Ok(None)) => None,
             Some(Ok(Some(put))) => self.put(put, rule.as_user).await?,
             Some(Err(reason)) => Some(reason.to_string()),

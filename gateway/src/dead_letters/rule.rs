@@ -4,12 +4,12 @@ use std::fmt;
 
 use bytes::Bytes;
 use mq_wire::{
-    Coding, DataDescription, FormatName, Mqdlh, Mqmd, Mqod, PropertyHeaders, QMgrName, QName, Reader,
-    parse_properties,
+    Coding, DataDescription, FormatName, Mqdlh, Mqmd, Mqod, QMgrName, QName, Reader, parse_properties,
 };
+use mqe_exits::{Stage, Trail};
 
 use super::pattern::{Field, Pattern};
-use crate::core::EXPLANATION_PROPERTY;
+use crate::core::{EXPLANATION_PROPERTY, LetterRecord, without_record};
 
 /// The number of bytes to read for a dead letter's header and its explanation.
 pub(super) const HEADER_BYTES_MAX: u32 = 4_096;
@@ -51,15 +51,21 @@ impl ParsedDeadLetter {
 
     /// Returns the message as it was before it was dead-lettered.
     pub(crate) fn original(&self) -> (Mqmd, Bytes) {
-        let (mut description, mut data) = (described_by(&self.header), self.data.slice(self.header_end..));
-        let mut headers = PropertyHeaders::parse(description, &data);
-        if headers.remove(EXPLANATION_PROPERTY) {
-            let rest = data.slice(headers.data_offset..);
-            let (first, headers) = headers.encode();
-            (description, data) = (first, [&headers[..], &rest].concat().into());
-        }
-        let DataDescription { format, encoding, ccsid } = description;
-        (Mqmd { format, encoding, ccsid, ..self.md.clone() }, data)
+        let (md, data) = self.with_record();
+        without_record(md, data)
+    }
+
+    /// Like [`Self::original`], with the properties that tell the gateway which exits the message has passed.
+    pub(crate) fn with_record(&self) -> (Mqmd, Bytes) {
+        let mut md = self.md.clone();
+        described_by(&self.header).apply_to(&mut md);
+        (md, self.data.slice(self.header_end..))
+    }
+
+    /// Returns the trail in the letter's record, without verifying it.
+    pub(crate) fn trail(&self) -> Option<Trail> {
+        LetterRecord::read(described_by(&self.header), &self.data[self.header_end..])
+            .map(|record| record.trail)
     }
 
     pub(super) fn text(&self, field: Field) -> Option<String> {
@@ -172,8 +178,18 @@ impl Rule {
     }
 
     /// Returns the put that this rule makes for a dead letter, or `None` if the rule discards or ignores it.
-    pub(super) fn put(&self, letter: &ParsedDeadLetter) -> Result<Option<Put>, MissingQueue> {
-        let original = || letter.original();
+    pub(super) fn put(
+        &self,
+        letter: &ParsedDeadLetter,
+        own_q_mgr: QMgrName,
+    ) -> Result<Option<Put>, MissingQueue> {
+        // The record stays only in a message that may be on its way to the gateway.
+        let is_local = [QMgrName::BLANK, own_q_mgr].contains(&letter.header.dest_q_mgr_name);
+        let needs_record = letter.trail().is_some_and(|trail| match self.action {
+            Action::Retry => !is_local || trail.stage == Stage::UncheckedPut,
+            _ => trail.is_changed() || trail.has_emitted,
+        });
+        let original = || if needs_record { letter.with_record() } else { letter.original() };
         let (queue, q_mgr, (md, data)) = match &self.action {
             Action::Discard | Action::Ignore => return Ok(None),
             Action::Retry => (letter.header.dest_q_name, letter.header.dest_q_mgr_name, original()),

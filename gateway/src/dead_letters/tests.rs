@@ -148,12 +148,12 @@ fn retry_restores_original_message() {
     let letter = letter(&json!({ "DESTQ": "Q", "DESTQM": "QM2", "REASON": 2053, "PERSIST": 0 }));
     let rules =
         Table::parse("ACTION(RETRY)\nACTION(FWD) FWDQ(OTHER)\nACTION(FWD) FWDQ(&REPLYQ)").unwrap().rules;
-    let put = rules[0].put(&letter).unwrap().unwrap();
+    let put = rules[0].put(&letter, QMgrName::BLANK).unwrap().unwrap();
     assert_eq!((put.queue.to_string(), put.q_mgr.to_string()), ("Q".into(), "QM2".into()));
     assert_eq!((put.md.format, put.data), (FormatName::STRING, Bytes::from_static(b"order")));
-    let put = rules[1].put(&letter).unwrap().unwrap();
+    let put = rules[1].put(&letter, QMgrName::BLANK).unwrap().unwrap();
     assert_eq!((put.md, put.data.len()), (letter.md.clone(), 177));
-    assert!(rules[2].put(&letter).is_err(), "the message has no reply-to queue");
+    assert!(rules[2].put(&letter, QMgrName::BLANK).is_err(), "the message has no reply-to queue");
 }
 
 #[suite::long]

@@ -115,6 +115,10 @@ pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     peers.collect()
 }
 
+pub(crate) fn peer_secret(file: &Path) -> anyhow::Result<Vec<u8>> {
+    Ok(parse_secret(&std::fs::read(file)?)?.to_vec())
+}
+
 fn parse_secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
     let secret = bytes.trim_ascii();
     anyhow::ensure!(

@@ -373,6 +373,7 @@ pub(crate) fn wrap_message(
     // address in a dead letter, to which an administrator may re-drive it.
     message.descriptor.user_identifier = Chars::truncated(device.as_str());
     message.origin_qmgr = device.queue_manager();
+    message.set_annotation(None);
     (message.via_queue, message.via_qmgr) = (QName::BLANK, QMgrName::BLANK);
     let token = rewrite_reply_to(device, &mut message.descriptor, names);
     let q_mgr = match q_mgr.is_blank() {
@@ -397,7 +398,7 @@ pub(crate) fn wrap_message(
 }
 
 /// Applies the exits' changes to a put. The header has no group or segment fields, so these are unchanged.
-fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -> Result<(), Reason> {
+pub(crate) fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -> Result<(), Reason> {
     // Do not use `split_xqh`, because an MQMDE in a device's payload belongs to the payload.
     let xqh = passed.xqh().map_err(|_| Reason::XQH_ERROR)?;
     let message = &mut body.message;

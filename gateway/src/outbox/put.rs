@@ -8,6 +8,7 @@ use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::OpenConnection;
 use crate::clock;
+use crate::core::{Custody, Verdict};
 use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome, entry_reporter};
 use crate::refusal::RefusedBy;
 use crate::remote::{LinkError, Put, Refusal, RemoteSettings, qmgr_now};
@@ -113,12 +114,17 @@ impl OpenConnection {
             EntryKind::DeadLetter(reason) => Some((reason, String::new())),
         };
         let Some((reason, detail)) = refused else { return Ok(PutResult::Done(EntryOutcome::Forwarded)) };
-        if RefusedBy::RemoteQueueManager(reason).is_temporary() && entry.kind == EntryKind::Put {
-            return Ok(PutResult::Deferred(reason));
+        let custody = if awaited {
+            Custody::Sender
+        } else {
+            Custody::Gateway { can_wait: entry.kind == EntryKind::Put }
+        };
+        match custody.decide(RefusedBy::RemoteQueueManager(reason)) {
+            Verdict::Wait => return Ok(PutResult::Deferred(reason)),
+            Verdict::Refuse => return Ok(PutResult::Refused(reason, detail)),
+            _ => {}
         }
-        if awaited {
-            return Ok(PutResult::Refused(reason, detail));
-        }
+
         if entry.kind == EntryKind::Put {
             let source = &settings.name;
             tracing::warn!(source, queue = %message.queue, %reason, why = detail, "put redirected to the remote dead-letter queue");
@@ -128,7 +134,7 @@ impl OpenConnection {
             _ => (message.queue, if entry.q_mgr.is_blank() { self.link.q_mgr } else { entry.q_mgr }),
         };
         let discarded = md.report.contains(ReportOptions::DISCARD_MSG);
-        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: None, explanation: None };
+        let letter = DeadLetter::of_entry(entry, queue, q_mgr, reason, clock::now().wall_ms);
         Ok(match self.dead_letters.put(&mut self.link, &letter, entry_reporter(entry), false).await? {
             None => {
                 PutResult::Done(if discarded { EntryOutcome::Discarded } else { EntryOutcome::DeadLettered })

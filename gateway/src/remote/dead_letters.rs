@@ -1,19 +1,21 @@
 //! Puts dead letters, and requested arrival and exception reports, to a remote queue manager in a batch's
 //! unit of work.
 
+use std::sync::Arc;
+
 use mq_client::ClientError;
 use mq_wire::{
     Feedback, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName, QName, Reason,
     ReportOptions,
 };
-use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
+use qmgr::{DroppedReport, ReportKind, ReportMessage, TransactionalPut, report_message};
 
 use super::link::{Link, LinkError};
 use super::puts::Put;
 use super::repair::repaired;
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusalSource, Stopped, dead_letter_message,
+    Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusalSource, Seal, Stopped, dead_letter_message,
 };
 use crate::refusal::RefusedBy;
 
@@ -24,6 +26,9 @@ const CONTEXT_REFUSALS_MAX: usize = 100;
 #[derive(Debug)]
 pub(crate) struct DeadLetterWriter {
     queue: Option<QName>,
+    seal: Arc<Seal>,
+    /// Whether every letter gets the header with its explanation and record. Otherwise only those do that need the record.
+    explains: bool,
     /// The dead-letter queue's handle, and whether the message's own context may be set.
     handle: Option<(i32, bool)>,
     /// The reports dropped in the open unit of work.
@@ -47,8 +52,15 @@ pub(crate) fn qmgr_now() -> qmgr::Now {
 }
 
 impl DeadLetterWriter {
-    pub(crate) fn new(queue: Option<QName>) -> Self {
-        Self { queue, handle: None, dropped: Vec::new(), without_context: Vec::new() }
+    pub(crate) fn new(queue: Option<QName>, core: &CoreHandle, explains: bool) -> Self {
+        Self {
+            queue,
+            seal: Arc::clone(core.seal()),
+            explains,
+            handle: None,
+            dropped: Vec::new(),
+            without_context: Vec::new(),
+        }
     }
 
     /// Counts the dropped reports durably. This precedes MQCMIT, so a crash can count a report twice but
@@ -129,7 +141,7 @@ impl DeadLetterWriter {
             Err(link_error) => return Err(link_error),
         };
         let ReportMessage { queue, q_mgr, md, body } = report.clone();
-        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None, explanation: None };
+        let dead_letter = DeadLetter::new(TransactionalPut { queue, q_mgr, md, body }, None, reason);
         let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, &dead_letter).await?
         else {
             return Ok(None);
@@ -179,7 +191,13 @@ impl DeadLetterWriter {
         link: &mut Link,
         letter: &DeadLetter,
     ) -> Result<Option<(Reason, String)>, LinkError> {
-        let (md, body) = dead_letter_message(&repaired(letter), clock::now().wall_ms);
+        let mut letter = repaired(letter);
+        if !self.explains {
+            letter.explanation = None;
+        }
+        let has_record =
+            self.explains || letter.trail().is_some_and(|trail| trail.is_changed() || trail.has_emitted);
+        let (md, body) = dead_letter_message(&letter, has_record.then_some(&self.seal), clock::now().wall_ms);
         match self.put_with_handle(link, md.clone(), body.clone()).await? {
             // The definition has changed since the queue was opened, and a new handle sees the new one.
             Some((Reason::OBJECT_CHANGED | Reason::Q_DELETED, _)) => {

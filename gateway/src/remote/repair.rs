@@ -46,15 +46,13 @@ mod tests {
     use crate::core::dead_letter_message;
 
     fn letter(md: Mqmd) -> DeadLetter {
-        DeadLetter {
-            reason: Reason::MSG_TYPE_ERROR,
+        let put = qmgr::TransactionalPut {
             queue: QName::new("SALES").unwrap(),
             q_mgr: QMgrName::BLANK,
             md: Mqmd { version: 2, msg_id: MsgId([7; 24]), ..md },
             body: Bytes::from_static(b"plain text"),
-            file: None,
-            explanation: Some("why".to_owned()),
-        }
+        };
+        DeadLetter::new(put, None, Reason::MSG_TYPE_ERROR)
     }
 
     #[test]
@@ -72,7 +70,7 @@ mod tests {
             format: FormatName::RF_HEADER_2,
             ..Mqmd::default()
         });
-        let (md, body) = dead_letter_message(&repaired(&invalid), 0);
+        let (md, body) = dead_letter_message(&repaired(&invalid), None, 0);
         assert_eq!(qmgr::check_message(&md, &body), Ok(()));
         assert_eq!(md.msg_id, invalid.md.msg_id);
         assert!(body.ends_with(b"plain text"));

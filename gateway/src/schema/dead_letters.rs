@@ -67,6 +67,12 @@ pub(crate) struct DeadLetter {
     pub(crate) sent_to: Option<String>,
     /// Bytes of data.
     pub(crate) payload_bytes: usize,
+    /// Where the message came from, if the letter has a record: `source NAME` or `device NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<String>,
+    /// The exits whose changes the letter has. A retry continues after them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) changed_by: Vec<String>,
 }
 
 impl DeadLetter {

@@ -1,7 +1,9 @@
 //! Builds the core's state machines, at startup and after each recovery.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mq_wire::QMgrName;
 use mqe::DeviceName;
 use mqe::area::FleetRules;
 use mqe::outbox::{Outbox, TargetSettings};
@@ -76,5 +78,15 @@ impl StateFactory for ConfigStateFactory {
             .listed
             .iter()
             .any(|listed| DeviceName::try_from(*listed).is_ok_and(|name| name == *device))
+    }
+
+    fn peer_secrets(&self) -> BTreeMap<QMgrName, Vec<u8>> {
+        // The link to the peer reports an unreadable file.
+        let secrets = self
+            .config
+            .peers
+            .iter()
+            .filter_map(|peer| Some((peer.name, device::peer_secret(&peer.secret_file).ok()?)));
+        secrets.collect()
     }
 }

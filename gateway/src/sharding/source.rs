@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mq_wire::{Mqxqh, QMgrName};
 use mqe::DeviceMessage;
 use mqe::outbox::OutboxEntry;
-use mqe_exits::{Direction, Origin};
+use mqe_exits::{Direction, Origin, StableId};
 
 use super::client::CallError;
 use super::server::PULL_WAIT_MAX;
@@ -17,7 +17,7 @@ use super::{Client, RETRY_DELAY, Shard};
 use crate::clock;
 use crate::core::sharding::{Refused, Routed, RoutedBatch, RoutedNote, RoutedNotes};
 use crate::core::{
-    BatchLimits, CoreHandle, Delivery, MessageKey, Transfer, TransferResult, to_mq_even_if_expired,
+    BatchLimits, CoreHandle, Delivery, MessageKey, Transfer, TransferResult, to_mq_even_if_expired, trail_of,
 };
 use crate::settings::HUB_SOURCE;
 use crate::source::{
@@ -108,7 +108,10 @@ fn to_message(
     let (msg_desc, body) =
         to_mq_even_if_expired(before_exits.as_ref().unwrap_or(&message), clock::now().wall_ms);
     let header = Mqxqh { remote_q_name, remote_q_mgr_name, msg_desc, ..Mqxqh::default() };
-    let original = source::wrap(Origin::new(HUB_SOURCE, Direction::FromMq), header, &[&body]);
+    // The id that the exits have seen is not known here.
+    let mut original = source::wrap(Origin::new(HUB_SOURCE, Direction::FromMq), header, &[&body])
+        .with_stable_id(StableId::default());
+    *original.trail_mut() = trail_of(before_exits.as_ref().unwrap_or(&message), device.as_ref());
     let expiry_ms = message.expiry_ms.unwrap_or(0);
     let message = Box::new(message);
     let delivery = match device {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use mq_wire::{Chars, Mqxqh, QMgrName, QName, Reader, Reason, field_text};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::ExitMessage;
+use mqe_exits::{ExitMessage, Trail};
 
 use crate::clock;
-use crate::core::{DeadLetter, Delivery, EmittedPut, dead_letter, split_xqh};
+use crate::core::{Delivery, EmittedPut, dead_letter, set_trail, split_xqh};
 
 /// The settings needed to resolve a message's destination.
 #[derive(Debug, Clone)]
@@ -30,6 +30,7 @@ pub(crate) fn resolve_delivery(
 ) -> Delivery {
     let undeliverable = |reason, detail: &str| Delivery::Undeliverable { reason, detail: detail.to_owned() };
     let outer_expiry = message.descriptor().expiry;
+    let trail = trail_to_store(&message);
     let Some((mut xqh, payload)) = split_xqh(message) else {
         return undeliverable(Reason::XQH_ERROR, "the transmission queue header is missing or malformed");
     };
@@ -45,6 +46,7 @@ pub(crate) fn resolve_delivery(
         // instead.
         message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
     }
+    set_trail(&mut message, trail.as_ref());
     let (via_queue, via_qmgr) = original_destination(original);
     let message = Box::new(message.with_via(via_queue, via_qmgr).with_extracted_properties());
     if addressing.names.contains(&xqh.remote_q_mgr_name) {
@@ -57,6 +59,16 @@ pub(crate) fn resolve_delivery(
             undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, &detail)
         }
     }
+}
+
+/// Returns as much of a passed message's trail as a later dead letter needs.
+fn trail_to_store(passed: &ExitMessage) -> Option<Trail> {
+    let mut trail = passed.trail()?.clone();
+    trail.first_id = None;
+    if trail.destination() == passed.destination().ok() {
+        trail.address = None;
+    }
+    Some(trail)
 }
 
 /// Redirects an emitted message whose "device" is one of these queue managers. An application's own message cannot take
@@ -103,8 +115,8 @@ pub(crate) fn original_destination(original: &ExitMessage) -> (QName, QMgrName) 
 /// Converts a message that matches no device into one that can be parked. It keeps the original destination,
 /// for a later retry or dead letter.
 pub(crate) fn to_parkable(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMessage {
-    let DeadLetter { queue, q_mgr: dead_q_mgr, md, body, .. } = dead_letter(original, None, Reason::NONE);
-    DeviceMessage::from_mq(queue, q_mgr, &md, body, clock::now().wall_ms).with_via(queue, dead_q_mgr)
+    let letter = dead_letter(original, None, Reason::NONE);
+    letter.to_message(letter.queue, q_mgr, clock::now().wall_ms)
 }
 
 #[cfg(test)]

@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
-use mq_wire::{QMgrName, QName};
+use mq_wire::{Mqxqh, QMgrName, QName};
 use mqe::DeviceName;
 use mqe::area::TotalLimits;
-use mqe_exits::{Chain, ChainOutcome, ExitMessage};
+use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage, Trail};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
+use crate::clock;
 use crate::core::{
-    Command, Core, CoreHandle, Delivery, ExitAttempt, Lane, MessageKey, OutboxCommand, Transfer,
-    has_same_tail, needed_capacity, write_body_file,
+    Command, Core, CoreHandle, Delivery, ExitAttempt, Lane, MessageKey, OutboxCommand, StateUse, Transfer,
+    has_same_tail, needed_capacity, to_mq_even_if_expired, write_body_file,
 };
+use crate::device::AddressingRules;
 use crate::settings::{Config, Segments};
 
 /// The exit chain of a source, with its addressing settings.
@@ -29,6 +31,7 @@ pub(crate) struct Exits {
     pub(crate) redrives: bool,
     /// Whether another process may make the dead letter of a message.
     is_sharded: bool,
+    pub(super) device_addressing: AddressingRules,
 }
 
 /// The destinations of a chunk's messages, up to the first that could not be processed.
@@ -50,6 +53,7 @@ impl Exits {
             separator: config.gateway.separator.char(),
             redrives,
             is_sharded: config.sharding.is_on(),
+            device_addressing: AddressingRules::from_config(config),
         }
     }
 
@@ -68,42 +72,72 @@ impl Exits {
         let addressing = self.addressing(q_mgr);
         let mut queue_managers = Vec::new();
         let mut resolved = ResolvedChunk::default();
-        for fetched in fetched.iter_mut().filter(|_| self.redrives) {
-            let (_, to) = address::original_destination(&fetched.message);
-            let command = |responder| Command::Outbox {
-                command: OutboxCommand::RedriveSource { q_mgr: to, responder },
-            };
-            match core.call(Lane::Control, command).await {
-                // A dead letter for an outbox bypasses the exits, because a device's put has already run through them.
-                Ok(Some(source)) => {
-                    let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
-                    message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
-                    fetched.routed = Some(Delivery::Outbox { source, message });
+        let mut inbound = Vec::new();
+        for fetched in &mut fetched {
+            self.read_record(core, fetched);
+            let stage = self.stage_of(&mut fetched.message);
+            if self.redrives && stage != Stage::UncheckedPut {
+                let (_, to) = address::original_destination(&fetched.message);
+                let command = |responder| Command::Outbox {
+                    command: OutboxCommand::RedriveSource { q_mgr: to, responder },
+                };
+                match core.call(Lane::Control, command).await {
+                    // A dead letter for an outbox bypasses the exits, because a device's put has already run through them.
+                    Ok(Some(source)) => {
+                        let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
+                        message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
+                        fetched.routed = Some(Delivery::Outbox { source, message });
+                    }
+                    Ok(None) => {}
+                    Err(stopped) => return ResolvedChunk { interruption: Some(stopped.into()), ..resolved },
                 }
-                Ok(None) => {}
-                Err(stopped) => return ResolvedChunk { interruption: Some(stopped.into()), ..resolved },
+            }
+            if fetched.routed.is_none() && stage == Stage::FromMq {
+                inbound.push(fetched.message.clone());
             }
         }
-        let inbound = fetched.iter().filter(|fetched| fetched.routed.is_none());
-        let inbound = inbound.map(|fetched| fetched.message.clone()).collect();
+
         let mut outcomes = attempt.process(core.exit_state(), &self.chain, inbound).await;
         let mut limits = None;
         for mut fetched in fetched {
             let transfers = &mut resolved.deliveries;
             let first = transfers.len();
-            let mut outcome = match fetched.routed.take() {
-                Some(delivery) => to_transfer(core, &fetched, delivery).await.map(|it| transfers.push(it)),
-                None => {
+            let (resumed, state) = match (fetched.routed.take(), self.stage_of(&mut fetched.message)) {
+                (Some(delivery), _) => (Ok(vec![delivery]), None),
+                (None, Stage::Copy) => (Box::pin(self.resume_copy(&fetched, &addressing)).await, None),
+                (None, Stage::UncheckedPut) => Box::pin(self.resume_put(core, &fetched, attempt)).await,
+                (None, Stage::CheckedPut) => {
+                    let message = &fetched.message;
+                    (
+                        Ok(vec![address::resolve_delivery(
+                            message.clone(),
+                            &addressing,
+                            message,
+                            fetched.expiry_ms,
+                        )]),
+                        None,
+                    )
+                }
+                (None, _) => {
                     let (outcome, state) = outcomes.next().unzip();
-                    let added = self
-                        .add_transfers(core, &fetched, outcome, (&addressing, &mut queue_managers), transfers)
-                        .await;
-                    if let Some(original) = transfers.get_mut(first) {
-                        original.state = state.flatten();
-                    }
-                    added
+                    (Err(outcome), state.flatten())
                 }
             };
+
+            let mut outcome = match resumed {
+                Ok(deliveries) => add_resolved(core, &fetched, deliveries, transfers).await,
+                Err(outcome) => {
+                    self.add_transfers(core, &fetched, outcome, (&addressing, &mut queue_managers), transfers)
+                        .await
+                }
+            };
+            if let Some(original) = transfers.get_mut(first) {
+                // The state is committed before such a refusal, so those exits must not run again.
+                if state.as_deref().is_some_and(StateUse::has_writes) {
+                    original.before_exits = None;
+                }
+                original.state = state;
+            }
             if outcome.is_ok() && transfers.len() > first + 1 {
                 outcome = refuse_if_never_fits(core, &mut limits, transfers, first).await;
             }
@@ -130,14 +164,21 @@ impl Exits {
         let resolve =
             |message| address::resolve_delivery(message, addressing, &fetched.message, fetched.expiry_ms);
         match outcome {
-            Some(ChainOutcome::Passed { message, emitted }) => {
+            Some(ChainOutcome::Passed { message, mut emitted }) => {
+                if fetched.message.trail().is_some_and(|trail| trail.has_emitted) {
+                    emitted.clear();
+                }
                 let passed = message.clone();
                 let mut transfer =
                     to_transfer(core, fetched, message.map_or(Delivery::DiscardedByExit, resolve)).await?;
+                // Each emitted message gets an outcome of its own, even if the original is refused.
+                if !emitted.is_empty() {
+                    transfer.original.trail_mut().has_emitted = true;
+                }
                 let is_changed = self.may_be_refused_later(&transfer.delivery)
                     && passed.is_some_and(|passed| is_changed(&fetched.message, &passed));
                 transfer.before_exits =
-                    is_changed.then(|| Box::new(address::to_parkable(&fetched.message, addressing.q_mgr)));
+                    is_changed.then(|| Box::new(address::to_parkable(&transfer.original, addressing.q_mgr)));
                 transfers.push(transfer);
                 if !emitted.is_empty() && queue_managers.is_empty() {
                     *queue_managers =
@@ -205,6 +246,34 @@ fn is_changed(original: &ExitMessage, passed: &ExitMessage) -> bool {
     original.payload().ok() != passed.payload().ok() || descriptor(original) != descriptor(passed)
 }
 
+/// Adds the transfers for a message whose destinations are known: its own, and then those of any emitted messages.
+async fn add_resolved(
+    core: &CoreHandle,
+    fetched: &SourceMessage,
+    deliveries: Vec<Delivery>,
+    transfers: &mut Vec<Transfer>,
+) -> Result<(), Interruption> {
+    for (part, delivery) in (0..).zip(deliveries) {
+        let mut transfer = to_transfer(core, fetched, delivery).await?;
+        transfer.key.part = part;
+        // Each is refused on its own, so its dead letter has its own content.
+        if let Delivery::DevicePut { device, body, .. } = &transfer.delivery {
+            let (msg_desc, data) = to_mq_even_if_expired(&body.message, clock::now().wall_ms);
+            let header = Mqxqh {
+                remote_q_name: body.queue,
+                remote_q_mgr_name: body.q_mgr,
+                msg_desc,
+                ..Mqxqh::default()
+            };
+            transfer.original = super::wrap(fetched.message.origin().clone(), header, &[&data]);
+            *transfer.original.trail_mut() = Trail::of_put(device.as_str(), Stage::CheckedPut);
+            transfer.file = None;
+        }
+        transfers.push(transfer);
+    }
+    Ok(())
+}
+
 /// Replaces the parts of a split message, which begin at `first`, with a refusal of the whole if they can never be
 /// stored together. `limits` keeps the gateway's limits for the next message.
 async fn refuse_if_never_fits(
@@ -220,6 +289,7 @@ async fn refuse_if_never_fits(
     if let Err(error) = limits.check(needed_capacity(&transfers[first..])) {
         let detail = format!("with the messages that exits emitted for it, {error}");
         transfers.truncate(first + 1);
+        transfers[first].original.trail_mut().has_emitted = false;
         transfers[first].explanation = Some(detail.clone());
         transfers[first].delivery = Delivery::Undeliverable { reason: error.reason(), detail };
     }
@@ -238,6 +308,7 @@ async fn to_transfer(
             Some(&mut **message)
         }
         Delivery::Emitted(put) => Some(&mut put.message),
+        Delivery::DevicePut { body, .. } => Some(&mut body.message),
         _ => None,
     };
     if let Some(message) = message {

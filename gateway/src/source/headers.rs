@@ -38,10 +38,14 @@ fn with_properties_moved(origin: &Origin, md: &Mqmd, data: &Bytes) -> Option<Exi
     properties.data_description = DataDescription::from_md(&header.msg_desc);
     let (description, encoded) = properties.encode();
     header.msg_desc = described(header.msg_desc, description);
-    let mut message = wrap(origin.clone(), header, &[&encoded, &payload]);
-    // Keep the outer descriptor, which has the remaining expiry.
+    Some(rewrap(origin, md, header, &[&encoded, &payload]))
+}
+
+/// Like [`wrap`], but keeps the outer descriptor `md`, which has the remaining expiry.
+pub(super) fn rewrap(origin: &Origin, md: &Mqmd, header: Mqxqh, parts: &[&[u8]]) -> ExitMessage {
+    let mut message = wrap(origin.clone(), header, parts);
     *message.descriptor_mut() = described(md.clone(), DataDescription::from_md(message.descriptor()));
-    Some(message)
+    message
 }
 
 fn described(md: Mqmd, DataDescription { format, encoding, ccsid }: DataDescription) -> Mqmd {

@@ -262,7 +262,11 @@ impl TransmissionQueue for RemoteQueue {
             Err(failure) => return Err(self.disconnect_and_retry(failure)),
         };
         let sync = self.recover(core, &mut link, queue).await?;
-        let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
+        let dead_letters = DeadLetterWriter::new(
+            self.settings.dead_letter_queue.or(link.dead_letter_queue),
+            core,
+            self.settings.explain_dead_letters,
+        );
         let (fetched, handled) = <(Vec<_>, HashSet<_>)>::default();
         self.open =
             Some(OpenConnection { link, queue, sync, dead_letters, fetched, handled, is_browsing: false });
@@ -509,7 +513,8 @@ impl RemoteQueue {
                 continue;
             }
             let mut letter = crate::core::dead_letter(&transfer.original, None, reason);
-            letter.explanation = transfer.explanation.clone().filter(|_| self.settings.explain_dead_letters);
+            letter.explanation.clone_from(&transfer.explanation);
+            letter.set_source(&self.settings.name);
             match open.dead_letters.put(&mut open.link, &letter, transfer.reporter, discard).await? {
                 None => {
                     open.handled.insert(transfer.key);

@@ -50,7 +50,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
         else {
             return Ok(false);
         };
-        let SourceMessage { key, message: mut original, file, shared_body, .. } = fetched.clone();
+        let mut fetched = fetched.clone();
+        self.exits.read_record(core, &mut fetched);
+        let SourceMessage { key, message: mut original, file, shared_body, .. } = fetched;
         // The operator has asked for a dead letter, whatever the sender allows.
         if original.xqh().is_ok_and(|header| header.msg_desc.report.contains(ReportOptions::DISCARD_MSG))
             && let Ok(mut header) = original.xqh_mut()

@@ -19,9 +19,8 @@ use mqe_exits::{Rule, UndeliveredAction, UndeliveredMessage};
 use super::address;
 use super::listener::Interruption;
 use crate::clock;
-use crate::core::{
-    Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, has_same_tail, is_control_queue,
-};
+use crate::core::{Custody, Fallbacks, Verdict};
+use crate::core::{Delivery, MessageKey, RefusedMessage, Transfer, has_same_tail, is_control_queue};
 
 /// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
 /// each attempt, up to `RETRY_DELAY_MAX`.
@@ -55,8 +54,7 @@ struct TriedFallbacks {
     reason: Reason,
     /// The device name and message to park, if the device was unknown.
     parkable: Option<(DeviceName, Box<DeviceMessage>)>,
-    park: bool,
-    dead_letter: bool,
+    fallbacks: Fallbacks,
 }
 
 impl UndeliveredHandler {
@@ -89,22 +87,6 @@ impl UndeliveredHandler {
         transfer: &Transfer,
         refused: &RefusedMessage,
     ) -> Result<Delivery, Interruption> {
-        // Bypass the rule for a full disk: the source resumes automatically, and any alternative would need
-        // space too.
-        if refused.reason == Reason::STORAGE_MEDIUM_FULL {
-            return Err(Interruption::DiskFull);
-        }
-        // Also bypass the rule for the refusals below, because they clear without intervention and a dead
-        // letter would be permanent.
-        if refused.reason == Reason::STORAGE_NOT_AVAILABLE
-            || matches!(refused.refused_by, RefusalSource::Park | RefusalSource::ReportQueues)
-                && refused.temporary
-        {
-            self.record_attempt(transfer);
-            let (queue, q_mgr) = address::original_destination(&transfer.original);
-            let detail = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.detail);
-            return Err(Interruption::Retry { detail, after: RETRY_DELAY_MIN });
-        }
         let reason = self.original_reason(transfer, refused);
         let tried = self.tried.entry(transfer.key).or_insert_with(|| TriedFallbacks {
             reason,
@@ -116,20 +98,29 @@ impl UndeliveredHandler {
                 }
                 _ => None,
             },
-            park: false,
-            dead_letter: false,
+            fallbacks: Fallbacks::default(),
         });
-        match refused.refused_by {
-            RefusalSource::Destination => {}
-            RefusalSource::DeadLetterQueue | RefusalSource::ReportQueues => {
-                tried.dead_letter = true;
-                return self.fall_back(source_q_mgr, transfer, refused);
+
+        match tried.fallbacks.decide(Custody::Source, refused.cause()) {
+            Verdict::AskRule => self.ask_rule(source_q_mgr, transfer, refused).await,
+            Verdict::DeadLetter => Ok(Delivery::DeadLetter(reason)),
+            Verdict::Park => {
+                let (device, message) = self.message_to_park(source_q_mgr, transfer);
+                let (queue, q_mgr) = address::original_destination(&transfer.original);
+                let detail =
+                    format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
+                Ok(Delivery::Park { device, message, reason, detail })
             }
-            RefusalSource::Park => {
-                tried.park = true;
-                return self.fall_back(source_q_mgr, transfer, refused);
-            }
+            Verdict::Wait | Verdict::Refuse => Err(self.wait(transfer, refused)),
         }
+    }
+
+    async fn ask_rule(
+        &mut self,
+        source_q_mgr: QMgrName,
+        transfer: &Transfer,
+        refused: &RefusedMessage,
+    ) -> Result<Delivery, Interruption> {
         let (attempt, waited) = self.record_attempt(transfer);
         let (queue, q_mgr) = address::original_destination(&transfer.original);
         let source = transfer.original.origin().source();
@@ -190,36 +181,22 @@ impl UndeliveredHandler {
         }
     }
 
-    /// Handles a refusal by the destination that the rule chose. Tries whichever of the park area and the
-    /// dead-letter queue is left, and then retries later.
-    fn fall_back(
-        &mut self,
-        q_mgr: QMgrName,
-        transfer: &Transfer,
-        refused: &RefusedMessage,
-    ) -> Result<Delivery, Interruption> {
-        let Some(tried) = self.tried.get(&transfer.key) else {
-            return Ok(Delivery::DeadLetter(refused.reason));
-        };
-        match tried {
-            TriedFallbacks { dead_letter: false, reason, .. } => Ok(Delivery::DeadLetter(*reason)),
-            TriedFallbacks { park: false, reason, .. } => {
-                let (device, message) = self.message_to_park(q_mgr, transfer);
-                let (queue, q_mgr) = address::original_destination(&transfer.original);
-                let detail =
-                    format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
-                Ok(Delivery::Park { device, message, reason: *reason, detail })
-            }
-            TriedFallbacks { .. } => {
-                let (attempt, _) = self.record_attempt(transfer);
-                let doubled = RETRY_DELAY_MIN.saturating_mul(1 << (attempt - 1).min(10));
-                let detail = format!(
-                    "both the dead-letter queue and the park area refused a message: {}",
-                    refused.detail
-                );
-                Err(Interruption::Retry { detail, after: doubled.min(RETRY_DELAY_MAX) })
-            }
+    /// Returns the wait of a message that has no alternative destination now.
+    fn wait(&mut self, transfer: &Transfer, refused: &RefusedMessage) -> Interruption {
+        if refused.reason == Reason::STORAGE_MEDIUM_FULL {
+            return Interruption::DiskFull;
         }
+
+        let (attempt, _) = self.record_attempt(transfer);
+        if refused.cause().passes_by_itself() {
+            let (queue, q_mgr) = address::original_destination(&transfer.original);
+            let detail = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.detail);
+            return Interruption::Retry { detail, after: RETRY_DELAY_MIN };
+        }
+        let doubled = RETRY_DELAY_MIN.saturating_mul(1 << (attempt - 1).min(10));
+        let detail =
+            format!("both the dead-letter queue and the park area refused a message: {}", refused.detail);
+        Interruption::Retry { detail, after: doubled.min(RETRY_DELAY_MAX) }
     }
 
     /// Returns the name and message to park. A message that matches no device, or that its device refuses, is

@@ -57,7 +57,7 @@ impl DeviceMessage {
             bytes: self.payload.slice(..length),
         });
         self.payload = self.payload.slice(length..);
-        self.properties = properties;
+        self.properties.replace_values(properties);
         let md = &mut self.descriptor;
         (md.format, md.encoding, md.ccsid) = (after.format, after.encoding, after.ccsid);
         self
@@ -85,7 +85,7 @@ impl DeviceMessage {
         // A member of a nested field or an array has no field of its own, so changing it flattens them all.
         let is_flat = removed.iter().all(|(name, _)| self.properties.remove(name).is_some());
         if !is_flat {
-            self.properties = Fields::new();
+            self.properties.replace_values(Fields::new());
         }
         for (name, value) in new.iter().filter(|property| !is_flat || added.contains(property)) {
             self.properties.set(name, to_field_value(value)).map_err(|_| Reason::PROPERTY_NAME_ERROR)?;

@@ -129,8 +129,25 @@ pub enum FieldError {
 }
 
 /// A set of named values.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct Fields(BTreeMap<Cow<'static, str>, Value>);
+#[derive(Clone, Default)]
+pub struct Fields {
+    values: BTreeMap<Cow<'static, str>, Value>,
+    /// The annotation of the message that has these properties. It is here because `DeviceMessage` can get no further field
+    /// without breaking its users. It is not one of the values, so it is neither encoded nor compared with them.
+    pub(crate) annotation: Option<Box<Bytes>>,
+}
+
+impl PartialEq for Fields {
+    fn eq(&self, other: &Self) -> bool {
+        self.values == other.values
+    }
+}
+
+impl std::fmt::Debug for Fields {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Fields").field(&self.values).finish()
+    }
+}
 
 impl Fields {
     /// Creates an empty object.
@@ -144,12 +161,12 @@ impl Fields {
             return Err(FieldError::Name { name: name.to_owned() });
         }
         validate(name, &value)?;
-        let replaced = self.0.get(name).map_or(0, count_values);
+        let replaced = self.values.get(name).map_or(0, count_values);
         let values = self.value_count() - replaced + count_values(&value);
         if values > VALUES_MAX || depth(&value) >= DEPTH_MAX {
             return Err(FieldError::TooLarge { name: name.to_owned() });
         }
-        self.0.insert(name.to_owned().into(), value);
+        self.values.insert(name.to_owned().into(), value);
         Ok(())
     }
 
@@ -157,32 +174,37 @@ impl Fields {
     /// be valid.
     pub(crate) fn put(&mut self, name: &'static str, value: Value) {
         debug_assert!(is_name(name.as_bytes()));
-        self.0.insert(name.into(), value);
+        self.values.insert(name.into(), value);
     }
 
     /// Returns a field's value.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.0.get(name)
+        self.values.get(name)
     }
 
     /// Removes a field.
     pub fn remove(&mut self, name: &str) -> Option<Value> {
-        self.0.remove(name)
+        self.values.remove(name)
     }
 
     /// Iterates over the fields in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
-        self.0.iter().map(|(name, value)| (&**name, value))
+        self.values.iter().map(|(name, value)| (&**name, value))
     }
 
     /// Returns the number of fields.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.values.len()
     }
 
     /// Returns whether there are no fields.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.values.is_empty()
+    }
+
+    /// Replaces the values, but not the annotation.
+    pub(crate) fn replace_values(&mut self, other: Self) {
+        self.values = other.values;
     }
 
     /// Returns the canonical encoding.
@@ -196,8 +218,8 @@ impl Fields {
     /// Appends the canonical encoding.
     pub fn encode(&self, out: &mut BytesMut) {
         // The cast is safe because `set` limits the number of fields to `VALUES_MAX`.
-        out.put_u16(self.0.len() as u16);
-        for (name, value) in &self.0 {
+        out.put_u16(self.values.len() as u16);
+        for (name, value) in &self.values {
             put_field_header(out, name, value.code());
             encode_value(value, out);
         }
@@ -221,30 +243,30 @@ impl Fields {
     }
 
     fn insert_decoded(&mut self, name: &str, value: ValueRef<'_>) -> Result<(), DecodeError> {
-        self.0.insert(name.to_owned().into(), value.into_owned());
+        self.values.insert(name.to_owned().into(), value.into_owned());
         Ok(())
     }
 
     fn value_count(&self) -> usize {
-        self.0.values().map(count_values).sum()
+        self.values.values().map(count_values).sum()
     }
 
     /// Returns the value of a bytes field. Like the other typed getters, it returns `None` if the field is
     /// absent or has another type.
     pub(crate) fn bytes(&self, name: &str) -> Option<&Bytes> {
-        if let Some(Value::Bytes(bytes)) = self.0.get(name) { Some(bytes) } else { None }
+        if let Some(Value::Bytes(bytes)) = self.values.get(name) { Some(bytes) } else { None }
     }
 
     pub(crate) fn ascii(&self, name: &str) -> Option<&str> {
-        if let Some(Value::Ascii(text)) = self.0.get(name) { Some(text) } else { None }
+        if let Some(Value::Ascii(text)) = self.values.get(name) { Some(text) } else { None }
     }
 
     pub(crate) fn int(&self, name: &str) -> Option<i32> {
-        self.0.get(name)?.int()
+        self.values.get(name)?.int()
     }
 
     pub(crate) fn long(&self, name: &str) -> Option<i64> {
-        if let Some(Value::Long(value)) = self.0.get(name) { Some(*value) } else { None }
+        if let Some(Value::Long(value)) = self.values.get(name) { Some(*value) } else { None }
     }
 }
 
@@ -312,7 +334,7 @@ fn count_values(value: &Value) -> usize {
 fn depth(value: &Value) -> usize {
     match value {
         Value::Array(values) => values.iter().map(depth).max().unwrap_or(0),
-        Value::Fields(fields) => 1 + fields.0.values().map(depth).max().unwrap_or(0),
+        Value::Fields(fields) => 1 + fields.values.values().map(depth).max().unwrap_or(0),
         _ => 0,
     }
 }

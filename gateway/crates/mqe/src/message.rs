@@ -126,6 +126,18 @@ impl DeviceMessage {
         Self { file, ..self }
     }
 
+    /// Returns the bytes that the gateway stores with the message for its own use.
+    #[doc(hidden)]
+    pub fn annotation(&self) -> Option<&[u8]> {
+        self.properties.annotation.as_deref().map(AsRef::as_ref)
+    }
+
+    /// Sets or removes the annotation.
+    #[doc(hidden)]
+    pub fn set_annotation(&mut self, annotation: Option<Vec<u8>>) {
+        self.properties.annotation = annotation.map(|bytes| Box::new(bytes.into()));
+    }
+
     /// Returns the MQ descriptor with the remaining expiry, rounded up and at most MQ's maximum. Returns `None` if
     /// the message has expired and must not be put.
     pub fn to_mq(&self, wall_ms: u64) -> Option<Mqmd> {
@@ -157,6 +169,9 @@ impl DeviceMessage {
         let out = &mut writer;
         // The fields must be written in ascending name order.
         write_id(out, ACCOUNTING, &md.accounting_token.0);
+        if let Some(annotation) = self.annotation() {
+            out.bytes(ANNOTATION, annotation);
+        }
         write_text(out, APPL_IDENTITY, &md.appl_identity_data);
         write_text(out, APPL_ORIGIN, &md.appl_origin_data);
         write_int(out, BACKOUT_COUNT, md.backout_count, base.backout_count);
@@ -247,8 +262,9 @@ impl DeviceMessage {
                 let ValueRef::Other(Value::Fields(fields)) = value else {
                     return Err(wrong_type(PROPERTIES));
                 };
-                self.properties = fields;
+                self.properties.replace_values(fields);
             }
+            ANNOTATION if let ValueRef::Bytes(bytes) = value => self.set_annotation(Some(bytes.to_vec())),
             HEADERS => {
                 let ValueRef::Bytes(bytes) = value else { return Err(wrong_type(HEADERS)) };
                 let Mqmd { encoding, ccsid, .. } = default_descriptor();
@@ -323,6 +339,7 @@ const PUT_DATE: &str = "put_date";
 const PUT_TIME: &str = "put_time";
 const APPL_ORIGIN: &str = "appl_origin";
 const PROPERTIES: &str = "properties";
+const ANNOTATION: &str = "annotation";
 const HEADERS: &str = "headers";
 const HEADERS_ENCODING: &str = "headers_encoding";
 const HEADERS_CCSID: &str = "headers_ccsid";

@@ -17,6 +17,24 @@
 mod entry;
 mod pull;
 
+/// Returns the lane of an entry, and the capacity that it needs.
+fn lane_and_capacity(device: Option<&DeviceName>, entry: &OutboxEntry) -> (u64, Capacity) {
+    let lane = match (device, entry.kind) {
+        (Some(device), _) => device_lane(device),
+        // A full reply-to queue must not hold back the summaries of other applications.
+        (None, EntryKind::Report) => digest(&[entry.message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0)),
+        (None, _) => 0,
+    };
+    // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
+    // messages that caused them. A message that the gateway puts again was accepted earlier.
+    let needs = match (entry.kind, device) {
+        (EntryKind::Put, Some(_)) => Capacity::Whole,
+        (EntryKind::Put, None) => Capacity::Some,
+        _ => Capacity::None,
+    };
+    (lane, needs)
+}
+
 #[cfg(test)]
 mod tests;
 
@@ -295,22 +313,21 @@ impl Outbox {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<Id, OutboxError> {
-        let lane = match (device, entry.kind) {
-            (Some(device), _) => device_lane(device),
-            // A full reply-to queue must not hold back the summaries of other applications.
-            (None, EntryKind::Report) => {
-                digest(&[entry.message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0))
-            }
-            (None, _) => 0,
-        };
-        // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
-        // messages that caused them. A message that the gateway puts again was accepted earlier.
-        let needs = match (entry.kind, device) {
-            (EntryKind::Put, Some(_)) => Capacity::Whole,
-            (EntryKind::Put, None) => Capacity::Some,
-            _ => Capacity::None,
-        };
-        self.add(target, (lane, needs), (entry, &[]), unit, batch)
+        self.add(target, lane_and_capacity(device, entry), (entry, &[]), unit, batch)
+    }
+
+    /// Runs the checks of [`Self::put`].
+    #[doc(hidden)]
+    pub fn check_put(
+        &self,
+        target: &str,
+        device: Option<&DeviceName>,
+        entry: &OutboxEntry,
+    ) -> Result<(), OutboxError> {
+        let found = self.targets.get(target).filter(|target| target.settings.messages_max > 0);
+        let found = found.ok_or_else(|| OutboxError::NoTarget { target: target.to_owned() })?;
+        let (lane, needs) = lane_and_capacity(device, entry);
+        found.check_room(lane, needs, entry.envelope(&[]).len() + entry.message.payload.len())
     }
 
     /// Like [`Self::put`], in a lane that the caller chooses, and with a note for the entry's receiver.
@@ -328,15 +345,7 @@ impl Outbox {
         let envelope = entry.envelope(note);
         let message: &DeviceMessage = &entry.message;
         let bytes = envelope.len() + message.payload.len();
-        let messages = found.entries.len() + found.uncommitted.0;
-        let held = found.bytes + found.uncommitted.1;
-        let needed = if needs == Capacity::Whole { bytes as u64 } else { 1 };
-        let may_overflow = found.may_overflow(ordering_key)
-            && needed <= found.settings.bytes_max
-            && (held + needed).saturating_sub(found.settings.bytes_max) <= OVERFLOW_TOTAL_BYTES_MAX;
-        if needs != Capacity::None && !found.has_room(needed) && !may_overflow {
-            return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
-        }
+        found.check_room(ordering_key, needs, bytes)?;
         let stored = batch.message(NewMessage {
             unit: Some(unit),
             owner: OwnerId(OUTBOX_BITS | u64::from(found.number)),
@@ -586,6 +595,19 @@ impl Target {
         }
         let lane = self.lanes.get(&ordering_key).copied().unwrap_or_default();
         lane.messages < OVERFLOW_MAX.messages && lane.bytes < OVERFLOW_MAX.bytes
+    }
+
+    fn check_room(&self, ordering_key: u64, needs: Capacity, bytes: usize) -> Result<(), OutboxError> {
+        let messages = self.entries.len() + self.uncommitted.0;
+        let held = self.bytes + self.uncommitted.1;
+        let needed = if needs == Capacity::Whole { bytes as u64 } else { 1 };
+        let may_overflow = self.may_overflow(ordering_key)
+            && needed <= self.settings.bytes_max
+            && (held + needed).saturating_sub(self.settings.bytes_max) <= OVERFLOW_TOTAL_BYTES_MAX;
+        if needs != Capacity::None && !self.has_room(needed) && !may_overflow {
+            return Err(OutboxError::Full { target: self.settings.name.clone(), messages, bytes: held });
+        }
+        Ok(())
     }
 
     fn add_to_lane(&mut self, entry: &Entry) {

@@ -111,7 +111,7 @@ struct ActionArgs {
 
 #[derive(Debug, Args)]
 struct ResendArgs {
-    /// Do not run the exits; for letters that had been stored for a device, which the exits have already changed
+    /// Do not run the exits; those that have already changed a letter are skipped anyway, unless it has no record
     #[arg(long)]
     skip_exits: bool,
     #[command(flatten)]
@@ -316,6 +316,10 @@ fn format_letter(
         ("reason", format!("{} {}: {}", letter.reason.unwrap_or(0), letter.reason_name, letter.meaning)),
     ];
     lines.extend(letter.explanation.map(|text| ("detail", text)));
+    lines.extend(letter.origin.map(|origin| ("from", origin)));
+    if !letter.changed_by.is_empty() {
+        lines.push(("changed by", letter.changed_by.join(", ")));
+    }
     lines.extend(letter.since_ms.map(|at_ms| ("since", time_and_age(at_ms, clock::now().wall_ms))));
     lines.extend([("fix", letter.remedy.into_owned()), ("data", count(letter.payload_bytes, "byte"))]);
     let content = match text {

@@ -6,15 +6,14 @@
 //! transmission queue. A dedicated source drains that queue in every configuration, which keeps the retry
 //! exactly-once and the same for `re-drive` and `runmqdlq`.
 
-use mq_wire::{Chars, OpenOptions, PutOptions, QMgrName, QName, Reason};
-use mqe::outbox::{EntryKind, OutboxEntry};
-use mqe::{DeviceMessage, DeviceName};
+use mq_wire::{Chars, DataDescription, OpenOptions, PutOptions, QMgrName, QName, Reason};
+use mqe_exits::Stage;
 use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
 
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::share_data;
-use crate::core::unit::Unit;
+use crate::core::undelivered::seal::LetterRecord;
 use crate::core::unit::stores::Stores;
 
 const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
@@ -32,6 +31,12 @@ pub(in crate::core) fn handle_mq_call(
     if is_async_put(&verb) {
         turn.async_puts.insert((conn, call));
     }
+    // The letter of a put that has yet to pass the exits goes to them, whatever its destination.
+    let needs_exits = || {
+        let (Verb::Put1(put) | Verb::Put1File(put, _)) = &verb else { return false };
+        LetterRecord::read(DataDescription::from_md(&put.md), &put.body)
+            .is_some_and(|record| record.trail.stage == Stage::UncheckedPut)
+    };
     let passes_context = match &verb {
         // Such a put passes on a message that the application got, typically a dead letter.
         Verb::Put1(put) | Verb::Put1File(put, _)
@@ -50,7 +55,7 @@ pub(in crate::core) fn handle_mq_call(
 
     let diverted = passes_context.is_some_and(|od| {
         stores.queue_manager.has_all_rights(conn)
-            && placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores)
+            && (needs_exits() || placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores))
     });
     let (now, manager) = (turn.qmgr_now(), &mut stores.queue_manager);
     if !diverted {
@@ -71,26 +76,6 @@ pub(in crate::core) fn handle_mq_call(
     manager.divert(Some(redrive_queue()));
     manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
     manager.divert(None);
-}
-
-/// Adds a retried dead letter to an outbox.
-pub(super) fn redrive_to_outbox(
-    source: &str,
-    message: &DeviceMessage,
-    placement: &Placement,
-    unit: &mut Unit<'_>,
-) -> Result<(), Reason> {
-    // The dead letter of a device's put has the device as its user, which `context = "set-identity"`
-    // passes on.
-    let user = DeviceName::new(&message.descriptor.user_identifier.text()).ok();
-    let device = user.filter(|user| unit.stores.area.device(user).is_some());
-    let q_mgr = if placement.source_for(&message.via_qmgr, unit.stores).is_some() {
-        QMgrName::BLANK
-    } else {
-        message.via_qmgr
-    };
-    let entry = OutboxEntry { kind: EntryKind::Put, device, q_mgr, message: message.clone() };
-    unit.add_outbox_entry(source, device.as_ref(), &entry).map(drop)
 }
 
 /// Returns the name of the transmission queue for retried dead letters. The queue is defined on first use.

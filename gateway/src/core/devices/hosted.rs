@@ -14,6 +14,7 @@ use crate::core::messages::DevicePut;
 use crate::core::placement::Placement;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
+use crate::core::undelivered::policy::{Custody, Verdict};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 use crate::refusal::RefusedBy;
@@ -172,7 +173,7 @@ impl Devices {
         };
 
         unit.back_out(placement);
-        if can_wait && RefusedBy::Gateway(reason).is_temporary() {
+        if (Custody::Gateway { can_wait }).decide(RefusedBy::Gateway(reason)) == Verdict::Wait {
             return;
         }
         self.record_refused_put(

@@ -5,6 +5,7 @@ use mqe::area::{Counter, DisconnectReason, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::PutOutcome;
 use mqe::{ConnId, DeviceMessage, DeviceName};
+use mqe_exits::Stage;
 use store::Id;
 
 use super::blocked::PutId;
@@ -15,7 +16,8 @@ use crate::core::messages::{DevicePut, DevicePutBody, DevicePutOptions, ExitEffe
 use crate::core::placement::Placement;
 use crate::core::placement::forward::Forwarded;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
+use crate::core::undelivered::letter::DeadLetter;
+use crate::core::undelivered::policy::{Custody, Verdict};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 use crate::refusal::RefusedBy;
@@ -113,7 +115,7 @@ impl Devices {
             Ok(entry) => entry,
             Err(reason) => {
                 unit.back_out(placement);
-                if RefusedBy::Gateway(reason).is_temporary() {
+                if Custody::Sender.decide(RefusedBy::Gateway(reason)) == Verdict::Wait {
                     let refused = options
                         .refused_body
                         .map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
@@ -241,10 +243,11 @@ pub(super) fn write_or_dead_letter(
     if outcome.is_ok() {
         unit.stores.exit_state.stage(options.exits.state.as_deref(), unit.id, unit.turn.now.wall_ms);
     }
+    let custody =
+        if options.dead_letter_on_refusal { Custody::Gateway { can_wait } } else { Custody::Sender };
     if let Err(reason) = outcome
-        && options.dead_letter_on_refusal
-        && !(can_wait && RefusedBy::Gateway(reason).is_temporary())
-        && let Some(letter) = body.ok().or_else(|| options.refused_body.take().map(|body| *body))
+        && custody.decide(RefusedBy::Gateway(reason)) == Verdict::DeadLetter
+        && let Some(letter) = body.ok().or_else(|| options.refused_body.as_deref().cloned())
     {
         dead_letter_reason = Some(reason);
         let dead_letter = dead_letter_for(device, letter, reason, options, placement, unit.stores, unit.turn);
@@ -358,18 +361,12 @@ fn dead_letter_for(
         add_sender_property(device, &mut message, placement, stores)?;
     }
 
+    let stage = if options.refused_body.is_some() { Stage::UncheckedPut } else { Stage::CheckedPut };
     let explanation = forbidden_action.map(|action| format!("device {device} may not {action}"));
     let q_mgr = placement.q_mgr_for_letter(q_mgr, !queue.is_blank(), stores);
-    let (md, body) = to_mq_even_if_expired(&message, turn.now.wall_ms);
-    Ok(DeadLetter {
-        reason,
-        queue,
-        q_mgr,
-        md,
-        body,
-        file: message.file,
-        explanation: options.exits.explanation.clone().or(explanation),
-    })
+    let mut letter = DeadLetter::of_message(&message, queue, q_mgr, reason, turn.now.wall_ms);
+    letter.set_sender(device, stage);
+    Ok(letter.explained(options.exits.explanation.clone().or(explanation)))
 }
 
 fn note_put(device: &DeviceName, put: &UncommittedPut, refusal: Option<Reason>, stores: &mut Stores) {

@@ -54,8 +54,7 @@ pub(in crate::core) fn dead_letter_rejected(
     };
     let mut unit = Unit::begin(stores, turn);
 
-    let dead_letter =
-        DeadLetter::of_message(&message, message.address(&device), reason, unit.turn.now.wall_ms);
+    let dead_letter = DeadLetter::for_device(&message, &device, reason, unit.turn.now.wall_ms);
     if let Err(reason) =
         placement.dead_letter_to_origin(Some(&device), message.origin_qmgr, dead_letter, &mut unit)
     {

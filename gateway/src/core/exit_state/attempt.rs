@@ -27,6 +27,10 @@ impl StateUse {
         self.is_outdated.store(true, Ordering::Release);
     }
 
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.access.writes.is_empty()
+    }
+
     /// Returns whether the core has refused to commit the message until its exits have run again.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::Acquire)

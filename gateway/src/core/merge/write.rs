@@ -15,7 +15,7 @@ use super::report::Outcome;
 use crate::core::placement::Placement;
 use crate::core::placement::sharding::{Sender, take_trailer};
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::{DeadLetter, dead_letter_message, to_mq_even_if_expired};
+use crate::core::undelivered::letter::{DeadLetter, dead_letter_message};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -53,7 +53,8 @@ fn merge_message(
     placement: &mut Placement,
     unit: &mut Unit<'_>,
 ) -> anyhow::Result<Outcome> {
-    let (message, reason, (queue, q_mgr)) = match owner {
+    let wall_ms = unit.turn.now.wall_ms;
+    let letter = match owner {
         Owner::Device { name, pending, .. } => {
             let message = DeviceMessage::from_envelope(&envelope, body)?.with_file(file);
             let reason = match pending {
@@ -72,8 +73,7 @@ fn merge_message(
                     }
                 }
             };
-            let address = message.address(&name);
-            (message, reason, address)
+            DeadLetter::for_device(&message, &name, reason, wall_ms)
         }
         Owner::Kept(KeptMessage { address: to, trailer_bytes, .. }) => {
             let mut message = DeviceMessage::from_envelope(&envelope, body)?.with_file(file);
@@ -82,8 +82,7 @@ fn merge_message(
             else {
                 return Ok(Outcome::Device);
             };
-            let address = message.address(&to);
-            (original.unwrap_or(message), error.reason(), address)
+            DeadLetter::for_device(&original.unwrap_or(message), &to, error.reason(), wall_ms)
         }
         Owner::Outbox(source) => {
             let mut entry = OutboxEntry::from_record(&envelope, body)?;
@@ -94,8 +93,7 @@ fn merge_message(
             let Err(reason) = unit.add_outbox_entry(&source, entry.device.as_ref(), &entry) else {
                 return Ok(Outcome::Outbox);
             };
-            let (reason, address) = placement.dead_letter_header(&source, &entry, reason);
-            (entry.message, reason, address)
+            placement.letter_of_entry(&source, &entry, reason, wall_ms)
         }
         Owner::Queue(origin) => {
             let mut md = Mqmd::decode(&mut Reader::new(&envelope, Coding::NATIVE))?;
@@ -109,23 +107,14 @@ fn merge_message(
             let written =
                 manager.merge_message(now, put.clone(), file.clone(), Some(&origin), &mut unit.record, batch);
             let Err(reason) = written else { return Ok(Outcome::Queue) };
-            let TransactionalPut { queue, q_mgr, md, body } = put;
-            return Ok(merge_dead_letter(
-                DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None },
-                unit,
-            ));
+            DeadLetter::new(put, file, reason)
         }
     };
-
-    let (md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
-    Ok(merge_dead_letter(
-        DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None },
-        unit,
-    ))
+    Ok(merge_dead_letter(letter, unit))
 }
 
 fn merge_dead_letter(letter: DeadLetter, unit: &mut Unit<'_>) -> Outcome {
-    let (md, body) = dead_letter_message(&letter, unit.turn.now.wall_ms);
+    let (md, body) = dead_letter_message(&letter, Some(&unit.stores.seal), unit.turn.now.wall_ms);
     // The next start would delete a non-persistent dead letter before an operator could see it.
     let md = Mqmd { persistence: Persistence::PERSISTENT, ..md };
     let queue = unit.stores.queue_manager.dead_letter_queue().ok_or(Reason::UNKNOWN_OBJECT_NAME);

@@ -36,7 +36,7 @@ impl Placement {
 
     /// Checks that a device may make this put, and returns the rights to put with. Called after the exits, so
     /// that it checks the final destination.
-    pub(super) fn authorise_put(
+    pub(in crate::core) fn authorise_put(
         &self,
         device: DeviceName,
         body: &DevicePutBody,

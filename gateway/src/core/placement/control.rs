@@ -9,7 +9,8 @@ use store::UnitId;
 
 use super::Placement;
 use crate::audit::{Actor, Entry};
-use crate::core::messages::{Refusal, RefusalSource};
+use crate::core::messages::Refusal;
+use crate::core::undelivered::policy::RefusalSource;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, requested_report};
 use crate::core::unit::stores::Stores;

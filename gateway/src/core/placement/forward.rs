@@ -4,6 +4,7 @@ use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
 use mqe::area::EnqueueError;
 use mqe::result::{DeviceResult, is_result_queue};
 use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::{Stage, Trail};
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::Id;
 
@@ -11,8 +12,11 @@ use super::Placement;
 use super::sharding::Sender;
 use crate::core::messages::DevicePutBody;
 use crate::core::undelivered::letter::DeadLetter;
+use crate::core::undelivered::policy::{Custody, Verdict};
+use crate::core::undelivered::trail::set_trail;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::reporter;
+use crate::refusal::RefusedBy;
 
 /// The result of forwarding a device's message in its unit.
 #[derive(Clone, Copy)]
@@ -46,6 +50,18 @@ impl Placement {
                 .map_err(|error| error.reason());
         }
         let rights = self.authorise_put(device, body, unit.stores)?;
+        self.route_with_rights(device, rights, body, msg_id, unit)
+    }
+
+    /// Forwards an authorised message, or sends it to the hub.
+    pub(in crate::core) fn route_with_rights(
+        &mut self,
+        device: DeviceName,
+        rights: Rights,
+        body: &DevicePutBody,
+        msg_id: &mut MsgId,
+        unit: &mut Unit<'_>,
+    ) -> Result<Forwarded, Reason> {
         if self.sharding.is_some() {
             return self.send_put(device, rights, body, unit).map(Forwarded::Accepted);
         }
@@ -145,19 +161,17 @@ impl Placement {
         message: &DeviceMessage,
         unit: &mut Unit<'_>,
     ) -> Result<Forwarded, Reason> {
+        let message = &mut message.clone();
+        set_trail(message, Some(&Trail::of_put(sender.as_str(), Stage::CheckedPut)));
         match self.accept(*target, message, None, Sender::Device(sender), unit) {
             Ok(None) => Ok(Forwarded::Accepted(None)),
             Ok(Some(report)) => {
                 self.put_report(Some(target), message.origin_qmgr, &report, unit)?;
                 Ok(Forwarded::Accepted(None))
             }
-            Err(error) if is_recipients_fault(&error) => {
-                let dead_letter = DeadLetter::of_message(
-                    message,
-                    message.address(target),
-                    error.reason(),
-                    unit.turn.now.wall_ms,
-                );
+            Err(error) if Custody::Sender.decide(RefusedBy::DeviceStore(&error)) == Verdict::DeadLetter => {
+                let dead_letter =
+                    DeadLetter::for_device(message, target, error.reason(), unit.turn.now.wall_ms);
                 self.put_dead_letter(dead_letter, reporter(target), unit)?;
                 Ok(Forwarded::DeadLetter)
             }
@@ -173,13 +187,4 @@ impl Placement {
             Err(undelivered) => Err(undelivered.reason()),
         }
     }
-}
-
-/// Returns whether a refusal is due to the device that a message is for. Another device's message then becomes a dead
-/// letter, as one from MQ does, so that a full device that never connects cannot block the sender.
-pub(in crate::core) fn is_recipients_fault(error: &EnqueueError) -> bool {
-    matches!(
-        error,
-        EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } | EnqueueError::Disabled { .. }
-    )
 }

@@ -1,5 +1,6 @@
 //! Takes reports, dead letters and retries to the queue manager that their message came from.
 
+use bytes::Bytes;
 use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
 use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
@@ -9,7 +10,10 @@ use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
 use super::Placement;
 use super::sharding::member::{send_letter, send_report, send_reroute};
 use super::sources::without_alias;
-use crate::core::undelivered::letter::{DeadLetter, share_data, to_mq_even_if_expired};
+use crate::core::undelivered::explanation::gateway_header;
+use crate::core::undelivered::letter::{DeadLetter, share_data};
+use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
+use crate::core::undelivered::trail::set_trail;
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::{RequestedReport, entry_reporter, reporter};
@@ -32,7 +36,7 @@ struct FailedPut<'a> {
     reporter: Option<QMgrName>,
     device: Option<DeviceName>,
     md: &'a Mqmd,
-    body: &'a bytes::Bytes,
+    body: &'a Bytes,
 }
 
 impl Placement {
@@ -44,29 +48,45 @@ impl Placement {
         explanation: Option<String>,
         unit: &mut Unit<'_>,
     ) -> Result<LocalOutcome, Reason> {
-        let (reason, (queue, q_mgr)) = self.dead_letter_header(source, &entry, reason);
-        let reporter = entry_reporter(&entry);
-        let OutboxEntry { message, device, .. } = entry;
-        let (md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
-        let outcome = if md.report.contains(ReportOptions::DISCARD_MSG) {
+        let letter =
+            self.letter_of_entry(source, &entry, reason, unit.turn.now.wall_ms).explained(explanation);
+        let failed = FailedPut {
+            device: entry.device,
+            reporter: entry_reporter(&entry),
+            md: &letter.md,
+            body: &letter.body,
+        };
+        let outcome = if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
             LocalOutcome::Discarded
+        } else if let Err(refused) = unit.put_dead_letter_only(letter.clone()) {
+            self.fall_back(&letter, entry.message, refused, unit)?
         } else {
-            let file = message.file.clone();
-            let letter =
-                DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file, explanation };
-            match unit.put_dead_letter_only(letter) {
-                Ok(()) => LocalOutcome::DeadLettered,
-                Err(refused) => {
-                    let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-                    self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, unit)?
-                }
-            }
+            LocalOutcome::DeadLettered
         };
 
         // Put the report last, because there is nothing to report if the entry has to stay.
-        let failed = FailedPut { device, reporter, md: &md, body: &body };
-        self.report_exception(source, failed, Feedback(reason.0), unit)?;
+
+        self.report_exception(source, failed, Feedback(letter.reason.0), unit)?;
         Ok(outcome)
+    }
+
+    /// Handles a message in the gateway's custody whose dead letter was refused.
+    pub(super) fn fall_back(
+        &self,
+        letter: &DeadLetter,
+        mut message: DeviceMessage,
+        refused: Reason,
+        unit: &mut Unit<'_>,
+    ) -> Result<LocalOutcome, Reason> {
+        let cause = Cause::new(RefusedBy::Gateway(refused), RefusalSource::DeadLetterQueue);
+        if Fallbacks::default().decide(Custody::Gateway { can_wait: true }, cause) != Verdict::Park {
+            return Err(refused);
+        }
+
+        let DeadLetter { queue, q_mgr, reason, .. } = *letter;
+        let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
+        set_trail(&mut message, letter.trail());
+        self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, unit)
     }
 
     /// Parks a message under the gateway's own name, like a source's message that matches no device.
@@ -168,36 +188,42 @@ impl Placement {
             return Ok(());
         }
 
-        let (md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
         let (queue, q_mgr) = message.address(device);
+        let wall_ms = unit.turn.now.wall_ms;
+        let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
+        let is_local = q_mgr == unit.stores.queue_manager.name();
+        let is_for_application = is_local || self.source_for(&q_mgr, unit.stores).is_some();
+        let (description, header) =
+            gateway_header(&letter, (!is_for_application).then_some(&unit.stores.seal));
+        let mut md = letter.md.clone();
+        description.apply_to(&mut md);
+        let body = Bytes::from([&header[..], &letter.body].concat());
         share_data(&md, &body, &mut unit.turn.batch);
         let source = self
             .source_for(&message.origin_qmgr, unit.stores)
             .or_else(|| self.source_for(&q_mgr, unit.stores));
         let is_undrained = self.addressing.names.contains(&q_mgr) && !self.addressing.drains_local_queue;
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));
-        // A pending retry cannot be set aside, so a local queue that inhibits puts must not hold it.
-        let is_local = q_mgr == unit.stores.queue_manager.name();
+
         let outcome = if let Some(source) = source {
-            let message = DeviceMessage { queue, ..message.clone() };
+            let mut message = DeviceMessage::from_mq(queue, message.origin_qmgr, &md, body, wall_ms)
+                .with_file(message.file);
+            set_trail(&mut message, letter.trail());
             let entry =
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
             unit.add_outbox_entry(&source, None, &entry).map(drop)
         } else {
-            let put = TransactionalPut { queue, q_mgr, md: md.clone(), body: body.clone() };
+            let put = TransactionalPut { queue, q_mgr, md, body };
             unit.put(&gateway_put_identity(Rights::Admin), put, message.file.clone()).map(drop)
         };
-        match outcome {
-            Err(reason)
-                if !RefusedBy::Gateway(reason).is_temporary()
-                    || is_local && reason == Reason::PUT_INHIBITED =>
-            {
-                let letter =
-                    DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None };
-                self.put_dead_letter(letter, None, unit)
-            }
-            outcome => outcome,
+        let Err(reason) = outcome else { return Ok(()) };
+        // A pending retry cannot be set aside, so a local queue that inhibits puts must not hold it.
+        let custody = Custody::Gateway { can_wait: !(is_local && reason == Reason::PUT_INHIBITED) };
+        if custody.decide(RefusedBy::Gateway(reason)) == Verdict::Wait {
+            return Err(reason);
         }
+        letter.reason = reason;
+        self.put_dead_letter(letter, None, unit)
     }
 
     /// Puts a dead letter for an already stored message to the queue manager that the message came from.
@@ -205,7 +231,7 @@ impl Placement {
         &self,
         device: Option<&DeviceName>,
         origin: QMgrName,
-        letter: DeadLetter,
+        mut letter: DeadLetter,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
         if self.is_remote_member() {
@@ -216,13 +242,11 @@ impl Placement {
         let Some(source) = self.source_for(&origin, unit.stores) else {
             return self.put_dead_letter(letter, device.and_then(reporter), unit);
         };
-        let DeadLetter { reason, queue, q_mgr, md, body, file, .. } = letter;
-        share_data(&md, &body, &mut unit.turn.batch);
-
-        let message = DeviceMessage::from_mq(queue, origin, &md, body, unit.turn.now.wall_ms);
-        let message = message.with_via(queue, q_mgr).with_file(file);
+        letter.set_source(&source);
+        share_data(&letter.md, &letter.body, &mut unit.turn.batch);
+        let message = letter.to_message(letter.queue, origin, unit.turn.now.wall_ms);
         let entry = OutboxEntry {
-            kind: EntryKind::DeadLetter(reason),
+            kind: EntryKind::DeadLetter(letter.reason),
             device: device.copied(),
             q_mgr: QMgrName::BLANK,
             message,

@@ -9,6 +9,7 @@ use super::Placement;
 use super::sharding::member::send_redirect;
 use crate::clock;
 use crate::core::turn::Turn;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -29,6 +30,9 @@ impl Placement {
         }
         // A later dead letter must have the new address, and the arrival was reported when the message was parked.
         let mut message = message.with_via(QName::BLANK, QMgrName::BLANK);
+        let mut trail = trail_of(&message, None);
+        trail.address = None;
+        set_trail(&mut message, Some(&trail));
         message.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
         let mut unit = Unit::begin(stores, turn);
 

@@ -16,6 +16,7 @@ use store::{Commit, Id, Recovered};
 
 use super::Placement;
 use super::sharding::Queue;
+use crate::core::undelivered::letter::DeadLetter;
 use crate::core::unit::Unit;
 use crate::core::unit::readers::OutboxShared;
 use crate::core::unit::stores::Stores;
@@ -188,21 +189,23 @@ impl Placement {
         self.targets.queue_managers().chain([stores.queue_manager.name()]).collect()
     }
 
-    /// Returns the reason and destination that a dead-letter header at the remote queue manager would have
-    /// had, for an entry that is refused with `reason`.
-    pub(in crate::core) fn dead_letter_header(
+    /// Returns the dead letter that the remote queue manager would have had for an entry that is refused with `reason`.
+    pub(in crate::core) fn letter_of_entry(
         &self,
         source: &str,
-        OutboxEntry { kind, q_mgr, message, .. }: &OutboxEntry,
+        entry: &OutboxEntry,
         reason: Reason,
-    ) -> (Reason, (QName, QMgrName)) {
-        match kind {
-            EntryKind::DeadLetter(reason) => (*reason, (message.via_queue, message.via_qmgr)),
+        wall_ms: u64,
+    ) -> DeadLetter {
+        let OutboxEntry { kind, q_mgr, ref message, .. } = *entry;
+        let (reason, queue, q_mgr) = match kind {
+            EntryKind::DeadLetter(reason) => (reason, message.via_queue, message.via_qmgr),
             _ if q_mgr.is_blank() => {
-                (reason, (message.queue, self.targets.0.get(source).copied().unwrap_or_default()))
+                (reason, message.queue, self.targets.0.get(source).copied().unwrap_or_default())
             }
-            _ => (reason, (message.queue, *q_mgr)),
-        }
+            _ => (reason, message.queue, q_mgr),
+        };
+        DeadLetter::of_entry(entry, queue, q_mgr, reason, wall_ms)
     }
 
     pub(in crate::core) fn should_divert(&self, queue: QName, q_mgr: QMgrName, stores: &Stores) -> bool {

@@ -246,7 +246,6 @@ impl Backlog {
                     self.announced
                         .insert(number, Announced { id: *id, stream: self.stream, state, is_removed })
                 }
-
             };
             if events.is_empty() {
                 self.waiting.remove(&number);

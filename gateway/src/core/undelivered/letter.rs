@@ -5,11 +5,15 @@ use mq_wire::{
     Chars, Coding, DataDescription, Encoding, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, PropertyHeaders,
     QMgrName, QName, Reader, Reason, Writer,
 };
-use mqe::DeviceMessage;
-use mqe_exits::ExitMessage;
+use mqe::outbox::{EntryKind, OutboxEntry};
+use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::{ExitMessage, Stage, Trail};
+use qmgr::TransactionalPut;
 use store::{Batch, BodyFile};
 
-use super::explanation::explanation_header;
+use super::explanation::gateway_header;
+use crate::core::undelivered::seal::Seal;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 
 /// The longest headers that stay in the journal when the data after them is in a file.
 const INLINE_HEADER_BYTES_MAX: usize = 64 << 10;
@@ -34,18 +38,89 @@ pub(crate) struct DeadLetter {
     pub(crate) file: Option<BodyFile>,
     /// The explanation of the exit that refused the message.
     pub(crate) explanation: Option<String>,
+    /// `None` for a message that no exit sees, such as a report.
+    trail: Option<Trail>,
 }
 
 impl DeadLetter {
-    /// Returns the dead letter for a message in a device's form, even if it has expired.
+    /// Makes the letter of a refused put. `file` holds the tail of its data.
+    pub(crate) fn new(put: TransactionalPut, file: Option<BodyFile>, reason: Reason) -> Self {
+        let TransactionalPut { queue, q_mgr, md, body } = put;
+        // A file that starts inside a header that was removed cannot be reused.
+        let file = file.filter(|file| file.length() <= body.len() as u64);
+        Self { reason, queue, q_mgr, md, body, file, explanation: None, trail: None }
+    }
+
+    /// Returns the letter for a message in a device's form, even if it has expired.
     pub(in crate::core) fn of_message(
         message: &DeviceMessage,
-        (queue, q_mgr): (QName, QMgrName),
+        queue: QName,
+        q_mgr: QMgrName,
         reason: Reason,
         wall_ms: u64,
     ) -> Self {
         let (md, body) = to_mq_even_if_expired(message, wall_ms);
-        Self { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation: None }
+        let letter = Self::new(TransactionalPut { queue, q_mgr, md, body }, message.file.clone(), reason);
+        Self { trail: Some(trail_of(message, None)), ..letter }
+    }
+
+    /// Like [`Self::of_message`], for a message that is addressed to a device or group.
+    pub(in crate::core) fn for_device(
+        message: &DeviceMessage,
+        device: &DeviceName,
+        reason: Reason,
+        wall_ms: u64,
+    ) -> Self {
+        let (queue, q_mgr) = message.address(device);
+        Self {
+            trail: Some(trail_of(message, Some(device))),
+            ..Self::of_message(message, queue, q_mgr, reason, wall_ms)
+        }
+    }
+
+    /// Like [`Self::of_message`], for an outbox entry.
+    pub(crate) fn of_entry(
+        entry: &OutboxEntry,
+        queue: QName,
+        q_mgr: QMgrName,
+        reason: Reason,
+        wall_ms: u64,
+    ) -> Self {
+        let mut letter = Self::of_message(&entry.message, queue, q_mgr, reason, wall_ms);
+        match (entry.kind, entry.device) {
+            (EntryKind::Put, Some(device)) => letter.set_sender(device, Stage::CheckedPut),
+            (EntryKind::Report, _) => letter.trail = None,
+            _ => {}
+        }
+        letter
+    }
+
+    pub(crate) fn explained(self, explanation: Option<String>) -> Self {
+        Self { explanation, ..self }
+    }
+
+    pub(crate) fn trail(&self) -> Option<&Trail> {
+        self.trail.as_ref()
+    }
+
+    /// Records that the message is a device's put.
+    pub(in crate::core) fn set_sender(&mut self, device: DeviceName, stage: Stage) {
+        self.trail = Some(Trail::of_put(device.as_str(), stage));
+    }
+
+    /// Records the remote source that the message came from, unless it has had an earlier origin.
+    pub(crate) fn set_source(&mut self, source: &str) {
+        if let Some(trail) = &mut self.trail {
+            trail.origin.get_or_insert_with(|| source.to_owned());
+        }
+    }
+
+    /// Returns the message in which the letter waits in an outbox or in the park area.
+    pub(crate) fn to_message(&self, queue: QName, origin: QMgrName, wall_ms: u64) -> DeviceMessage {
+        let message = DeviceMessage::from_mq(queue, origin, &self.md, self.body.clone(), wall_ms);
+        let mut message = message.with_via(self.queue, self.q_mgr).with_file(self.file.clone());
+        set_trail(&mut message, self.trail());
+        message
     }
 }
 
@@ -54,24 +129,19 @@ impl DeadLetter {
 ///
 /// `file` holds the tail of the original message.
 pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason: Reason) -> DeadLetter {
-    match split_xqh(original.clone()) {
-        Some((xqh, body)) => DeadLetter {
-            reason,
-            // A file that starts inside the header is longer than the payload, so it cannot be reused.
-            file: file.filter(|file| file.length() <= body.len() as u64),
-            queue: xqh.remote_q_name,
-            q_mgr: xqh.remote_q_mgr_name,
+    let put = match split_xqh(original.clone()) {
+        Some((xqh, body)) => {
             // The embedded descriptor has the expiry at put time. The outer one has the remaining expiry.
-            md: Mqmd { expiry: original.descriptor().expiry, ..xqh.msg_desc },
-            body,
-            explanation: None,
-        },
+            let md = Mqmd { expiry: original.descriptor().expiry, ..xqh.msg_desc };
+            TransactionalPut { queue: xqh.remote_q_name, q_mgr: xqh.remote_q_mgr_name, md, body }
+        }
         None => {
             let queue = QName(Chars::truncated(original.origin().source()));
             let (md, body) = original.clone().into_parts();
-            DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file, explanation: None }
+            TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body }
         }
-    }
+    };
+    DeadLetter { trail: Some(original.trail_for_letter()), ..DeadLetter::new(put, file, reason) }
 }
 
 /// Lets a message that is being stored again share its data with the other copies of a group message
@@ -145,20 +215,20 @@ pub(crate) fn to_mq_even_if_expired(message: &DeviceMessage, wall_ms: u64) -> (M
 
 /// Returns the descriptor and data of a dead letter: the original message with an MQDLH prepended, and the
 /// format and coding set to match.
-pub(crate) fn dead_letter_message(letter: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
-    dead_letter_message_with_appl_name(APPL_NAME, letter, wall_ms)
+pub(crate) fn dead_letter_message(letter: &DeadLetter, seal: Option<&Seal>, wall_ms: u64) -> (Mqmd, Bytes) {
+    dead_letter_message_with_appl_name(APPL_NAME, letter, seal, wall_ms)
 }
 
 /// Like [`dead_letter_message`], with `appl_name` as the putting application.
 pub(crate) fn dead_letter_message_with_appl_name(
     appl_name: &str,
     letter: &DeadLetter,
+    seal: Option<&Seal>,
     wall_ms: u64,
 ) -> (Mqmd, Bytes) {
     let DeadLetter { reason, queue, q_mgr, md, body, .. } = letter;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
-    let (DataDescription { format, encoding, ccsid }, explanation) =
-        explanation_header(letter.explanation.as_deref(), DataDescription::from_md(md));
+    let (DataDescription { format, encoding, ccsid }, explanation) = gateway_header(letter, seal);
     let header = Mqdlh {
         reason: *reason,
         dest_q_name: *queue,

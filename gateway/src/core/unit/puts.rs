@@ -2,7 +2,7 @@
 
 use mq_wire::{Feedback, MsgId, QMgrName, Reason, UserId};
 use mqe::DeviceName;
-use mqe::outbox::{OutboxEntry, OutboxError};
+use mqe::outbox::OutboxEntry;
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{BodyFile, Id};
 
@@ -71,15 +71,7 @@ impl Unit<'_> {
         let result = self.stores.outbox.put(source, device, entry, self.id, &mut self.turn.batch);
         result.map_err(|error| {
             tracing::warn!(%error, "cannot add a message to the outbox");
-            match error {
-                OutboxError::Full { .. }
-                    if device.is_some() && self.stores.outbox.can_never_hold(source, entry, None) =>
-                {
-                    Reason::MSG_TOO_BIG_FOR_Q
-                }
-                OutboxError::Full { .. } => Reason::Q_FULL,
-                OutboxError::NoTarget { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,
-            }
+            self.stores.outbox_reason(&error, source, device.is_some(), entry)
         })
     }
 
@@ -116,7 +108,7 @@ impl Unit<'_> {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
         share_data(&letter.md, &letter.body, &mut self.turn.batch);
-        let (md, body) = dead_letter_message(&letter, self.turn.now.wall_ms);
+        let (md, body) = dead_letter_message(&letter, Some(&self.stores.seal), self.turn.now.wall_ms);
         let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
         self.put(&gateway_put_identity(Rights::Admin), put, letter.file).map(drop)
     }

@@ -1,9 +1,11 @@
 //! The state that a unit changes.
 
+use std::sync::Arc;
+
 use mq_wire::Reason;
 use mqe::DeviceName;
 use mqe::area::{Area, Counter, EnqueueError, Intake, TraceEventKind};
-use mqe::outbox::Outbox;
+use mqe::outbox::{Outbox, OutboxEntry, OutboxError};
 use qmgr::QueueManager;
 use store::{Commit, Id, UnitId};
 
@@ -11,9 +13,11 @@ use super::dropped_reports::DroppedReports;
 use super::readers::OutboxReaders;
 use super::tokens::ReplyTokens;
 use crate::core::exit_state::{ExitState, Holder};
-use crate::core::messages::{Delivery, Disposition, Refusal, RefusalSource, Transfer};
+use crate::core::messages::{Delivery, Disposition, Refusal, Transfer};
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::dead_letter;
+use crate::core::undelivered::policy::RefusalSource;
+use crate::core::undelivered::seal::Seal;
 
 /// The state machines that share the journal.
 #[derive(Debug)]
@@ -24,6 +28,7 @@ pub(crate) struct Stores {
     pub(in crate::core) exit_state: ExitState,
     pub(in crate::core) tokens: ReplyTokens,
     pub(in crate::core) readers: OutboxReaders,
+    pub(in crate::core) seal: Arc<Seal>,
     pub(in crate::core) dropped_reports: DroppedReports,
     /// Why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted it.
     pub(in crate::core) dead_letter_refusal: Option<Reason>,
@@ -43,6 +48,22 @@ impl Stores {
         // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
         refusal.temporary |= matches!(error, EnqueueError::ParkFull { .. }) && self.area.may_enrol(&device);
         refusal
+    }
+
+    pub(in crate::core) fn outbox_reason(
+        &self,
+        error: &OutboxError,
+        source: &str,
+        is_from_device: bool,
+        entry: &OutboxEntry,
+    ) -> Reason {
+        match error {
+            OutboxError::Full { .. } if is_from_device && self.outbox.can_never_hold(source, entry, None) => {
+                Reason::MSG_TOO_BIG_FOR_Q
+            }
+            OutboxError::Full { .. } => Reason::Q_FULL,
+            OutboxError::NoTarget { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,
+        }
     }
 
     /// Returns whether the exits must run again before a message can be the next in `unit`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mq_wire::{Mqxqh, QMgrName, QName};
+use mq_wire::{Mqxqh, QMgrName, QName, Reason};
 use mqe::{DeviceId, DeviceName};
 use mqe_exits::{ExitMessage, ExitResponse, Origin, StableId, Tap};
 use qmgr::TransactionalPut;
@@ -14,8 +14,8 @@ use super::gather;
 use crate::clock;
 use crate::core::sharding::ShardingError;
 use crate::core::{
-    CoreHandle, Delivery, ExitAttempt, MessageKey, QueueEntry, Stopped, Submission, SubmitError, Submitted,
-    Transfer,
+    CoreHandle, Delivery, ExitAttempt, LetterRecord, MessageKey, QueueEntry, Stopped, Submission,
+    SubmitError, Submitted, Transfer,
 };
 use crate::schema::{Problem, Scope};
 use crate::settings::group_or_class_address;
@@ -41,6 +41,8 @@ pub(super) struct StoredData {
     pub(super) shared_body: Option<SharedBody>,
     /// The id for the exits, if the message has already run through them under that of its MsgId.
     pub(super) stable_id: Option<StableId>,
+    /// The verified record of its dead letter.
+    pub(super) record: Option<LetterRecord>,
 }
 
 impl Submitter {
@@ -51,13 +53,13 @@ impl Submitter {
         core: &CoreHandle,
         put: TransactionalPut,
         expiry_ms: u64,
-        StoredData { file, shared_body, stable_id }: StoredData,
+        StoredData { file, shared_body, stable_id, record }: StoredData,
         attempt: &mut ExitAttempt,
     ) -> Result<Vec<Transfer>, Problem> {
         let msg_id = put.md.msg_id;
         let is_this_message =
             move |message: &ExitMessage| message.xqh().is_ok_and(|xqh| xqh.msg_desc.msg_id == msg_id);
-        let message = SourceMessage {
+        let mut message = SourceMessage {
             key: MessageKey::new(0),
             message: stable_id.into_iter().fold(self.wrap(put), ExitMessage::with_stable_id),
             file,
@@ -65,6 +67,10 @@ impl Submitter {
             expiry_ms,
             routed: None,
         };
+        if let Some(record) = record {
+            message.message.set_retry(record.trail, Reason(record.reason));
+        }
+
         let deadline = clock::instant() + RETRY_TIME_MAX;
         loop {
             // The chain's outcome does not say which exit discarded a message.
@@ -179,7 +185,12 @@ pub(super) async fn check_scope(
 ) -> Result<(), Problem> {
     let is_allowed = match transfers.first().filter(|_| scope.is_limited()).map(|own| &own.delivery) {
         Some(Delivery::Device { device, .. }) => is_in_scope(backend, scope, device.as_str()).await?,
-        Some(Delivery::Park { .. } | Delivery::Outbox { .. } | Delivery::Queue { .. }) => false,
+        Some(
+            Delivery::Park { .. }
+            | Delivery::Outbox { .. }
+            | Delivery::DevicePut { .. }
+            | Delivery::Queue { .. },
+        ) => false,
         _ => true,
     };
     is_allowed

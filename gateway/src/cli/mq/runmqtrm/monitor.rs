@@ -143,16 +143,18 @@ impl Monitor {
         cause: &LaunchError,
         queue: QName,
     ) -> Result<Result<(), ClientError>, ClientError> {
-        let dead_letter = DeadLetter {
-            reason: Reason(cause.feedback().0),
-            queue: self.queue,
-            q_mgr: self.connection.qmgr_name(),
-            md: received.md.clone(),
-            body: received.data.clone(),
-            file: None,
-            explanation: None,
-        };
-        let (md, body) = dead_letter_message_with_appl_name("runmqtrm", &dead_letter, clock::now().wall_ms);
+        let dead_letter = DeadLetter::new(
+            qmgr::TransactionalPut {
+                queue: self.queue,
+                q_mgr: self.connection.qmgr_name(),
+                md: received.md.clone(),
+                body: received.data.clone(),
+            },
+            None,
+            Reason(cause.feedback().0),
+        );
+        let (md, body) =
+            dead_letter_message_with_appl_name("runmqtrm", &dead_letter, None, clock::now().wall_ms);
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
         let pass_context = Mqpmo {

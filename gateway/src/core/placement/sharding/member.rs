@@ -18,11 +18,11 @@ use super::queues::{AppliedEntries, HUB_QUEUE, Refused};
 use super::resize::ShardingError;
 use super::route::to_entry;
 use super::topology::{Phase, Topology};
-use crate::core::messages::{
-    Delivery, DevicePutBody, Disposition, Refusal, RefusalSource, Transfer, TransferResult,
-};
+use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer, TransferResult};
 use crate::core::placement::Placement;
-use crate::core::placement::forward::is_recipients_fault;
+use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
+use crate::refusal::RefusedBy;
+
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::{DeadLetter, dead_letter, share_data};
@@ -248,14 +248,11 @@ impl Placement {
                     }
                     Err(error)
                         if matches!(note, Routed::Direct { is_from_device: true, .. })
-                            && is_recipients_fault(&error) =>
+                            && Custody::Sender.decide(RefusedBy::DeviceStore(&error))
+                                == Verdict::DeadLetter =>
                     {
-                        let letter = DeadLetter::of_message(
-                            message,
-                            message.address(device),
-                            error.reason(),
-                            unit.turn.now.wall_ms,
-                        );
+                        let letter =
+                            DeadLetter::for_device(message, device, error.reason(), unit.turn.now.wall_ms);
                         send_letter(Some(*device), QMgrName::BLANK, letter, unit);
                         (Disposition::DeadLettered, false)
                     }
@@ -504,9 +501,7 @@ fn letter_entry(
     letter: &DeadLetter,
     turn: &Turn,
 ) -> OutboxEntry {
-    let DeadLetter { queue, q_mgr, md, body, file, .. } = letter;
-    let message = DeviceMessage::from_mq(empty_message().queue, origin, md, body.clone(), turn.now.wall_ms);
-    to_entry(device, &message.with_via(*queue, *q_mgr).with_file(file.clone()))
+    to_entry(device, &letter.to_message(empty_message().queue, origin, turn.now.wall_ms))
 }
 
 pub(super) fn lane_of(device: Option<DeviceName>) -> u64 {

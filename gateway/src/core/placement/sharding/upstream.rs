@@ -6,6 +6,7 @@ use mq_wire::{Feedback, QMgrName, QName, Reason, ReportOptions};
 use mqe::outbox::{OutboxEntry, device_lane};
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome};
 use store::DiskSpace;
 
@@ -19,7 +20,8 @@ use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
+use crate::core::undelivered::letter::DeadLetter;
+use crate::core::undelivered::policy::{Custody, Verdict};
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, reporter};
 use crate::core::unit::stores::Stores;
@@ -190,13 +192,15 @@ impl Placement {
         let Err(reason) = self.apply_upstream_entry(member, upstream, unit) else {
             return Ok(None);
         };
-        let is_final = !RefusedBy::Gateway(reason).is_temporary();
-        if upstream.is_awaited && is_final {
+        let refusal = RefusedBy::Gateway(reason);
+        if upstream.is_awaited && Custody::Sender.decide(refusal) == Verdict::Refuse {
             return Ok(Some(reason));
         }
-
-        let may_dispose = upstream.set_aside.is_some() || (upstream.is_put() && is_final);
-        if !may_dispose || matches!(upstream.note, Upstream::Receipt { .. }) {
+        // Any entry other than a put is already a report or dead letter, so only an operator ends its wait.
+        let can_wait = upstream.set_aside.is_none();
+        let has_fallback =
+            upstream.is_put() || !can_wait && !matches!(upstream.note, Upstream::Receipt { .. });
+        if !has_fallback || (Custody::Gateway { can_wait }).decide(refusal) == Verdict::Wait {
             return Err(reason);
         }
         let Some(message) = upstream.message_to_dispose_of(unit.stores.queue_manager.name(), unit.turn)
@@ -206,21 +210,23 @@ impl Placement {
 
         let (queue, q_mgr) = upstream.destination();
         let q_mgr = self.q_mgr_for_letter(q_mgr, upstream.is_put(), unit.stores);
-        let (mut md, body) = to_mq_even_if_expired(&message, unit.turn.now.wall_ms);
+
         let (reason, explanation) =
             upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));
         let reason = match upstream.note {
             Upstream::Letter { reason, .. } | Upstream::Park { reason, .. } => Reason(reason),
             _ => reason,
         };
-        if explanation.is_some() {
-            md.report.remove(ReportOptions::DISCARD_MSG);
+        let mut letter = DeadLetter::of_message(&message, queue, q_mgr, reason, unit.turn.now.wall_ms);
+        if let (true, Some(device)) = (upstream.is_put(), upstream.entry.device) {
+            letter.set_sender(device, Stage::CheckedPut);
         }
-
-        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file.clone(), explanation };
-        if let Err(refused) = self.put_dead_letter(letter, None, unit) {
-            let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-            self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, unit)?;
+        if explanation.is_some() {
+            letter.md.report.remove(ReportOptions::DISCARD_MSG);
+        }
+        letter.explanation = explanation;
+        if let Err(refused) = self.put_dead_letter(letter.clone(), None, unit) {
+            self.fall_back(&letter, message, refused, unit)?;
         }
         Ok(None)
     }
@@ -284,23 +290,21 @@ impl Placement {
             Upstream::Letter { reason, explanation } => {
                 let letter = DeadLetter::of_message(
                     message,
-                    (message.via_queue, self.q_mgr_for_letter(message.via_qmgr, false, unit.stores)),
+                    message.via_queue,
+                    self.q_mgr_for_letter(message.via_qmgr, false, unit.stores),
                     Reason(*reason),
                     unit.turn.now.wall_ms,
                 );
-                let letter = DeadLetter { explanation: explanation.clone(), ..letter };
+                let letter = letter.explained(explanation.clone());
                 self.dead_letter_to_origin(device.as_ref(), origin, letter, unit)
             }
             Upstream::Park { reason, detail } => {
                 if self.park_under_gateway_name(message.clone(), detail, unit).is_ok() {
                     return Ok(());
                 }
-                let letter = DeadLetter::of_message(
-                    message,
-                    upstream.destination(),
-                    Reason(*reason),
-                    unit.turn.now.wall_ms,
-                );
+                let (queue, q_mgr) = upstream.destination();
+                let letter =
+                    DeadLetter::of_message(message, queue, q_mgr, Reason(*reason), unit.turn.now.wall_ms);
                 self.dead_letter_to_origin(None, origin, letter, unit)
             }
             Upstream::Reroute { is_parked, original } => {
@@ -321,12 +325,12 @@ impl Placement {
                     merges.and_then(|merges| merges.refusal_after(*stub, *is_stored, refusal))
                 {
                     let is_kept = merges.is_some_and(|merges| merges.is_kept(*stub));
-                    let address =
+                    let (queue, q_mgr) =
                         device.map_or_else(|| upstream.destination(), |group| message.address(&group));
                     self.dead_letter_to_origin(
                         device.as_ref(),
                         origin,
-                        DeadLetter::of_message(message, address, reason, unit.turn.now.wall_ms),
+                        DeadLetter::of_message(message, queue, q_mgr, reason, unit.turn.now.wall_ms),
                         unit,
                     )?;
                     // Each member has retained it, in case another had its group.

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
-use mqe_exits::{Chain, Origin, Registry, StableId};
+use mqe_exits::{Chain, Origin, Registry, StableId, Stage, Trail};
 use qmgr::{QueuePosition, RouteOutcome, TransactionalPut};
 use store::{Id, Record};
 
 use super::selection::{Destination, Selection};
 use crate::clock;
 use crate::core::{
-    ExitAttempt, RetryRoute, Submission, SubmitError, Submitted, application_data, write_body_file,
+    ExitAttempt, LetterRecord, RetryRoute, Submission, SubmitError, Submitted, application_data,
+    write_body_file,
 };
 use crate::dead_letters::ParsedDeadLetter;
 use crate::schema::{
@@ -226,6 +227,8 @@ impl<'a> Batch<'a> {
             destination.queue = queue;
             destination.q_mgr = device.queue_manager();
         }
+        let record = letter.as_ref().and_then(|letter| self.record_of(letter, &mut destination));
+
         let Destination { queue, q_mgr, route } = destination;
         let (md, body) = letter.map_or((md, bytes), |letter| letter.original());
         let put = TransactionalPut { queue, q_mgr, md, body };
@@ -253,7 +256,8 @@ impl<'a> Batch<'a> {
                 self.submitter.exits.redrives = matches!(route, RetryRoute::Outbox);
                 let stable_id =
                     Some(StableId::derive(&[&put.md.msg_id.0, &message.entry.id.as_u64().to_be_bytes()]));
-                let stored = StoredData { file, shared_body: Some(shared_body.recurring(data)), stable_id };
+                let stored =
+                    StoredData { file, shared_body: Some(shared_body.recurring(data)), stable_id, record };
                 let transfers = self
                     .submitter
                     .run_exits(core, put, message.stored.locked.expiry_ms, stored, attempt)
@@ -262,6 +266,43 @@ impl<'a> Batch<'a> {
                 Ok(Submission::Transfers(transfers))
             }
         }
+    }
+
+    /// Returns a letter's verified record, adjusted to the request. A put that needs the exits is routed to them.
+    fn record_of(&self, letter: &ParsedDeadLetter, destination: &mut Destination) -> Option<LetterRecord> {
+        let (md, body) = letter.with_record();
+        let mut record = self.selection.cursor.core.seal().verify(&md, &body)?;
+        // An application can put a copy of a letter with another header.
+        if record.queue != letter.header.dest_q_name.to_string()
+            || record.q_mgr != letter.header.dest_q_mgr_name.to_string()
+        {
+            return None;
+        }
+
+        let trail = &mut record.trail;
+        if self.request.skip_exits || self.request.action == DeadLetterAction::Redirect {
+            // The exits that have routed a changed message to its queue do not run again.
+            let routed = trail.destination().and_then(|(queue, q_mgr)| {
+                self.selection.device_address(&Destination { queue, q_mgr, route: RetryRoute::Gateway })
+            });
+            if let (None, false, Some((queue, _))) = (self.to_queue, self.request.skip_exits, routed) {
+                destination.queue = queue;
+            }
+            let device = self.selection.device_address(destination);
+            let (queue, q_mgr) = device.map_or((destination.queue, destination.q_mgr), |(queue, device)| {
+                (queue, device.queue_manager())
+            });
+            trail.set_address(queue, q_mgr);
+        }
+
+        // A put that an operator redirects is no longer the device's.
+        let is_exempt = self.request.skip_exits || self.request.action == DeadLetterAction::Redirect;
+        match trail.stage {
+            Stage::UncheckedPut if is_exempt => *trail = Trail::default(),
+            Stage::UncheckedPut => destination.route = RetryRoute::Gateway,
+            _ => {}
+        }
+        Some(record)
     }
 
     async fn destination(&self, letter: Option<&ParsedDeadLetter>) -> Result<Destination, Problem> {

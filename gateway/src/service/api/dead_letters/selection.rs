@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use mq_wire::{Coding, Feedback, Mqxqh, MsgId, QMgrName, QName, Reader, Reason, Writer};
 use mqe::DeviceName;
 use mqe::area::matches;
-use mqe_exits::{DestinationRewrite, RewriteOptions};
+use mqe_exits::{DestinationRewrite, RewriteOptions, Stage};
 use qmgr::RouteOutcome;
 use store::Id;
 
@@ -18,6 +18,7 @@ use crate::schema::{DeadLetter, DeadLetterQuery, Problem, Scope};
 use crate::service::api::backend::Backend;
 use crate::service::api::gather;
 use crate::service::api::queues::{QueueCursor, QueuedMessage, put_time_ms};
+use crate::settings::LOCAL_SOURCE;
 
 /// The maximum number of cached summaries, which then take about 50 MB.
 const CACHED_MAX: usize = 100_000;
@@ -195,6 +196,12 @@ impl<'a> Selection<'a> {
                 device: self.device_address(&destination).map(|(_, device)| device.to_string()),
                 ..letter
             };
+            if let Some(trail) = parsed.trail() {
+                let kind =
+                    if matches!(trail.stage, Stage::FromMq | Stage::Copy) { "source" } else { "device" };
+                letter.origin = Some(format!("{kind} {}", trail.origin.as_deref().unwrap_or(LOCAL_SOURCE)));
+                letter.changed_by = [trail.changed_by, trail.copy_changed_by].concat();
+            }
             if header.dest_q_name.is_blank() {
                 describe_refused_put(&parsed, &mut letter);
             }

@@ -1,0 +1,159 @@
+//! Signs the record in a dead letter, and verifies it when the message returns (exactly-once.md#dead-letters).
+//!
+//! A handler puts the message like any application, so only the signature shows that the record is the gateway's. It covers
+//! the data and the properties' values, but not the layout of the headers, which a queue manager may change.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{PoisonError, RwLock};
+
+use bytes::Bytes;
+use hmac::{Hmac, KeyInit, Mac};
+use mq_wire::{
+    DataDescription, Mqmd, PropertyHeaders, PropertyValue, QMgrName, parse_properties, without_properties,
+};
+use mqe_exits::Trail;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::explanation::EXPLANATION_PROPERTY;
+use super::letter::DeadLetter;
+
+const RECORD_PROPERTY: &str = "gateway.record";
+const SIGNATURE_PROPERTY: &str = "gateway.signature";
+const OWN_PROPERTIES: [&str; 3] = [EXPLANATION_PROPERTY, RECORD_PROPERTY, SIGNATURE_PROPERTY];
+const SIGNATURE_BYTES: usize = 16;
+
+/// The value of [`RECORD_PROPERTY`], as JSON.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct LetterRecord {
+    pub(crate) reason: i32,
+    /// The address in the dead-letter header.
+    pub(crate) queue: String,
+    pub(crate) q_mgr: String,
+    /// Whether the signature covers the MsgId. A message without one gets it from the dead-letter queue.
+    has_id: bool,
+    #[serde(flatten)]
+    pub(crate) trail: Trail,
+}
+
+/// The keys for the records.
+pub(crate) struct Seal {
+    /// A secret that the store shares only with its backups and mirrors.
+    own: Vec<u8>,
+    /// The secrets of the peers. The letter of a message that has moved with its device returns through its first gateway.
+    peers: RwLock<BTreeMap<QMgrName, Vec<u8>>>,
+}
+
+impl LetterRecord {
+    /// Reads a message's record without verifying it.
+    pub(crate) fn read(description: DataDescription, body: &[u8]) -> Option<Self> {
+        serde_json::from_str(&parse_properties(description, body).get(RECORD_PROPERTY)?.to_string()).ok()
+    }
+}
+
+impl Seal {
+    pub(in crate::core) fn new(own: Vec<u8>, peers: BTreeMap<QMgrName, Vec<u8>>) -> Self {
+        Self { own, peers: RwLock::new(peers) }
+    }
+
+    pub(in crate::core) fn set_peers(&self, peers: BTreeMap<QMgrName, Vec<u8>>) {
+        *self.peers.write().unwrap_or_else(PoisonError::into_inner) = peers;
+    }
+
+    /// Returns a message's record, if it was signed for this content.
+    pub(crate) fn verify(&self, md: &Mqmd, body: &Bytes) -> Option<LetterRecord> {
+        let properties = parse_properties(DataDescription::from_md(md), body);
+        let text = properties.get(RECORD_PROPERTY)?.to_string();
+        let signatures = hex::decode(properties.get(SIGNATURE_PROPERTY)?.to_string()).ok()?;
+        let record: LetterRecord = serde_json::from_str(&text).ok()?;
+
+        let digest = digest(&text, record.has_id, md, body);
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let is_valid =
+            [&self.own].into_iter().chain(peers.values()).filter_map(|key| mac(key, &digest)).any(|mac| {
+                signatures
+                    .as_chunks::<SIGNATURE_BYTES>()
+                    .0
+                    .iter()
+                    .take(2)
+                    .any(|signature| mac.clone().verify_truncated_left(signature).is_ok())
+            });
+        if !is_valid {
+            tracing::warn!(message_id = %md.msg_id, "ignoring a dead-letter record that was not signed for this message");
+        }
+        is_valid.then_some(record)
+    }
+
+    /// Returns the properties with a letter's record and its signatures.
+    pub(super) fn sign(&self, letter: &DeadLetter) -> Option<[(&'static str, PropertyValue); 2]> {
+        let record = LetterRecord {
+            reason: letter.reason.0,
+            queue: letter.queue.to_string(),
+            q_mgr: letter.q_mgr.to_string(),
+            has_id: !letter.md.msg_id.is_none(),
+            trail: letter.trail()?.clone(),
+        };
+        let text = serde_json::to_string(&record).ok()?;
+
+        let digest = digest(&text, record.has_id, &letter.md, &letter.body);
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let macs =
+            [&self.own].into_iter().chain(peers.get(&letter.q_mgr)).filter_map(|key| mac(key, &digest));
+        let signatures: String =
+            macs.map(|mac| hex::encode(&mac.finalize().into_bytes()[..SIGNATURE_BYTES])).collect();
+        Some([(RECORD_PROPERTY, text.into()), (SIGNATURE_PROPERTY, signatures.into())])
+    }
+}
+
+/// Omits the keys.
+impl fmt::Debug for Seal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Seal")
+    }
+}
+
+/// Removes the properties that the gateway has added to a message's dead letter.
+pub(crate) fn without_record(mut md: Mqmd, body: Bytes) -> (Mqmd, Bytes) {
+    let mut headers = PropertyHeaders::parse(DataDescription::from_md(&md), &body);
+    if !OWN_PROPERTIES.map(|name| headers.remove(name)).contains(&true) {
+        return (md, body);
+    }
+
+    let data = body.slice(headers.data_offset..);
+    let (description, headers) = headers.encode();
+    description.apply_to(&mut md);
+    (md, if headers.is_empty() { data } else { [&headers[..], &data].concat().into() })
+}
+
+fn digest(record: &str, has_id: bool, md: &Mqmd, body: &Bytes) -> [u8; 32] {
+    let description = DataDescription::from_md(md);
+    let (data_description, data) = without_properties(description, body);
+    let properties = parse_properties(description, body);
+    let mut properties = Vec::from_iter(properties.iter().map(|it| (it.full_name(), it.value.to_string())));
+    properties.retain(|(name, _)| !OWN_PROPERTIES.contains(&name.as_str()));
+    properties.sort_by(|a, b| a.0.cmp(&b.0));
+
+    let msg_id: &[u8] = if has_id { &md.msg_id.0 } else { &[] };
+    let fields = [
+        record.as_bytes(),
+        msg_id,
+        &md.correl_id.0,
+        md.reply_to_q.trimmed(),
+        data_description.format.trimmed(),
+        &data,
+    ];
+    let mut hasher = Sha256::new();
+    for part in fields
+        .into_iter()
+        .chain(properties.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]))
+    {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    hasher.finalize().into()
+}
+
+fn mac(key: &[u8], digest: &[u8]) -> Option<Hmac<Sha256>> {
+    Some(Hmac::new_from_slice(key).ok()?.chain_update(b"mqe dead letter").chain_update(digest))
+}

@@ -1,0 +1,23 @@
+//! Stores a message's [`Trail`] in its envelope, so that a later dead letter knows what the exits have done.
+
+use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Trail;
+
+/// Returns the trail of a message, which is for `device` if that is known.
+pub(crate) fn trail_of(message: &DeviceMessage, device: Option<&DeviceName>) -> Trail {
+    let stored = message.annotation().and_then(|json| serde_json::from_slice(json).ok());
+    let mut trail: Trail = stored.unwrap_or_default();
+    // The address is not stored if it is the final one.
+    if let Some(device) = device
+        && trail.is_changed()
+        && trail.address.is_none()
+    {
+        trail.set_address(message.queue, device.queue_manager());
+    }
+    trail
+}
+
+pub(crate) fn set_trail(message: &mut DeviceMessage, trail: Option<&Trail>) {
+    let trail = trail.filter(|trail| **trail != Trail::default());
+    message.set_annotation(trail.and_then(|trail| serde_json::to_vec(trail).ok()));
+}

@@ -1,0 +1,143 @@
+//! Resumes a message that returns from a dead-letter queue or the park area, where its record says that it left off.
+
+use std::sync::{Arc, LazyLock};
+
+use memchr::memmem::Finder;
+use mq_wire::{DataDescription, Mqxqh, Reason};
+use mqe::DeviceName;
+use mqe_exits::{ChainOutcome, Direction, ExitMessage, Stage, Trail};
+
+use super::address::{self, AddressSettings};
+use super::exits::Exits;
+use crate::clock;
+use crate::core::{
+    CoreHandle, Delivery, DevicePutBody, ExitAttempt, LetterRecord, StateUse, application_data,
+    apply_copy_changes, copy_for_exits, split_xqh, without_record,
+};
+use crate::device::{unwrap_from_exits, wrap_message};
+use crate::source::listener::SourceMessage;
+
+/// The length of the start of a payload that is searched for a record.
+const SEARCHED_BYTES_MAX: usize = 64 << 10;
+
+/// The destinations of a resumed message and of those emitted for it, or the exits' outcome if they did not pass it.
+pub(super) type Resumed = Result<Vec<Delivery>, Option<ChainOutcome>>;
+
+impl Exits {
+    /// Moves the record of a message that a handler has put from its properties into its trail.
+    pub(super) fn read_record(&self, core: &CoreHandle, fetched: &mut SourceMessage) {
+        static FOLDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(b"<gateway"));
+        let payload = fetched.message.payload().unwrap_or_default();
+        if fetched.routed.is_some()
+            || FOLDER.find(&payload[..payload.len().min(SEARCHED_BYTES_MAX)]).is_none()
+        {
+            return;
+        }
+        let Some((header, body)) = split_xqh(fetched.message.clone()) else { return };
+        if LetterRecord::read(DataDescription::from_md(&header.msg_desc), &body).is_none() {
+            return;
+        }
+
+        let record = core.seal().verify(&header.msg_desc, &body);
+        let (msg_desc, body) = without_record(header.msg_desc.clone(), body);
+        fetched.file.take_if(|file| file.length() > application_data(&msg_desc, &body).len() as u64);
+        fetched.message = super::headers::rewrap(
+            fetched.message.origin(),
+            fetched.message.descriptor(),
+            Mqxqh { msg_desc, ..header },
+            &[&body],
+        );
+
+        let Some(LetterRecord { reason, queue, q_mgr, mut trail, .. }) = record else { return };
+        let has_own_address = queue == header.remote_q_name.to_string()
+            && (q_mgr == header.remote_q_mgr_name.to_string()
+                || self.names.contains(&header.remote_q_mgr_name));
+        if !has_own_address {
+            // The exits that check or route it have not seen the new address.
+            trail.address = None;
+            trail.origin = None;
+            trail.stage = Stage::FromMq;
+            trail.changed_by.append(&mut trail.copy_changed_by);
+        }
+        fetched.message.set_retry(trail, Reason(reason));
+    }
+
+    /// Returns which exits a message needs.
+    pub(super) fn stage_of(&self, message: &mut ExitMessage) -> Stage {
+        let stage = message.trail().map(|trail| trail.stage).unwrap_or_default();
+        // A put to the gateway's own name goes through its transmission queue.
+        if stage == Stage::CheckedPut && self.names.contains(&address::original_destination(message).1) {
+            *message.trail_mut() = Trail::default();
+            return Stage::FromMq;
+        }
+        stage
+    }
+
+    /// Runs the letter of a member's copy through the remaining exits for copies.
+    pub(super) async fn resume_copy(&self, fetched: &SourceMessage, addressing: &AddressSettings) -> Resumed {
+        let original = &fetched.message;
+        let mut delivery =
+            address::resolve_delivery(original.clone().resumed(), addressing, original, fetched.expiry_ms);
+        if let Delivery::Device { device, message } = &mut delivery
+            && !device.is_class()
+        {
+            let copy = copy_for_exits(original.origin(), message, device).in_place_of(original);
+            match self.chain.process(vec![copy]).await.pop() {
+                Some(ChainOutcome::Passed { message: Some(passed), .. }) => {
+                    if let Err(reason) = apply_copy_changes(&passed, message) {
+                        delivery = Delivery::Undeliverable {
+                            reason,
+                            detail: "an exit has set an invalid property".to_owned(),
+                        };
+                    }
+                }
+                outcome => return Err(outcome),
+            }
+        }
+        Ok(vec![delivery])
+    }
+
+    /// Runs the letter of a device's put through the exits that had refused or held it.
+    pub(super) async fn resume_put(
+        &self,
+        core: &CoreHandle,
+        fetched: &SourceMessage,
+        attempt: &mut ExitAttempt,
+    ) -> (Resumed, Option<Arc<StateUse>>) {
+        let original = &fetched.message;
+        let Some(device) = original.trail().and_then(|trail| DeviceName::new(trail.origin.as_ref()?).ok())
+        else {
+            return (Err(None), None);
+        };
+        let (queue, q_mgr) = address::original_destination(original);
+        let message = address::to_parkable(original, q_mgr).with_extracted_properties();
+        let origin = original.origin().with_source(device.as_str(), Direction::FromDevice);
+        let (body, wrapped) =
+            wrap_message(origin, &device, message, q_mgr, self.device_addressing, clock::now().wall_ms);
+
+        let (outcome, state) = attempt
+            .process(core.exit_state(), &self.chain, vec![wrapped.in_place_of(original)])
+            .await
+            .next()
+            .unzip();
+        let Some(ChainOutcome::Passed { message, emitted }) = outcome else {
+            return (Err(outcome), state.flatten());
+        };
+        let to_delivery = |passed: ExitMessage| {
+            let mut body = Box::new(DevicePutBody { may_emit: passed.may_emit(), ..body.clone() });
+            match unwrap_from_exits(&mut body, passed) {
+                Ok(()) => Delivery::DevicePut {
+                    device,
+                    is_authorised: body.queue == queue && body.q_mgr == q_mgr,
+                    body,
+                },
+                Err(reason) => Delivery::Undeliverable {
+                    reason,
+                    detail: "the exits have made the put invalid".to_owned(),
+                },
+            }
+        };
+        let own = message.map_or(Delivery::DiscardedByExit, to_delivery);
+        (Ok([own].into_iter().chain(emitted.into_iter().map(to_delivery)).collect()), state.flatten())
+    }
+}
