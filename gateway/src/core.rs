@@ -87,6 +87,7 @@ pub(crate) use operator::inspect::{
 };
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::OperationResult;
+pub(crate) use operator::scheduled::ScheduledBacklog;
 pub(crate) use operator::startup::plan::{CommandId, ScriptPlan};
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitError, Submitted};

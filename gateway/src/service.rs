@@ -237,6 +237,7 @@ pub(crate) struct CoreParts {
     outboxes: BTreeMap<String, Arc<OutboxShared>>,
     serving: Arc<AtomicBool>,
     chain: crate::core::SharedChain,
+    rule: Arc<std::sync::OnceLock<Arc<Rule>>>,
     node: Option<Arc<node::NodeState>>,
     topology: watch::Receiver<Arc<Topology>>,
 }
@@ -293,6 +294,7 @@ pub(crate) async fn start_core_with_store(
         users: Arc::new(Users::open(&config.store.directory)?),
     };
     let chain = Arc::default();
+    let rule = Arc::default();
     let (topology_sender, topology) = watch::channel(Arc::default());
     let wiring = CoreContext {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
@@ -312,6 +314,7 @@ pub(crate) async fn start_core_with_store(
         device_rights: crate::core::DeviceRights::from_config(config).into(),
         serving: Arc::clone(&serving),
         exits: Some(Arc::clone(&chain)),
+        rule: Arc::clone(&rule),
         exit_state: Arc::default(),
         lease,
         topology: topology_sender.into(),
@@ -332,6 +335,7 @@ pub(crate) async fn start_core_with_store(
         outboxes,
         serving,
         chain,
+        rule,
         node: None,
         topology,
     };
@@ -377,6 +381,7 @@ impl Service {
             parts.node.as_ref().map_or_else(|| Certificates::load(config), |node| node.certificates())?,
         );
         parts.chain.get_or_init(|| Arc::downgrade(&chain));
+        parts.rule.get_or_init(|| Arc::clone(&rule));
         let upload_stall = Duration::from_secs(config.limits.upload_stall_seconds_max.into());
         let incoming = net::IncomingBudget::new(config.limits.incoming_bytes_max, upload_stall);
         let shard =

@@ -26,6 +26,8 @@ pub(super) struct ExitSpec {
     pub(super) constructor: Constructor,
     /// The position in the chain, from 1.
     pub(super) number: usize,
+    /// Its name in a trail. Later exits with the same name get a count after it.
+    pub(super) trail_name: String,
     pub(super) monitor: Arc<ExitMonitor>,
     /// Unlike the monitor, this does not survive a reload, which replaces the objects that would clear it.
     pub(super) problem: ProblemReporter,
@@ -104,7 +106,7 @@ pub(super) async fn run_exits(
             result.and_then(|response| spec.check(response, &item.message, &emitted, lost_header, copy));
         let has_written = context.state.end(result.as_ref().is_ok_and(ExitResponse::accepts));
         if result.is_ok() && (has_written || !emitted.is_empty() || item.message.is_changed_from(&input)) {
-            item.record_change(spec.name());
+            item.record_change(&spec.trail_name);
         }
         if is_tapped && let Some(before) = &before {
             item.message.freeze();
@@ -146,6 +148,7 @@ impl ExitSpec {
     ) -> Self {
         let (is_suppressed, receives_copies) = Default::default();
         Self {
+            trail_name: section.config.display_name().to_owned(),
             section,
             constructor,
             number,

@@ -43,12 +43,8 @@ pub(super) struct Item {
 impl Item {
     /// Returns whether an exit must not be called, because the message has had its effects.
     pub(super) fn has_passed(&self, exit: &ExitSpec) -> bool {
-        let has_changed =
-            |trail: &Arc<Trail>| trail.exits(self.message.origin()).iter().any(|name| name == exit.name());
-        exit.number <= self.passed_exits
-            || self.passed_exits == 0
-                && self.earlier_attempt.is_some()
-                && self.trail.as_ref().is_some_and(has_changed)
+        let has_changed = |trail: &Arc<Trail>| trail.exits(self.message.origin()).contains(&exit.trail_name);
+        exit.number <= self.passed_exits || self.trail.as_ref().is_some_and(has_changed)
     }
 
     /// Adds the exit that has produced the message to its trail. A device's put never returns halfway, so it needs none.

@@ -37,7 +37,14 @@ pub(super) struct Stages {
 
 impl Stages {
     /// Starts the exits. Neighbours share a stage if they serve the same directions and their calls do not overlap.
-    pub(super) async fn start(exits: Vec<ExitSpec>, settings: Settings) -> Result<Self, ExitError> {
+    pub(super) async fn start(mut exits: Vec<ExitSpec>, settings: Settings) -> Result<Self, ExitError> {
+        for index in 1..exits.len() {
+            let namesakes = exits[..index].iter().filter(|other| other.name() == exits[index].name()).count();
+            if namesakes > 0 {
+                exits[index].trail_name += &format!(" #{}", namesakes + 1);
+            }
+        }
+
         let mut stages = Self { pools: Vec::new(), settings, submitted: AtomicU64::new(0) };
         let stage_key = |exit: &ExitSpec| {
             (exit.section.selector.only_direction(), exit.section.concurrency.map(|_| exit.number))
@@ -65,7 +72,7 @@ impl Stages {
     pub(super) fn passed_by(&self, message: &crate::ExitMessage) -> usize {
         let trail = message.trail().filter(|trail| trail.address.is_some());
         let Some(last) = trail.and_then(|trail| trail.exits(message.origin()).last()) else { return 0 };
-        self.exits().filter(|exit| exit.name() == last).last().map_or(usize::MAX, |exit| exit.number)
+        self.exits().find(|exit| exit.trail_name == *last).map_or(usize::MAX, |exit| exit.number)
     }
 
     /// Returns the first of `count` new message numbers.

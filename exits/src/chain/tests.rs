@@ -4,6 +4,7 @@
 mod emitting;
 mod inline;
 mod retries;
+mod returning;
 mod sections;
 mod state;
 

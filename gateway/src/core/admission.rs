@@ -64,7 +64,7 @@ fn deliver_message(
     }
     if let Some(Offer { device, message, intake }) = offer_in(&transfer.delivery, intake, unit.stores) {
         let report = if intake == Intake::Park {
-            placement.store_here(device, &message, intake, unit)
+            placement.park(device, &message, unit)
         } else {
             let sender = if intake == Intake::Retry { Sender::DeadLetterQueue } else { Sender::Application };
             placement.accept(device, &message, transfer.before_exits.as_deref(), sender, unit)

@@ -139,6 +139,9 @@ impl Copies {
         mark_as_copy(&mut message, &[]);
         let mut problem = None;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
+            if let Some(reason) = placement.order.refusal_of_copy(member, copy) {
+                return CopyDecision::Refuse(reason);
+            }
             let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {
                 Some(ChainOutcome::Passed { message: Some(passed), .. }) => apply_copy_changes(passed, copy)

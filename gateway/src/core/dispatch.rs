@@ -53,7 +53,7 @@ impl Core {
             ),
             Command::Peer(command) => self.devices.handle_peer_command(
                 command,
-                &self.placement,
+                &mut self.placement,
                 &mut self.storage,
                 &mut self.stores,
                 turn,

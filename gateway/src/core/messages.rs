@@ -161,6 +161,8 @@ pub(crate) struct TransferResult {
     pub(crate) outdated: Option<MessageKey>,
     /// The messages that were not transferred, in order: the refused ones and those blocked by them.
     pub(crate) remaining: VecDeque<Transfer>,
+    /// Whether any message was held behind a scheduled one.
+    pub(crate) has_followers: bool,
     /// The position at which the transfers are durable.
     pub(crate) after_durable: Position,
 }

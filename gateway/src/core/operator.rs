@@ -13,6 +13,7 @@ pub(super) mod operate;
 mod predict;
 mod registry;
 pub(super) mod scan;
+pub(super) mod scheduled;
 pub(super) mod startup;
 mod states;
 pub(super) mod status;

@@ -5,10 +5,12 @@ mod accept;
 pub(super) mod answers;
 mod authorise;
 pub(super) mod control;
+pub(super) mod departures;
 mod events;
 pub(super) mod explain;
 pub(super) mod forward;
 pub(super) mod letters;
+pub(super) mod order;
 pub(super) mod permissions;
 pub(super) mod redirect;
 pub(crate) mod sharding;
@@ -17,6 +19,7 @@ pub(super) mod sources;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use self::departures::Departures;
 use mq_wire::QMgrName;
 use mqe::DeviceName;
 use store::UnitId;
@@ -25,6 +28,7 @@ use self::permissions::DeviceRights;
 use self::sharding::{Sharding, Topology};
 use self::sources::OutboxTargets;
 use crate::audit::Audit;
+use crate::core::placement::order::EntryOrder;
 use crate::core::unit::Participant;
 use crate::core::unit::readers::OutboxShared;
 use crate::core::watch;
@@ -44,6 +48,8 @@ pub(super) struct Addressing {
 pub(crate) struct Placement {
     addressing: Addressing,
     targets: OutboxTargets,
+    pub(super) order: EntryOrder,
+    pub(super) departures: Departures,
     /// `None` unless this is the hub or a member of a sharded gateway.
     sharding: Option<Sharding>,
     published: Arc<watch::Sender<Arc<Topology>>>,
@@ -52,6 +58,7 @@ pub(crate) struct Placement {
 
 impl Participant for Placement {
     fn on_unit_ended(&mut self, unit: UnitId, is_committed: bool) {
+        self.order.on_unit_ended(unit);
         if let Some(sharding) = &mut self.sharding {
             sharding.on_unit_ended(unit, is_committed);
         }
@@ -62,6 +69,8 @@ impl Placement {
     pub(super) fn new(
         addressing: Addressing,
         targets: OutboxTargets,
+        order: EntryOrder,
+        departures: Departures,
         sharding: Option<Sharding>,
         published: Arc<watch::Sender<Arc<Topology>>>,
         audit: Audit,
@@ -69,6 +78,8 @@ impl Placement {
         Self {
             targets: targets.retain_configured(&addressing.outboxes),
             addressing,
+            order,
+            departures,
             sharding,
             published,
             audit,

@@ -39,6 +39,8 @@ use crate::core::operator::inspect::Inspector;
 use crate::core::operator::scan::DeviceScans;
 use crate::core::operator::startup::StartupRecords;
 use crate::core::placement::Placement;
+use crate::core::placement::departures::Departures;
+use crate::core::placement::order::EntryOrder;
 use crate::core::placement::sharding::Sharding;
 use crate::core::placement::sources::OutboxTargets;
 use crate::core::presence::Presence;
@@ -106,6 +108,8 @@ pub(super) struct RecoveredState {
     pub(super) tokens: ReplyTokens,
     pub(super) remotes: RemoteStates,
     pub(super) targets: OutboxTargets,
+    order: EntryOrder,
+    departures: Departures,
     pub(super) times: StoredTimes,
     pub(super) presence: Presence,
 
@@ -159,6 +163,8 @@ impl RecoveredState {
         let remotes = RemoteStates::recover(&recovered, &mut state_machines.area)?;
         let tokens = ReplyTokens::recover(&recovered);
         let targets = OutboxTargets::recover(&recovered);
+        let order = EntryOrder::recover(&recovered);
+        let departures = Departures::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
         let blocked_puts = BlockedPuts::recover(&recovered);
         let exit_state = ExitState::recover(&recovered, exit_state)?;
@@ -181,6 +187,8 @@ impl RecoveredState {
             tokens,
             remotes,
             targets,
+            order,
+            departures,
             times: StoredTimes { last_write, enrolments: enrolment_times, uptime },
             presence,
             dropped_reports,
@@ -353,8 +361,15 @@ impl Core {
         process.generations.update(|latest| *latest = Arc::clone(&generation));
 
         let topology = Arc::clone(&context.topology);
-        let placement =
-            Placement::new(context.addressing(), state.targets, sharding, topology, context.audit.clone());
+        let placement = Placement::new(
+            context.addressing(),
+            state.targets,
+            state.order,
+            state.departures,
+            sharding,
+            topology,
+            context.audit.clone(),
+        );
         presence.configure(context.presence);
         placement.announce_topology(&mut presence);
 
@@ -380,7 +395,10 @@ impl Core {
                 context.jobs(&sender, Lane::Completion, Command::pending_report),
             ),
             summaries: Summaries::default(),
-            releases: Releases::new(context.jobs(&sender, Lane::Control, Command::Due)),
+            releases: Releases::new(
+                Arc::clone(&context.rule),
+                context.jobs(&sender, Lane::Control, Command::Due),
+            ),
             reports: PendingReports::new(context.jobs(&sender, Lane::Completion, Command::pending_report)),
             devices: Devices::new(
                 state.blocked_puts,

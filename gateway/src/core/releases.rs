@@ -3,25 +3,30 @@
 //! A held message is read outside the core. What was due is therefore checked again when it returns.
 
 pub(super) mod rollouts;
+mod scheduled;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use self::scheduled::Question;
 use mq_wire::{MsgId, Reason};
-use mqe::area::{EnqueueError, Intake, KeptMessage, RolloutStep};
-use mqe::{DeviceMessage, DeviceName};
-use store::{Id, ShareableRecord, StoreError};
+use mqe::DeviceMessage;
+use mqe::area::{Area, Scheduled};
+use mqe::area::{EnqueueError, KeptMessage, RolloutStep};
+use mqe_exits::Rule;
+use store::{BodyRef, Id, SharedBody};
 
 use self::rollouts::{Reviews, report_pause};
 use crate::core::bodies::{MemoryPermit, read_shareable};
 use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
-use crate::core::placement::sharding::{MemberName, Sender, empty_message, take_trailer};
+use crate::core::placement::departures::is_away;
+use crate::core::placement::order::Stall;
+use crate::core::placement::sharding::{MemberName, empty_message, take_trailer};
 use crate::core::presence::Presence;
 use crate::core::storage::Storage;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::DeadLetter;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -37,7 +42,8 @@ const JOB_BYTES_MAX: u64 = 1 << 20;
 /// The messages that a job has read, with the memory permit for them.
 #[derive(Debug)]
 pub(crate) struct DueMessages {
-    read: Vec<(Id, Work, Result<ShareableRecord, StoreError>)>,
+    read: Vec<(Id, Work, anyhow::Result<Content>)>,
+    questions: BTreeMap<Id, Question>,
     _permit: Option<MemoryPermit>,
 }
 
@@ -48,13 +54,15 @@ pub(super) struct Releases {
     next_check: Option<Instant>,
     /// Whether the core must wake for the next check.
     is_active: bool,
-    /// The messages that have failed for a reason of their own, with the time of their next attempt.
+    /// The messages that have failed and hold up no others, with the time of their next attempt.
     delayed: BTreeMap<Id, Instant>,
-    /// The devices and groups whose next scheduled message has no room yet, with the time of its next attempt.
-    without_room: BTreeMap<DeviceName, Instant>,
+
     /// The last message that could not be released, and why.
     refusal: Option<(Id, MsgId, Reason)>,
     reviews: Reviews,
+    rule: Arc<OnceLock<Arc<Rule>>>,
+    /// The refusals of the scheduled messages that are still held.
+    questions: BTreeMap<Id, Question>,
 }
 
 /// The action that is due for a kept message.
@@ -62,6 +70,8 @@ pub(super) struct Releases {
 enum Work {
     /// Its scheduled time has come.
     Send,
+    /// It is scheduled for a device that has moved.
+    Forward,
     Rollout(RolloutStep),
     /// A member lacks this current message.
     Supply(MemberName),
@@ -69,31 +79,59 @@ enum Work {
 
 /// Why a release must be tried again.
 enum Obstacle {
-    /// It would stop the next message too.
-    General(Reason),
-    /// A message to another address may have room. Those to the same one must stay behind it.
-    Address(Reason),
-    Own(Reason),
+    NeedsRule,
+    Wait {
+        reason: Reason,
+        delay: Duration,
+        /// The destination's permanent refusal, if the message waits because of the rule or a fallback.
+        refusal: Option<Reason>,
+    },
 }
 
-/// A kept message, with its original if it is scheduled and the exits have changed it.
-type Content = (DeviceMessage, Option<DeviceMessage>);
+impl From<Reason> for Obstacle {
+    fn from(reason: Reason) -> Self {
+        Self::Wait { reason, delay: RETRY_DELAY, refusal: None }
+    }
+}
+
+#[derive(Debug)]
+struct Content {
+    message: DeviceMessage,
+    /// The original, if the message is scheduled and the exits have changed it.
+    before_exits: Option<DeviceMessage>,
+    shared_body: Option<SharedBody>,
+}
+
+impl Content {
+    async fn read(kept: &KeptMessage, body: BodyRef) -> anyhow::Result<Self> {
+        let (record, shared_body) = read_shareable(body).await?.into_parts();
+        let mut message = DeviceMessage::from_envelope(&record.envelope, record.body)?.with_file(record.file);
+        let before_exits = take_trailer(&mut message, kept.trailer_bytes)?;
+        Ok(Self { message, before_exits, shared_body: Some(shared_body) })
+    }
+
+    fn original(&self) -> &DeviceMessage {
+        self.before_exits.as_ref().unwrap_or(&self.message)
+    }
+}
 
 impl From<EnqueueError> for Obstacle {
     fn from(error: EnqueueError) -> Self {
-        Self::General(error.reason())
+        error.reason().into()
     }
 }
 
 impl Releases {
-    pub(super) fn new(jobs: Arc<Jobs<DueMessages>>) -> Self {
+    pub(super) fn new(rule: Arc<OnceLock<Arc<Rule>>>, jobs: Arc<Jobs<DueMessages>>) -> Self {
         Self {
             jobs,
+            rule,
+            questions: BTreeMap::new(),
             is_reading: false,
             next_check: None,
             is_active: false,
             delayed: BTreeMap::new(),
-            without_room: BTreeMap::new(),
+
             refusal: None,
             reviews: Reviews::default(),
         }
@@ -113,7 +151,12 @@ impl Releases {
         turn: &mut Turn,
     ) {
         let now = turn.now.instant;
-        if !stores.area.has_kept() && placement.member_to_supply().is_none() {
+        placement.order.check_backlog(turn);
+        if !stores.area.has_kept()
+            && !placement.order.has_stalls()
+            && placement.departures.is_empty()
+            && placement.member_to_supply().is_none()
+        {
             self.is_active = false;
             return;
         }
@@ -131,12 +174,15 @@ impl Releases {
         }
 
         self.delayed.retain(|_, due| *due > now);
-        self.without_room.retain(|_, due| *due > now);
+
+        self.questions.retain(|id, _| stores.area.is_kept(*id));
         self.review_rollouts(placement, stores, turn);
         placement.finish_supply(presence, stores, turn);
+        placement.departures.remove_finished(&stores.area, &mut turn.batch);
         let due = self.due_work(placement, stores, turn);
         let soon = mqe::Now { wall_ms: turn.now.wall_ms + WAKE_INTERVAL_MS, ..turn.mqe_now() };
         self.is_active = !due.is_empty()
+            || !placement.departures.is_empty()
             || stores.area.rollouts().any(|(id, rollout)| {
                 rollout.deadline_ms().is_some() || stores.area.rollout_step(soon, id).is_some()
             })
@@ -154,16 +200,26 @@ impl Releases {
         Some(format!("message {msg_id} is due, but its release or report fails with {reason}"))
     }
 
-    fn due_work(&self, placement: &Placement, stores: &Stores, turn: &Turn) -> Vec<(KeptMessage, Work)> {
-        let scheduled = stores.area.scheduled().take_while(|(at_ms, _)| *at_ms <= turn.now.wall_ms);
+    fn due_work(&self, placement: &mut Placement, stores: &Stores, turn: &Turn) -> Vec<(KeptMessage, Work)> {
+        let retries = placement.order.retries(&stores.area, turn);
+        let scheduled =
+            placement.due_messages(&stores.area, turn.now.wall_ms).map(|due| due.id).chain(retries);
         let steps = stores
             .area
             .rollouts()
             .filter_map(|(id, _)| Some((id, Work::Rollout(stores.area.rollout_step(turn.mqe_now(), id)?))));
         let supplies = placement.next_supply(stores).map(|(member, id)| (id, Work::Supply(member)));
-        let all =
-            steps.chain(supplies).chain(scheduled.map(|(_, id)| (id, Work::Send)).take(4 * JOB_MESSAGES_MAX));
-        let all = all.filter(|(id, _)| !self.delayed.contains_key(id));
+        let all = steps.chain(supplies).chain(scheduled.map(|id| (id, Work::Send)));
+        let is_ready =
+            |it: &Scheduled| {
+                stores.area.scheduled_for(it.address).next().is_some_and(|first| {
+                    first.due_ms > turn.now.wall_ms && !self.delayed.contains_key(&first.id)
+                })
+            };
+        let departing = placement.departures.next_messages(&stores.area).filter(is_ready);
+        let all = all
+            .chain(departing.map(|it| (it.id, Work::Forward)))
+            .filter(|(id, _)| !self.delayed.contains_key(id));
         let mut bytes = 0;
         all.filter_map(|(id, work)| Some((stores.area.kept_message(id)?, work)))
             .filter(|(kept, work)| self.may_perform(kept, work, placement, stores))
@@ -177,7 +233,6 @@ impl Releases {
 
     fn may_perform(&self, kept: &KeptMessage, work: &Work, placement: &Placement, stores: &Stores) -> bool {
         match work {
-            Work::Send if self.without_room.contains_key(&kept.address) => false,
             Work::Rollout(RolloutStep::Report) => true,
             // A device that is between two members is in neither's share.
             Work::Rollout(_) if placement.is_moving_slots() => false,
@@ -189,17 +244,26 @@ impl Releases {
         let body = |kept: &KeptMessage| {
             turn.batch.body(kept.id).unwrap_or_else(|| storage.store.body(kept.id, kept.location))
         };
-        let due = Vec::from_iter(due.into_iter().map(|(kept, work)| (kept.id, work, body(&kept))));
+        let due = Vec::from_iter(due.into_iter().map(|(kept, work)| (kept, work, body(&kept))));
+        let mut questions =
+            BTreeMap::from_iter(due.iter().filter_map(|(kept, ..)| self.questions.remove_entry(&kept.id)));
+        let rule = Arc::clone(&self.rule);
 
         self.is_reading = true;
         self.jobs.spawn("reader of held messages", |jobs| async move {
             let file_bytes: usize = due.iter().map(|(.., body)| body.file_bytes()).sum();
             let _permit = jobs.bodies.acquire(file_bytes.max(mqe::frame::FRAME_BYTES_MAX)).await;
             let mut read = Vec::new();
-            for (id, work, body) in due {
-                read.push((id, work, read_shareable(body).await));
+            for (kept, work, body) in due {
+                let content = Content::read(&kept, body).await;
+                if let (Ok(content), Some(question), Some(rule)) =
+                    (&content, questions.get_mut(&kept.id), rule.get())
+                {
+                    question.ask(rule, kept.address, content).await;
+                }
+                read.push((kept.id, work, content));
             }
-            jobs.finish(DueMessages { read, _permit }).await;
+            jobs.finish(DueMessages { read, questions, _permit }).await;
         });
     }
 
@@ -213,9 +277,12 @@ impl Releases {
     ) {
         self.is_reading = false;
         self.next_check = None;
-        for (id, work, record) in due.read {
+        self.questions.extend(due.questions);
+        let mut stalled = BTreeSet::new();
+        for (id, work, content) in due.read {
             let is_due = match work {
                 Work::Send => true,
+                Work::Forward => is_next_to_forward(id, &stores.area),
                 Work::Rollout(step) => stores.area.rollout_step(turn.mqe_now(), id) == Some(step),
                 Work::Supply(member) => placement.next_supply(stores) == Some((member, id)),
             };
@@ -226,28 +293,51 @@ impl Releases {
             else {
                 continue;
             };
-            let mut unit = Unit::begin(stores, turn);
-
-            let content = decode_kept(&kept, &work, record, storage, unit.turn);
-            let Err(obstacle) =
-                content.and_then(|content| self.perform(&kept, work, &content, placement, &mut unit))
-            else {
-                self.refusal.take_if(|(refused, ..)| *refused == id);
-
-                unit.commit(placement);
-                continue;
-            };
-            unit.back_out(placement);
-            let (Obstacle::General(reason) | Obstacle::Address(reason) | Obstacle::Own(reason)) = obstacle;
-            self.refusal = Some((id, kept.msg_id, reason));
-            let next_attempt = turn.now.instant + RETRY_DELAY;
-            match obstacle {
-                Obstacle::General(_) => {
-                    self.next_check = Some(next_attempt);
-                    return;
+            let now = turn.now.instant;
+            let mut due_ms =
+                kept.due_ms.filter(|due_ms| work == Work::Send && *due_ms != Scheduled::RETURNED_MS);
+            if let Some(due_ms) = due_ms
+                && placement.is_behind_another(kept.address, due_ms, id, &stores.area)
+            {
+                // An earlier message of this job may have stalled the address already.
+                if stalled.insert(kept.address) {
+                    placement.order.wait(kept.address, due_ms, now + CHECK_INTERVAL);
                 }
-                Obstacle::Address(_) => _ = self.without_room.insert(kept.address, next_attempt),
-                Obstacle::Own(_) => _ = self.delayed.insert(id, next_attempt),
+                continue;
+            }
+
+            let content = check_content(&kept, &work, content, storage);
+            if content.is_err() && due_ms.take().is_some() {
+                placement.order.record_unreadable(id);
+            }
+            let mut unit = Unit::begin(stores, turn);
+            let outcome =
+                content.and_then(|content| self.perform(&kept, work, &content, placement, &mut unit));
+            unit.commit_or_back_out(outcome.is_ok(), placement);
+
+            stalled.extend(outcome.is_err().then_some(kept.address));
+            match (outcome, due_ms) {
+                (Ok(()), _) => {
+                    self.refusal.take_if(|(refused, ..)| *refused == id);
+                    // After a refusal, the address's next message is tried alone.
+                    if self.questions.remove(&id).is_none() {
+                        placement.order.record_entry(&kept.address);
+                    }
+                }
+                (Err(Obstacle::NeedsRule), _) => {
+                    placement.order.wait(kept.address, due_ms.unwrap_or_default(), now)
+                }
+                (Err(Obstacle::Wait { reason, delay, refusal }), Some(due_ms)) => {
+                    self.refusal = Some((id, kept.msg_id, reason));
+                    placement.order.stall(kept.address, Stall { due_ms, retry_at: now + delay, refusal });
+                }
+                (Err(Obstacle::Wait { .. }), None) if work == Work::Forward => {
+                    _ = self.delayed.insert(id, now + CHECK_INTERVAL)
+                }
+                (Err(Obstacle::Wait { reason, delay, .. }), None) => {
+                    self.refusal = Some((id, kept.msg_id, reason));
+                    self.delayed.insert(id, now + delay);
+                }
             }
         }
     }
@@ -260,14 +350,22 @@ impl Releases {
         placement: &mut Placement,
         unit: &mut Unit<'_>,
     ) -> Result<(), Obstacle> {
-        let (message, before_exits) = content;
+        let message = &content.message;
+        if let Some(body) = &content.shared_body {
+            unit.turn.batch.share_body(body.clone());
+        }
+
         let step = match work {
             Work::Supply(member) => {
                 placement.supply(member, kept, message, unit);
                 return Ok(());
             }
             Work::Send => {
-                send_scheduled(kept.address, message, before_exits.as_ref(), placement, unit)?;
+                self.send_scheduled(kept, content, placement, unit)?;
+                None
+            }
+            Work::Forward => {
+                scheduled::forward(kept.address, message, placement, unit)?;
                 None
             }
             Work::Rollout(step @ RolloutStep::Release(release)) => {
@@ -276,7 +374,7 @@ impl Releases {
                 Some(step)
             }
             Work::Rollout(step) => {
-                report_pause(kept, message, placement, unit).map_err(Obstacle::Own)?;
+                report_pause(kept, message, placement, unit)?;
                 Some(step)
             }
         };
@@ -285,68 +383,33 @@ impl Releases {
     }
 }
 
-fn decode_kept(
+fn check_content(
     kept: &KeptMessage,
     work: &Work,
-    record: Result<ShareableRecord, StoreError>,
+    content: anyhow::Result<Content>,
     storage: &mut Storage,
-    turn: &mut Turn,
 ) -> Result<Content, Obstacle> {
-    let content = record.map_err(anyhow::Error::from).and_then(|record| {
-        let (record, shared_body) = record.into_parts();
-        turn.batch.share_body(shared_body);
-        let mut message = DeviceMessage::from_envelope(&record.envelope, record.body)?.with_file(record.file);
-        let original = take_trailer(&mut message, kept.trailer_bytes)?;
-        Ok((message, original))
-    });
     match (content, work) {
         (Ok(content), _) => Ok(content),
         // The early end of a rollout needs no content, so a damaged one can be cancelled.
         (Err(_), Work::Rollout(RolloutStep::Release(release))) if release.is_early_end() => {
             let mut message = empty_message();
             message.descriptor.msg_id = kept.msg_id;
-            Ok((message, None))
+            Ok(Content { message, before_exits: None, shared_body: None })
         }
         (Err(error), _) => {
             storage.record_damaged(
                 kept.id,
                 format!("message {} to {}, which is held: {error}", kept.msg_id, kept.address),
             );
-            Err(Obstacle::Own(Reason::OBJECT_DAMAGED))
+            Err(Reason::OBJECT_DAMAGED.into())
         }
     }
 }
 
-/// Sends a message whose time has come. Its source has let go of it, so a refusal parks it or makes it a dead letter.
-fn send_scheduled(
-    to: DeviceName,
-    message: &DeviceMessage,
-    before_exits: Option<&DeviceMessage>,
-    placement: &mut Placement,
-    unit: &mut Unit<'_>,
-) -> Result<(), Obstacle> {
-    let mut outcome = placement.accept(to, message, before_exits, Sender::Application, unit);
-    if let Err(EnqueueError::UnknownDevice { .. }) = outcome {
-        outcome = placement.store_here(to, message, Intake::Park, unit);
-    }
-
-    let origin = message.origin_qmgr;
-    match outcome {
-        Ok(None) => Ok(()),
-        Ok(Some(report)) => {
-            // As at a source, a report that has no place is dropped.
-            _ = placement.put_report(Some(&to), origin, &report, unit);
-            Ok(())
-        }
-        Err(
-            error @ (EnqueueError::TooMany { .. } | EnqueueError::NoRoom { .. } | EnqueueError::NotRouting),
-        ) => Err(error.into()),
-        Err(error) if error.is_temporary() => Err(Obstacle::Address(error.reason())),
-        Err(error) => {
-            let original = before_exits.unwrap_or(message);
-            let mut letter = DeadLetter::for_device(original, &to, error.reason(), unit.turn.now.wall_ms);
-            letter.explanation = Some(error.to_string());
-            placement.dead_letter_to_origin(Some(&to), origin, letter, unit).map_err(Obstacle::Own)
-        }
-    }
+fn is_next_to_forward(id: Id, area: &Area) -> bool {
+    area.kept_message(id).is_some_and(|kept| {
+        is_away(&kept.address, area)
+            && area.scheduled_for(kept.address).next().is_some_and(|first| first.id == id)
+    })
 }

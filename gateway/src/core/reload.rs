@@ -10,6 +10,7 @@ use store::DiskSpace;
 
 use crate::core::event_loop::Core;
 use crate::core::operator::operate::{OperationError, OperationResult};
+use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::core::placement::permissions::DeviceRights;
 use crate::core::presence::PresenceSettings;
 use crate::core::recovery::StateFactory;
@@ -124,6 +125,7 @@ impl Core {
     ) -> Result<(), OperationError> {
         let mode = remove.ok_or(OperationError::Unlisted(*device))?;
         self.stores.area.may_retire(device, mode.into(), false)?;
+        ScheduledBacklog::of(*device, &self.stores).predict(mode)?;
         Ok(())
     }
 

@@ -105,6 +105,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         default_source: None,
         serving: Arc::new(AtomicBool::new(true)),
         exits: None,
+        rule: Arc::default(),
         exit_state: Arc::default(),
         topology: super::watch::channel(Arc::default()).0.into(),
         state_factory: Arc::new(DEFAULT_FACTORY),

@@ -1,10 +1,11 @@
 //! The core's connections to the rest of the service.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use mq_wire::QMgrName;
+use mqe_exits::Rule;
 use qmgr::RunRequest;
 use tokio::sync::{Notify, mpsc};
 
@@ -63,6 +64,8 @@ pub(crate) struct CoreContext {
     pub(crate) serving: Arc<AtomicBool>,
     /// The exits for the copies of group messages. `None` in tests of the core alone.
     pub(crate) exits: Option<SharedChain>,
+    /// The undelivered rule, once the service has started.
+    pub(crate) rule: Arc<OnceLock<Arc<Rule>>>,
     /// The committed state of the exits.
     pub(crate) exit_state: Arc<SharedState>,
     /// The lease, if the store is mirrored.

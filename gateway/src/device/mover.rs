@@ -207,7 +207,11 @@ async fn send_request_batches(
         }
         core.send(
             Lane::Completion,
-            Command::Peer(PeerCommand::Responses { peer: peer.name, responses: results }),
+            Command::Peer(PeerCommand::Responses {
+                peer: peer.name,
+                responses: results,
+                holds_scheduled: link.holds_scheduled,
+            }),
         )
         .await?;
     }

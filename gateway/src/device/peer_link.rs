@@ -28,6 +28,10 @@ use crate::system;
 
 const SECRET_BYTES_MIN: usize = 32;
 const TAG_BYTES: usize = 32;
+
+/// The start of the nonce of a gateway that holds forwarded messages. Older versions accept no further field, and 24 random
+/// bytes remain.
+const HOLDS_SCHEDULED: &[u8] = b"SCHEDULE";
 /// The maximum size of one batch of requests to a peer. A batch has a few MiB of messages plus one more message, which an
 /// operator's request has in Base64; the rest is for tombstones.
 const BATCH_BYTES_MAX: usize = (32 << 20) + mqe::frame::download::PAYLOAD_BYTES_MAX as usize / 2 * 3;
@@ -135,6 +139,8 @@ pub(crate) struct Link {
     pub(crate) peer: QMgrName,
     /// The address to which this end has connected.
     pub(crate) address: Option<SocketAddr>,
+    /// Whether the gateway at that address holds a forwarded message until its time. Version 0.1.14 would deliver it at once.
+    pub(super) holds_scheduled: bool,
     /// The keyed HMAC state, already updated with both PEER frames.
     mac: Hmac<Sha256>,
     is_initiator: bool,
@@ -216,7 +222,14 @@ impl Link {
         link.receive(&mut pipe)
             .await?
             .context("the peer closed the connection; check that both gateways use the same secret")?;
-        Ok((Self { address: Some(address), ..link }, pipe))
+        Ok((
+            Self {
+                address: Some(address),
+                holds_scheduled: matches!(response, Frame::Peer { nonce, .. } if nonce.starts_with(HOLDS_SCHEDULED)),
+                ..link
+            },
+            pipe,
+        ))
     }
 
     /// Completes the handshake with a client whose PEER frame claims to be from the gateway `caller`.
@@ -291,6 +304,7 @@ impl Link {
         Ok(Self {
             peer,
             address: None,
+            holds_scheduled: false,
             mac,
             is_initiator,
             sent: 0,
@@ -329,6 +343,7 @@ impl Link {
 fn greeting(gateway: QMgrName) -> anyhow::Result<Bytes> {
     let mut nonce = [0; 32];
     system::random(&mut nonce)?;
+    nonce[..HOLDS_SCHEDULED.len()].copy_from_slice(HOLDS_SCHEDULED);
     Ok(Frame::Peer { gateway, nonce }.to_bytes(RequestId(0)))
 }
 

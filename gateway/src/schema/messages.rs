@@ -114,6 +114,9 @@ pub(crate) struct DeviceDiagnosis {
     /// The bytes of messages that it was sent since the gateway started, including repeats.
     #[serde(default)]
     pub(crate) sent_bytes: u64,
+    /// Number of messages that are addressed to it and wait for their time.
+    #[serde(default)]
+    pub(crate) scheduled: u64,
 }
 
 /// The progress of a download since the gateway started.
@@ -133,6 +136,13 @@ impl DeviceDiagnosis {
     /// Adds a fact that needs no action.
     pub(crate) fn note(&mut self, kind: &str, advice: impl Into<Advice>) {
         self.add(kind, advice.into(), false);
+    }
+
+    pub(crate) fn remove_finding(&mut self, kind: &str) {
+        if let Some(index) = self.findings.iter().position(|finding| finding.kind == kind) {
+            let finding = self.findings.remove(index);
+            self.why.retain(|text| !text.starts_with(&finding.text));
+        }
     }
 
     /// Adds a fact that prevents delivery.
@@ -180,7 +190,7 @@ pub(crate) struct MessageReport {
     pub(crate) id: String,
     /// The message's id as the device sees it.
     pub(crate) uid: String,
-    /// `waiting`, `deferred` (by the device), `in-doubt` (sent and not confirmed) or `rejected` (about to be
+    /// `scheduled`, `waiting`, `deferred` (by the device), `in-doubt` (sent and not confirmed) or `rejected` (about to be
     /// dead-lettered).
     pub(crate) state: String,
     /// Approximate arrival time, in Unix milliseconds.
@@ -199,6 +209,9 @@ pub(crate) struct MessageReport {
     pub(crate) message_id: Option<String>,
     /// The error, if the message cannot be read.
     pub(crate) unreadable: Option<String>,
+    /// When a scheduled message is due, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) due_ms: Option<u64>,
     /// Bytes of data, unless the message cannot be read.
     pub(crate) payload_bytes: Option<usize>,
 }

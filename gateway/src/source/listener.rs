@@ -331,7 +331,10 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if !batch.is_empty() {
                 let count = count_originals(&batch);
                 match self.move_batch(batch.into(), pending_counts).await {
-                    Ok(BatchOutcome::Complete) => contended_max = contended_max.saturating_mul(2),
+                    Ok(BatchOutcome::Complete) => {
+                        contended_max = contended_max.saturating_mul(2);
+                        self.wait_for_followers(core).await;
+                    }
                     Ok(BatchOutcome::Outdated { remaining, key }) => {
                         drop(attempt);
                         self.queue.release().await;
@@ -466,8 +469,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
     ) -> Result<BatchOutcome, Interruption> {
         self.undelivered.begin_batch();
         loop {
-            let TransferResult { refused, remaining, outdated, .. } =
+            let TransferResult { refused, remaining, outdated, has_followers, .. } =
                 pending_counts.add(self.queue.transfer(batch).await?);
+            self.waiting.has_followers |= has_followers;
             if let Some(key) = outdated {
                 return Ok(BatchOutcome::Outdated { remaining, key });
             }

@@ -38,6 +38,8 @@ pub(crate) struct BrowseStep<B> {
 /// The state of a source's wait.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
+    /// Whether messages of the last batch were held behind scheduled ones.
+    pub(super) has_followers: bool,
     /// The capacity that the blocked message needs, if it waits for a gateway-wide limit.
     pub(super) needed: Option<Usage>,
     next_step: Option<Instant>,
@@ -46,6 +48,21 @@ pub(crate) struct Waiting {
 }
 
 impl<Q: TransmissionQueue> Listener<Q> {
+    /// Gives such messages a moment to enter, so that a busy source does not send all further ones through the schedule.
+    pub(super) async fn wait_for_followers(&mut self, core: &CoreHandle) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(5);
+        const POLLS_MAX: usize = 100;
+        if !std::mem::take(&mut self.waiting.has_followers) {
+            return;
+        }
+        for _ in 0..POLLS_MAX {
+            if !core.query(|core| core.placement.is_releasing(&core.stores)).await.unwrap_or(false) {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Applies cancellations until `resume` completes, or the blocked message has room.
     pub(super) async fn wait_while_blocked(
         &mut self,

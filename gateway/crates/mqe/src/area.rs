@@ -50,8 +50,8 @@ pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, M
 pub use messages::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DownloadStep, DownloadView, DueSummary,
     Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecountError, ResultCounts,
-    ResultState, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment, UncheckedMessage,
-    VisitView,
+    ResultState, Scheduled, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment,
+    UncheckedMessage, VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,

@@ -164,6 +164,9 @@ fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
 }
 
 fn describe_state(message: &MessageReport) -> String {
+    if let Some(due) = message.due_ms.and_then(time) {
+        return format!("scheduled for {due:.0}");
+    }
     let at_least = if is_capped(message) { "at least " } else { "" };
     format!("{}, sent {at_least}{}", message.state, human::count(message.deliveries, "time"))
 }

@@ -33,7 +33,7 @@ pub(crate) enum PeerCommand {
     /// Fetches the next batch of requests to send to the peer.
     Next { peer: QMgrName, responder: DurableReply<RequestBatch<MovingMessage>> },
     /// The peer's responses to a batch of requests.
-    Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)> },
+    Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)>, holds_scheduled: bool },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
     /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
@@ -63,7 +63,7 @@ impl Devices {
     pub(in crate::core) fn handle_peer_command(
         &mut self,
         command: PeerCommand,
-        placement: &Placement,
+        placement: &mut Placement,
         storage: &mut Storage,
         stores: &mut Stores,
         turn: &mut Turn,
@@ -81,10 +81,13 @@ impl Devices {
                 );
                 self.links.ready.push(PendingReply::RequestBatch(answer, round));
             }
-            PeerCommand::Responses { peer, responses } => {
+            PeerCommand::Responses { peer, responses, holds_scheduled } => {
                 for (device, answer) in responses {
                     if answer == Response::Ended && placement.has_whole_fleet() {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
+                        if holds_scheduled {
+                            placement.departures.add(device, &stores.area, batch);
+                        }
                     }
                     stores.area.peer_answered(now, peer, &device, answer, batch);
                 }

@@ -58,6 +58,7 @@ pub(crate) enum SourceCommand {
 
 impl Core {
     pub(super) fn handle_source_command(&mut self, command: SourceCommand, turn: &mut Turn) {
+        let followers = self.placement.order.followers();
         match command {
             SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder } => {
                 let BatchLimits { messages_max, bytes_max } = limits;
@@ -83,7 +84,8 @@ impl Core {
             }
             SourceCommand::Transfer { lock_owner, deliveries, responder } => {
                 let result = transfer(lock_owner, deliveries, &mut self.placement, &mut self.stores, turn);
-                reply(responder, result);
+                let has_followers = self.placement.order.followers() > followers;
+                reply(responder, TransferResult { has_followers, ..result });
             }
             SourceCommand::RemoteState { source, responder } => {
                 reply(responder, self.remotes.remote_state(&source));
@@ -93,8 +95,9 @@ impl Core {
                 reply(responder, turn.batch.position());
             }
             SourceCommand::RemotePrepare { batch, responder } => {
-                let outcome =
+                let mut outcome =
                     self.remotes.prepare_remote_batch(*batch, &mut self.placement, &mut self.stores, turn);
+                outcome.result.has_followers = self.placement.order.followers() > followers;
                 reply(responder, outcome);
             }
             SourceCommand::RemoteDecide { source, number, committed, responder } => {

@@ -8,6 +8,7 @@ use mqe::area::{
 
 use crate::core::devices::hosted::deliveries_max;
 use crate::core::event_loop::Core;
+use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::schema::human::count;
 use crate::schema::{Advice, DeviceDiagnosis, DeviceState, DownloadProgress, Problem, Remedy, human};
 
@@ -16,6 +17,7 @@ impl Core {
         let view = self.stores.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
         let snapshot = self.device_snapshot(view.clone(), crate::clock::now().wall_ms);
         let states = snapshot.states;
+        let scheduled = ScheduledBacklog::of(*name, &self.stores);
         let refusals = &self.devices.refusals;
         let (downloads, sent_bytes) = self.stores.area.downloads(name);
         let progress = |DownloadView { id, length, position, sent_bytes, .. }| DownloadProgress {
@@ -51,6 +53,7 @@ impl Core {
             if !matches!(moving.role, Role::Home | Role::Leaving) {
                 // The device must log in here to be redirected, so refusals still matter.
                 refusals.add_finding(name, &mut found);
+                scheduled.add_to(&mut found);
                 return Ok(found);
             }
         }
@@ -96,6 +99,7 @@ impl Core {
             );
         }
         diagnose_intake(&view, &mut found);
+        scheduled.add_to(&mut found);
         Ok(found)
     }
 

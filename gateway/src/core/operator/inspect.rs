@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
 use mqe::area::{
-    EventCursor, Happening, HistoryEntry, HistoryPage, HistorySearch, MessageState, MessageView, TraceKey,
-    device_of_owner,
+    EventCursor, Happening, HistoryEntry, HistoryPage, HistorySearch, KeptMessage, MessageState, MessageView,
+    TraceKey, device_of_owner,
 };
 use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
@@ -14,8 +14,9 @@ use super::listing::DeviceListBuilder;
 use super::operate::OperationResult;
 use super::scan::DeviceScan;
 use crate::core::event_loop::Core;
+use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::core::turn::{Turn, reply};
-use crate::schema::{Problem, Scope, StatusReport, human};
+use crate::schema::{Problem, RemoveMode, Scope, StatusReport, human};
 
 /// The maximum time to wait for an offloaded queue to load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -90,6 +91,8 @@ pub(crate) enum MessageOperation {
 pub(crate) struct InspectedMessage {
     pub(crate) view: MessageView,
     pub(crate) arrived_ms: Option<u64>,
+    /// Set if the message is scheduled.
+    pub(crate) kept: Option<KeptMessage>,
     pub(crate) body: BodyRef,
 }
 
@@ -190,6 +193,13 @@ impl Core {
         for (owner, operation, deadline) in std::mem::take(&mut self.inspector.loading) {
             let (MessageOwner::Device(device) | MessageOwner::Parked(device)) = owner;
             let loaded = match owner {
+                // Its device may be unknown, or belong to another member.
+                MessageOwner::Device(_)
+                    if self.stores.area.device(&device).is_none()
+                        && self.stores.area.scheduled_for(device).next().is_some() =>
+                {
+                    Ok(true)
+                }
                 MessageOwner::Device(_) => {
                     self.stores.area.ensure_loaded(&device).map_err(|_| self.unknown_device_error(&device))
                 }
@@ -251,6 +261,7 @@ impl Core {
             let found = |view: MessageView| InspectedMessage {
                 view,
                 arrived_ms: self.stores.area.arrived_ms(view.id),
+                kept: self.stores.area.kept_message(view.id),
                 body: self.storage.store.body(view.id, view.place),
             };
             reply(responder, Ok(views.into_iter().map(found).collect()));
@@ -265,6 +276,11 @@ impl Core {
             human::count(cleared.messages, "message"),
             cleared.bytes
         )];
+        lines.extend(ScheduledBacklog::of(device, &self.stores).remove(
+            RemoveMode::Purge,
+            &mut self.stores,
+            turn,
+        )?);
         if cleared.kept > 0 {
             lines.push(format!(
                 "kept {} in doubt or still arriving: see `messages list {device}`",
@@ -286,6 +302,9 @@ impl Core {
         };
         let all = self.stores.area.held_messages(device).into_iter().flatten();
         let mut views: Vec<_> = all.filter(|view| view.id >= from).filter(is_candidate).collect();
+        views.extend(
+            ScheduledBacklog::of(*device, &self.stores).views(&self.stores).filter(|view| view.id >= from),
+        );
         views.sort_unstable_by_key(|view| view.id);
         views.truncate(count);
         views
@@ -293,7 +312,9 @@ impl Core {
 
     fn find_message(&self, device: &DeviceName, name: &str) -> Result<MessageView, Problem> {
         let (id, uid) = (name.parse::<Id>().ok(), mqe::Uid::from_text(name));
-        let mut all = self.stores.area.held_messages(device).into_iter().flatten();
+        let scheduled = ScheduledBacklog::of(*device, &self.stores);
+        let mut all =
+            self.stores.area.held_messages(device).into_iter().flatten().chain(scheduled.views(&self.stores));
         all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
             Problem::not_found(format!(
                 "device {device} has no message {name}; use `messages list {device}` to list ids, or `trace` \
@@ -311,6 +332,7 @@ impl Core {
     ) -> Result<(MessageView, &'static str), Problem> {
         let view = self.find_message(device, name)?;
         let (allowed, remark) = match view.state {
+            _ if self.stores.area.is_kept(view.id) => (Ok(()), " from the schedule"),
             MessageState::Waiting | MessageState::Deferred => {
                 (self.stores.area.may_clear(device).map(drop), "")
             }
@@ -338,6 +360,10 @@ impl Core {
     ) -> Result<String, Problem> {
         let (MessageView { id, uid, state, .. }, remark) = self.check_message_removal(device, name, force)?;
         let removed = match state {
+            _ if self.stores.area.is_kept(id) => {
+                self.stores.area.cancel_scheduled(id, &mut turn.batch);
+                Ok(true)
+            }
             MessageState::Waiting | MessageState::Deferred => {
                 self.stores.area.clear_one(device, id, &mut turn.batch)
             }

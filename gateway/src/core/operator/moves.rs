@@ -6,6 +6,7 @@ use mqe::area::{AdoptError, Role};
 
 use super::operate::{OperationError, OperationResult};
 use crate::core::event_loop::Core;
+use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::core::turn::Turn;
 
 /// The maximum number of stalled moves that `status` lists.
@@ -16,7 +17,8 @@ impl Core {
         let device = self.resolve_movable(device)?;
         let to = parse_peer(to)?;
         self.stores.area.move_device(turn.mqe_now(), &device, to, &mut turn.batch)?;
-        Ok(vec![format!("device {device} is being moved to gateway {to}")])
+        let scheduled = ScheduledBacklog::of(device, &self.stores).describe_move();
+        Ok([format!("device {device} is being moved to gateway {to}")].into_iter().chain(scheduled).collect())
     }
 
     pub(crate) fn adopt_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {

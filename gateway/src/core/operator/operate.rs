@@ -70,6 +70,11 @@ pub(crate) enum OperationError {
     NothingToRetry(mq_wire::MsgId),
     #[error("nothing is parked for device {0}")]
     NothingParked(DeviceName),
+    #[error(
+        "device {device} still has {}: remove it in mode return or purge",
+        human::count(messages, "scheduled message")
+    )]
+    HasScheduled { device: DeviceName, messages: usize },
     #[error("the outbox for {outbox} has no entry {id}")]
     UnknownEntry { outbox: String, id: Id },
     #[error("entry {0} is not known to be damaged; it will be put when its queue manager accepts it")]

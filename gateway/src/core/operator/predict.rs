@@ -7,6 +7,7 @@ use mqe::area::{Access, Role};
 use super::moves::parse_peer;
 use super::operate::{OperationError, OperationResult, PURGE_MAX};
 use crate::core::event_loop::Core;
+use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::schema::{DeviceToken, ParkAct, RemoveMode, human};
 
 impl Core {
@@ -79,7 +80,8 @@ impl Core {
     ) -> OperationResult {
         let device = self.resolve_device(device)?;
         let removed = self.predict_removal(&device, mode, force)?;
-        Ok([removed].into_iter().chain(self.lost_gateway_warning(&device)).collect())
+        let scheduled = ScheduledBacklog::of(device, &self.stores).predict(mode)?;
+        Ok([removed].into_iter().chain(scheduled).chain(self.lost_gateway_warning(&device)).collect())
     }
 
     pub(crate) fn predict_purge(&self, device: &str) -> OperationResult {
@@ -92,7 +94,8 @@ impl Core {
         );
         let kept = (cleared.kept > 0)
             .then(|| format!("{} would be kept because they are in doubt or still arriving", cleared.kept));
-        Ok([purged].into_iter().chain(kept).collect())
+        let scheduled = ScheduledBacklog::of(device, &self.stores).predict(RemoveMode::Purge)?;
+        Ok([purged].into_iter().chain(scheduled).chain(kept).collect())
     }
 
     pub(crate) fn predict_adoption(&self, device: &str) -> OperationResult {

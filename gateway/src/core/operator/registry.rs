@@ -7,6 +7,7 @@ use mqe::{DeviceId, DeviceName};
 
 use super::operate::{OperationError, OperationResult};
 use crate::core::event_loop::Core;
+use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::core::turn::Turn;
 use crate::schema::{
     ClassReport, DeviceIdentity, DevicePassword, DeviceToken, Intake, Problem, RemoveMode, human,
@@ -237,6 +238,8 @@ impl Core {
         let device = self.resolve_device(device)?;
         let (messages, outcome) = (self.stored_message_count(&device), mode.describe_outcome());
         let warning = self.lost_gateway_warning(&device);
+        let scheduled = ScheduledBacklog::of(device, &self.stores);
+        scheduled.predict(mode)?;
         let is_removed = self.stores.area.retire(
             turn.mqe_now(),
             &device,
@@ -264,7 +267,8 @@ impl Core {
         let returns = self.context.state_factory.lists(&device).then(|| {
             format!("warning: the next reload or start adds device {device} again, unless you take it out of [devices] listed")
         });
-        Ok([removed].into_iter().chain(warning).chain(returns).collect())
+        let scheduled = scheduled.remove(mode, &mut self.stores, turn)?;
+        Ok([removed].into_iter().chain(scheduled).chain(warning).chain(returns).collect())
     }
 
     fn set_tokens(

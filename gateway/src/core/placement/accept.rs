@@ -71,18 +71,33 @@ impl Placement {
             check_route(sharding, to, message, sender, unit.stores)?;
         }
 
-        match treatment {
-            Treatment::Held { has_waves } => {
-                // Nothing refuses a wave.
-                let before_exits = before_exits.filter(|_| !has_waves);
-                if self.sharding.is_some() {
-                    self.route_hold(to, message, before_exits, unit);
-                } else {
-                    let trailer = to_trailer(message, before_exits);
-                    unit.stores.area.hold(now, (to, message), &trailer, unit.id, &mut unit.turn.batch)?;
+        let is_new = matches!(sender, Sender::Application | Sender::Device(_));
+        if is_new
+            && !matches!(treatment, Treatment::Held { .. })
+            && let Some(due_ms) = self.time_as_follower(to, message, unit)
+        {
+            // A message that would be refused anyway is refused now, while its sender can still be told.
+            let is_acceptable = match &self.sharding {
+                Some(sharding) => check_route(sharding, to, message, sender, unit.stores).is_ok(),
+                None => {
+                    treatment == Treatment::Retained
+                        || unit.stores.area.plan(now, to, message, Intake::Deliver, Some(unit.id)).is_ok()
                 }
-                // A message that is only scheduled arrives when it is released.
-                Ok(requested_report(ReportKind::Arrival, message, unit.turn).filter(|_| has_waves))
+            };
+            if is_acceptable {
+                return self.follow(to, message, before_exits, due_ms, unit).map(|()| None);
+            }
+        }
+
+        match treatment {
+            Treatment::Held { has_waves: true } => {
+                // Nothing refuses a wave, so its original is not needed.
+                self.hold(to, message, None, None, unit)?;
+                Ok(requested_report(ReportKind::Arrival, message, unit.turn))
+            }
+            // A message that is only scheduled arrives when it is released.
+            Treatment::Held { .. } => {
+                self.hold(to, message, before_exits, message.not_before_ms(), unit).map(|()| None)
             }
             Treatment::Retained => {
                 let release = Release::retained(unit.stores.area.new_version(&mut unit.turn.batch));
@@ -95,6 +110,67 @@ impl Placement {
                 self.store_here(to, message, intake, unit)
             }
         }
+    }
+
+    /// Parks a source's message, behind any due one for its device.
+    pub(in crate::core) fn park(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) -> Result<Option<RequestedReport>, EnqueueError> {
+        if !self.is_gateway_name(&to)
+            && let Some(due_ms) = self.time_as_follower(to, message, unit)
+        {
+            return self.follow(to, message, None, due_ms, unit).map(|()| None);
+        }
+        self.store_here(to, message, Intake::Park, unit)
+    }
+
+    fn follow(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        before_exits: Option<&DeviceMessage>,
+        due_ms: u64,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), EnqueueError> {
+        unit.stores.area.check_hold(unit.turn.mqe_now(), to, message)?;
+        self.hold(to, message, before_exits, Some(due_ms), unit)?;
+        // A scheduled message has no order among those that were put after it but before its time.
+        if message.not_before_ms() != Some(due_ms) {
+            self.order.record_follower(due_ms, unit);
+        }
+        Ok(())
+    }
+
+    /// Holds a message until a time, or else for its waves.
+    fn hold(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        before_exits: Option<&DeviceMessage>,
+        due_ms: Option<u64>,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), EnqueueError> {
+        if self.sharding.is_some() {
+            self.route_hold(to, message, before_exits, due_ms, unit);
+            return Ok(());
+        }
+
+        let trailer = to_trailer(message, before_exits);
+        unit.stores.area.hold_until(
+            unit.turn.mqe_now(),
+            (to, message),
+            &trailer,
+            due_ms,
+            unit.id,
+            &mut unit.turn.batch,
+        )?;
+        if let Some(due_ms) = due_ms {
+            self.order.record_hold(due_ms, to, unit.id);
+        }
+        Ok(())
     }
 
     pub(in crate::core) fn release(

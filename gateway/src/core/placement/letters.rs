@@ -90,7 +90,7 @@ impl Placement {
     }
 
     /// Parks a message under the gateway's own name, like a source's message that matches no device.
-    pub(super) fn park_under_gateway_name(
+    pub(in crate::core) fn park_under_gateway_name(
         &self,
         message: DeviceMessage,
         detail: &str,

@@ -3,7 +3,7 @@
 //! | Custody | Temporary refusal | Permanent refusal | If the dead-letter queue refuses too |
 //! |---|---|---|---|
 //! | A source | its rule | its rule | parked, or else waits |
-//! | The schedule | waits | parked if its device is unknown, or else a dead letter | waits |
+//! | The schedule | waits | its rule | waits |
 //! | Its sender | waits | refused, or a dead letter if its recipient is at fault | waits or is refused |
 //! | The gateway | waits if it can, or else a dead letter | a dead letter | parked, or else waits |
 
@@ -114,8 +114,7 @@ impl Fallbacks {
             RefusalSource::DeadLetterQueue | RefusalSource::ReportQueues => self.has_tried_dead_letter = true,
         }
         match custody {
-            Custody::Source if is_first => Verdict::AskRule,
-            Custody::Schedule if is_first && cause.reason == Reason::UNKNOWN_REMOTE_Q_MGR => Verdict::Park,
+            Custody::Source | Custody::Schedule if is_first => Verdict::AskRule,
             Custody::Sender if !cause.is_recipients_fault => Verdict::Refuse,
             _ if !self.has_tried_dead_letter => Verdict::DeadLetter,
             Custody::Source | Custody::Gateway { .. } if !self.has_tried_park => Verdict::Park,
@@ -144,8 +143,8 @@ mod tests {
     fn message_waits_when_its_fallbacks_are_exhausted() {
         check(Custody::Source, Reason::Q_FULL, &[AskRule, Park, Wait]);
         check(Custody::Source, Reason::STORAGE_MEDIUM_FULL, &[Wait]);
-        check(Custody::Schedule, Reason::UNKNOWN_REMOTE_Q_MGR, &[Park, DeadLetter, Wait]);
-        check(Custody::Schedule, Reason::NOT_AUTHORIZED, &[DeadLetter, Wait]);
+        check(Custody::Schedule, Reason::Q_FULL, &[Wait]);
+        check(Custody::Schedule, Reason::NOT_AUTHORIZED, &[AskRule, Wait]);
         check(Custody::Sender, Reason::Q_FULL, &[Wait]);
         check(Custody::Sender, Reason::NOT_AUTHORIZED, &[Refuse]);
         check(Custody::Gateway { can_wait: true }, Reason::Q_FULL, &[Wait]);

@@ -157,3 +157,58 @@ fn digest(record: &str, has_id: bool, md: &Mqmd, body: &Bytes) -> [u8; 32] {
 fn mac(key: &[u8], digest: &[u8]) -> Option<Hmac<Sha256>> {
     Some(Hmac::new_from_slice(key).ok()?.chain_update(b"mqe dead letter").chain_update(digest))
 }
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::{MsgId, Properties, QName, Reason, prepend_properties};
+    use mqe::DeviceMessage;
+
+    use super::*;
+    use crate::core::undelivered::explanation::gateway_header;
+
+    fn seal(own: &str, peer: &str) -> Seal {
+        Seal::new(own.into(), [(QMgrName::new(peer).unwrap(), b"shared".to_vec())].into())
+    }
+
+    /// Returns a message for GATE1 as a handler puts it.
+    fn returned(seal: &Seal, data: &str) -> (Mqmd, Bytes) {
+        let mut message = DeviceMessage::new(QName::new("Q").unwrap(), "data".into());
+        message.descriptor.msg_id = MsgId([1; 24]);
+        let mut letter = DeadLetter::of_message(
+            &message,
+            message.queue,
+            QMgrName::new("GATE1").unwrap(),
+            Reason::Q_FULL,
+            0,
+        );
+        let (description, header) = gateway_header(&letter, Some(seal));
+        description.apply_to(&mut letter.md);
+        (letter.md, [&header[..], data.as_bytes()].concat().into())
+    }
+
+    #[test]
+    fn record_is_bound_to_its_message() {
+        let seal = seal("one", "GATE2");
+        let (md, body) = returned(&seal, "data");
+        assert_eq!(seal.verify(&md, &body).unwrap().reason, Reason::Q_FULL.0);
+        assert_eq!(without_record(md.clone(), body.clone()).1, "data");
+
+        let mut properties = Properties::default();
+        properties.set("approved", PropertyValue::Boolean(true)).unwrap();
+        let with_property = prepend_properties(&properties, DataDescription::from_md(&md), &body).1;
+        let mut edited = body.to_vec();
+        edited[memchr::memmem::find(&body, b"2053").unwrap()] = b'3';
+        for forged in [returned(&seal, "date").1, with_property, edited.into()] {
+            assert!(seal.verify(&md, &forged).is_none());
+        }
+        assert!(seal.verify(&Mqmd { msg_id: MsgId([2; 24]), ..md }, &body).is_none());
+    }
+
+    #[test]
+    fn only_the_addressed_peer_accepts_a_record() {
+        for (peer, is_accepted) in [("GATE1", true), ("GATE3", false)] {
+            let (md, body) = returned(&seal("two", peer), "data");
+            assert_eq!(seal("one", "GATE2").verify(&md, &body).is_some(), is_accepted);
+        }
+    }
+}

@@ -6,6 +6,7 @@
 mod history;
 mod lists;
 mod operations;
+mod scheduled;
 mod status;
 
 use std::sync::Arc;
@@ -104,7 +105,9 @@ pub(super) async fn answer(
         Route::Status => json!(members.status().await?),
         Route::Devices => json!(members.devices(members.query()?).await?),
         Route::DeviceIds => json!(members.device_ids(members.query()?).await?),
-        Route::Device(id) => return members.of_device(&percent_decode_str(id).decode_utf8_lossy()).await,
+        Route::Device(id) => {
+            return members.of_device_with_scheduled(&percent_decode_str(id).decode_utf8_lossy()).await;
+        }
         Route::Groups => json!(members.groups().await?),
         Route::Group => json!(members.group().await?),
         Route::GroupMembers => json!(members.group_members(members.query()?).await?),

@@ -232,14 +232,22 @@ pub(super) async fn wait_until_durable(core: &CoreHandle) -> Result<(), Stopped>
 /// can inspect messages even when slow readers hold all of it. The admin listener has few connections, which
 /// bounds the memory used.
 async fn describe(
-    InspectedMessage { view, arrived_ms, body }: InspectedMessage,
+    InspectedMessage { mut view, arrived_ms, kept, body }: InspectedMessage,
 ) -> (MessageReport, anyhow::Result<DeviceMessage>) {
     let message = async {
-        let record = read(body).await?;
+        let mut record = read(body).await?;
+        let trailer_bytes = kept.map_or(0, |kept| kept.trailer_bytes as usize);
+        record.body.truncate(record.body.len().saturating_sub(trailer_bytes));
         anyhow::Ok(DeviceMessage::from_envelope(&record.envelope, record.body)?)
     }
     .await;
+    if let (Some(_), Ok(message)) = (kept, &message) {
+        view.priority = message.priority();
+        view.expiry_ms = message.expiry_ms;
+    }
+
     let state = match view.state {
+        _ if kept.is_some() => "scheduled",
         MessageState::Waiting => "waiting",
         MessageState::Deferred => "deferred",
         MessageState::InDoubt => "in-doubt",
@@ -250,6 +258,7 @@ async fn describe(
         uid: view.uid.to_string(),
         state: state.to_owned(),
         arrived_ms,
+        due_ms: kept.and_then(|kept| kept.due_ms),
         expiry_ms: view.expiry_ms,
         priority: view.priority,
         deliveries: view.deliveries,

@@ -79,7 +79,7 @@ pub use totals::Usage;
 use tracking::Tracking;
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, KeptMessage, KeptStats, ResultCounts,
-    ResultState, TrackingRules, TrackingStats, Treatment,
+    ResultState, Scheduled, TrackingRules, TrackingStats, Treatment,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Selection};
 use transaction::Changes;

@@ -13,6 +13,7 @@ mod moves_out;
 mod puts;
 mod recovery;
 mod releases;
+mod schedule;
 mod sessions;
 mod sharding;
 mod storage;

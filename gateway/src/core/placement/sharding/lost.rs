@@ -60,10 +60,10 @@ impl Placement {
                     unit,
                 );
             }
-            Routed::Hold { .. } => {
+            Routed::Hold { due_ms, .. } => {
                 let Some(to) = entry.device else { return Ok(Some(false)) };
                 let (message, before_exits) = detach(entry, original)?;
-                self.route_hold(to, &message, before_exits.as_ref(), unit);
+                self.route_hold(to, &message, before_exits.as_ref(), due_ms, unit);
             }
             // The marks keep a device from getting it twice.
             Routed::Release { release, .. } if release.wave.is_none() => {

@@ -186,11 +186,18 @@ impl Placement {
                 send_receipt(stub, refused.is_none(), refused, unit);
                 return Ok(Disposition::Moved);
             }
-            (Delivery::Device { device, message }, Routed::Hold { .. }) => {
+            (Delivery::Device { device, message }, Routed::Hold { due_ms, .. }) => {
                 let trailer = to_trailer(message, before_exits.as_deref());
                 unit.stores
                     .area
-                    .hold(unit.turn.mqe_now(), (*device, message), &trailer, unit.id, &mut unit.turn.batch)
+                    .hold_until(
+                        unit.turn.mqe_now(),
+                        (*device, message),
+                        &trailer,
+                        *due_ms,
+                        unit.id,
+                        &mut unit.turn.batch,
+                    )
                     .map_err(refusal)?;
                 (Disposition::Moved, true)
             }

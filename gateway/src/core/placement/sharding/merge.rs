@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_wire::{MsgId, Reason};
-use mqe::DeviceMessage;
 use mqe::area::{CopyCounts, DueSummary};
+use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
 
@@ -57,6 +57,9 @@ pub(super) struct Ticket {
     /// Whether the message is to be held, or to become current.
     #[serde(default)]
     pub(super) is_kept: bool,
+    /// The time and address of a scheduled message that is on its way to the hub's own store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) scheduled: Option<(u64, String)>,
 }
 
 /// The parts of one answer so far.
@@ -75,6 +78,8 @@ struct Tally {
 pub(super) struct Merges {
     tickets: BTreeMap<TicketKey, Ticket>,
     uncommitted: BTreeMap<UnitId, Vec<TicketKey>>,
+    /// The tickets of scheduled messages, by their times.
+    scheduled: BTreeMap<(u64, TicketKey), DeviceName>,
     tallies: BTreeMap<TallyKey, Tally>,
     /// The tallies that may be complete.
     unchecked: BTreeSet<TallyKey>,
@@ -93,6 +98,7 @@ impl Ticket {
             refusal: None,
             key: None,
             is_kept: false,
+            scheduled: None,
         }
     }
 
@@ -144,7 +150,7 @@ impl Merges {
         for (key, value, unit) in committed.chain(prepared).filter(|(key, ..)| key.starts_with(PREFIX)) {
             if let Some(key) = key.strip_prefix(TICKET) {
                 let key = serde_json::from_slice(key)?;
-                merges.tickets.insert(key, serde_json::from_slice(value)?);
+                merges.insert_ticket(key, serde_json::from_slice(value)?);
                 unit.into_iter().for_each(|unit| merges.uncommitted.entry(unit).or_default().push(key));
             } else if let Some(key) = key.strip_prefix(TALLY) {
                 let end = value.iter().position(|byte| *byte == b'\n').unwrap_or(value.len());
@@ -171,15 +177,16 @@ impl Merges {
     pub(super) fn add_ticket(&mut self, key: TicketKey, ticket: Ticket, unit: UnitId, batch: &mut Batch) {
         let value = Some(to_json(&ticket).into());
         batch.keyed(Some(unit), KeyedChange { key: [TICKET, &to_json(&key)].concat(), value });
-        self.tickets.insert(key, ticket);
+        self.insert_ticket(key, ticket);
         self.uncommitted.entry(unit).or_default().push(key);
     }
 
     /// Keeps the tickets of a unit that has ended, or drops them.
     pub(super) fn on_unit_ended(&mut self, unit: UnitId, is_committed: bool) {
         for key in self.uncommitted.remove(&unit).into_iter().flatten().filter(|_| !is_committed) {
-            self.tickets.remove(&key);
-            self.recheck(key.0);
+            if let Some(ticket) = self.tickets.remove(&key) {
+                self.on_ticket_ended(key, &ticket);
+            }
         }
     }
 
@@ -328,8 +335,24 @@ impl Merges {
             self.tickets.insert(key, ticket);
         } else {
             commit.remove(stored_key);
-            self.recheck(key.0);
+            self.on_ticket_ended(key, &ticket);
         }
+    }
+
+    fn insert_ticket(&mut self, key: TicketKey, ticket: Ticket) {
+        if let Some((due_ms, address)) = &ticket.scheduled
+            && let Ok(address) = DeviceName::parse_name_or_class(address)
+        {
+            self.scheduled.insert((*due_ms, key), address);
+        }
+        self.tickets.insert(key, ticket);
+    }
+
+    fn on_ticket_ended(&mut self, key: TicketKey, ticket: &Ticket) {
+        if let Some((due_ms, _)) = ticket.scheduled {
+            self.scheduled.remove(&(due_ms, key));
+        }
+        self.recheck(key.0);
     }
 
     fn recheck(&mut self, subject: Subject) {
@@ -401,6 +424,12 @@ impl Placement {
         self.sharding
             .as_ref()
             .map_or(0, |Sharding { merges, .. }| merges.tickets.len() + merges.tallies.len()) as u64
+    }
+
+    /// Iterates over the addresses of the messages that are due by this time, and that the hub's own store has yet to confirm.
+    pub(crate) fn routed_holds(&self, until_ms: u64) -> impl Iterator<Item = DeviceName> {
+        let scheduled = self.sharding.iter().flat_map(|sharding| &sharding.merges.scheduled);
+        scheduled.take_while(move |((due_ms, _), _)| *due_ms <= until_ms).map(|(_, address)| *address)
     }
 
     pub(in crate::core) fn has_merge_work(&self) -> bool {

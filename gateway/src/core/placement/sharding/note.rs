@@ -51,7 +51,12 @@ pub(crate) enum Routed {
         release: Box<Release>,
     },
     /// A message that the hub's own store holds for its time or its waves.
-    Hold { stub: Stub },
+    Hold {
+        stub: Stub,
+        /// Its time, unless it has waves.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        due_ms: Option<u64>,
+    },
     /// An application's request about the rollout that is the stub's subject.
     Request { request: RolloutRequest, stub: Stub },
     /// A cancellation. Without a stub it gets no answer.
@@ -119,7 +124,7 @@ impl Routed {
             Self::Direct { stub, .. } | Self::Cancel { stub, .. } => *stub,
             Self::Group { stub, .. }
             | Self::Release { stub, .. }
-            | Self::Hold { stub }
+            | Self::Hold { stub, .. }
             | Self::Request { stub, .. } => Some(*stub),
             Self::Changed { note, .. } => note.stub(),
             Self::Plain | Self::Parked => None,

@@ -47,12 +47,14 @@ impl Placement {
         to: DeviceName,
         message: &DeviceMessage,
         before_exits: Option<&DeviceMessage>,
+        due_ms: Option<u64>,
         unit: &mut Unit<'_>,
     ) {
         let mut entry = to_entry(Some(to), message);
         let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
-        let ticket = ticket_for(to, message, true, true, unit.stores);
-        let note = |stub| Routed::Hold { stub }.with_original(original.as_ref());
+        let mut ticket = ticket_for(to, message, true, true, unit.stores);
+        ticket.scheduled = due_ms.map(|due_ms| (due_ms, to.to_string()));
+        let note = |stub| Routed::Hold { stub, due_ms }.with_original(original.as_ref());
         let entries = self.own_queue().map(|hub| (hub, note));
         self.route_with_ticket(message.descriptor.msg_id, ticket, entries, &entry, unit);
     }

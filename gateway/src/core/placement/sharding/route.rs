@@ -25,6 +25,8 @@ use crate::core::unit::stores::Stores;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::core) enum Sender {
     Application,
+    /// An application whose message has been held, and has its turn now.
+    Schedule,
     DeadLetterQueue,
     Device(DeviceName),
 }
@@ -83,7 +85,7 @@ impl Placement {
             let entries = [(destination, |stub| note(Some(stub)).with_original(original))];
             self.route_with_ticket(msg_id, Ticket::new(answer), entries, entry, unit);
         } else {
-            let note = if sender == Sender::Application { Routed::Plain } else { note(None) };
+            let note = if !is_retry && !is_from_device { Routed::Plain } else { note(None) };
             self.add_routed(destination, entry, &note.with_original(original), unit);
         }
         Ok(())

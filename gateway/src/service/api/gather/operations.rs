@@ -57,7 +57,13 @@ impl Members {
                 successes(answers)?.into_iter().flat_map(|(_, report)| report.done).collect()
             }
             _ if devices.is_empty() || is_too_long => return Ok(None),
-            _ => self.operate_on_devices(&operation, is_dry_run).await?,
+            Operation::RemoveMessage { device, id, .. } if self.is_scheduled(device, id).await? => {
+                return Ok(None);
+            }
+            _ => {
+                let scheduled = self.remove_scheduled(&operation, is_dry_run).await?;
+                self.operate_on_devices(&operation, is_dry_run).await?.into_iter().chain(scheduled).collect()
+            }
         };
         Ok(Some(OperationReport { done }))
     }
@@ -69,6 +75,14 @@ impl Members {
         {
             return Ok(None);
         }
+
+        let mut at_hub = Vec::new();
+        for operation in operations {
+            at_hub.push(self.remove_scheduled(operation, *dry_run).await);
+        }
+        let accepted = operations.iter().zip(&at_hub).filter(|(_, outcome)| outcome.is_ok());
+        let operations = &Vec::from_iter(accepted.map(|(operation, _)| operation.clone()));
+
         let devices = Vec::from_iter(operations.iter().flat_map(Operation::devices));
         let apply = |member, indexes: Vec<usize>| async move {
             let operations = Vec::from_iter(indexes.iter().map(|index| operations[*index].clone()));
@@ -92,7 +106,14 @@ impl Members {
             outcome => outcome.map_err(|problem| problem.detail).into(),
         };
         let outcomes = self.by_owner(&devices, apply).await;
-        Ok(Some(BatchReport { results: devices.iter().zip(outcomes).map(to_result).collect() }))
+        let mut at_members = devices.iter().zip(outcomes).map(to_result);
+        let results = at_hub.into_iter().filter_map(|outcome| match outcome {
+            Ok(line) => at_members
+                .next()
+                .map(|result| BatchResult { done: result.done.into_iter().chain(line).collect(), ..result }),
+            Err(problem) => Some(Err(problem.detail).into()),
+        });
+        Ok(Some(BatchReport { results: results.collect() }))
     }
 
     async fn operate_everywhere(&self, operation: &Operation) -> Answers<OperationReport> {
@@ -100,7 +121,7 @@ impl Members {
     }
 
     /// Splits an operation by the members of its devices. Each member checks its part before any applies it.
-    async fn operate_on_devices(
+    pub(super) async fn operate_on_devices(
         &self,
         operation: &Operation,
         is_dry_run: bool,

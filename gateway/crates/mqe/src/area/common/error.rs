@@ -159,6 +159,12 @@ pub enum EnqueueError {
     #[doc(hidden)]
     #[error("the members have yet to answer a cancellation of this MsgId; see `members list`")]
     BehindCancellation,
+    /// A scheduled message must enter first, and no further one can be held.
+    #[doc(hidden)]
+    #[error(
+        "a scheduled message for its destination must enter first, or the limit for held messages is reached"
+    )]
+    BehindScheduled,
 }
 
 impl EnqueueError {
@@ -179,7 +185,8 @@ impl EnqueueError {
             Self::NotInMemory { .. }
             | Self::MemberQueueFull(_)
             | Self::NotRouting
-            | Self::BehindCancellation => Reason::STORAGE_NOT_AVAILABLE,
+            | Self::BehindCancellation
+            | Self::BehindScheduled => Reason::STORAGE_NOT_AVAILABLE,
             Self::TooBig { .. } | Self::NeverFits { .. } => Reason::MSG_TOO_BIG_FOR_Q,
         }
     }

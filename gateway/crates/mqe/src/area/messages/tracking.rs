@@ -15,6 +15,7 @@ mod replace;
 mod requests;
 mod results;
 mod retention;
+mod schedule;
 mod versions;
 mod view;
 mod withdraw;
@@ -48,6 +49,7 @@ use requests::Requests;
 pub use results::ResultState;
 use results::StoredResult;
 use retention::Retention;
+pub use schedule::Scheduled;
 pub(crate) use versions::Mark;
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
@@ -107,7 +109,7 @@ impl Tracking {
         self.records.rebuild_replaceable();
         self.retention.recover(&mut self.records);
         for (id, record) in self.records.iter_mut() {
-            record.extras.iter().for_each(|extras| self.kept.insert(id, extras));
+            record.extras.iter().for_each(|extras| self.kept.insert(id, record.address, extras));
         }
     }
 

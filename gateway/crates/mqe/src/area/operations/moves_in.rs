@@ -107,31 +107,50 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<Response, RequestError> {
-        let (_, first) = received.first().ok_or(RequestError::EmptyBatch)?;
+        received.first().ok_or(RequestError::EmptyBatch)?;
         let route = self.moves.route_from(from, number);
         let name = self.registry[number].name;
-        let checked = match self.messages.check_message(name, first) {
-            // The peer has accepted the message, and waiting would not shorten it.
-            Err(EnqueueError::TooBig { .. }) => Ok(first.envelope()),
-            checked => checked,
+        let is_early = |(delivery, message): &&(DeliveryState, DeviceMessage)| {
+            let record = records.get(&delivery.uid);
+            route == Route::Forwarded
+                && record.is_some_and(|record| record.is_early && !record.is_cancelled)
+                && message.not_before_ms() > Some(now.wall_ms)
         };
-        let checked = checked.and_then(|envelope| {
-            let to = (&self.registry, &self.registry[number]);
-            // The devices of a slot would be locked out while it waited for the limits.
-            if self.messages.is_sharded() {
-                return Ok(self.messages.plan_unchecked(now, to, first, route));
-            }
-            self.messages.plan(now, to, (first, envelope), route, None)
-        });
-        let checked = checked.inspect_err(|error| self.record_refusal(now, &name, error, batch));
-        let mut checked = Some(checked.map_err(RequestError::Undelivered)?);
+        let (early, ordinary): (Vec<_>, Vec<_>) = received.iter().partition(is_early);
+        if route == Route::Forwarded {
+            self.check_forwarded(now, name, early.first().map(|(_, message)| message))
+                .map_err(RequestError::Undelivered)?;
+        }
 
-        let to = &self.registry[number];
+        let checked = ordinary.first().map(|(_, first)| {
+            let checked = match self.messages.check_message(name, first) {
+                // The peer has accepted the message, and waiting would not shorten it.
+                Err(EnqueueError::TooBig { .. }) => Ok(first.envelope()),
+                checked => checked,
+            };
+            checked.and_then(|envelope| {
+                let to = (&self.registry, &self.registry[number]);
+                // The devices of a slot would be locked out while it waited for the limits.
+                if self.messages.is_sharded() {
+                    return Ok(self.messages.plan_unchecked(now, to, first, route));
+                }
+                self.messages.plan(now, to, (first, envelope), route, None)
+            })
+        });
+        let checked = checked.transpose().inspect_err(|error| self.record_refusal(now, &name, error, batch));
+        let mut checked = checked.map_err(RequestError::Undelivered)?;
+
         let has_open_unit = self.messages.mailbox(number).uncommitted > 0;
         let unit = batch.new_unit();
+        for (_, message) in early {
+            // Only a lack of disk space refuses this, and then already the first.
+            self.hold_forwarded(now, name, message, unit, batch).map_err(RequestError::Undelivered)?;
+        }
+
+        let to = &self.registry[number];
         let mut tx = Transaction::for_unit(unit);
         let mut stored = Vec::new();
-        for (delivery, message) in received {
+        for (delivery, message) in ordinary {
             let mut plan = checked
                 .take()
                 .unwrap_or_else(|| self.messages.plan_unchecked(now, (&self.registry, to), message, route));

@@ -80,6 +80,20 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
+        self.hold_until(now, (to, message), trailer, None, unit, batch)
+    }
+
+    /// Like [`Self::hold`]. With a time, it holds any message as if that were scheduled for it.
+    #[doc(hidden)]
+    pub fn hold_until(
+        &mut self,
+        now: Now,
+        (to, message): (DeviceName, &DeviceMessage),
+        trailer: &[u8],
+        due_ms: Option<u64>,
+        unit: UnitId,
+        batch: &mut Batch,
+    ) -> Result<(), EnqueueError> {
         let holder = DeviceName::of_class(HOLDER).map_err(|_| EnqueueError::UnknownDevice { device: to })?;
         let extended = (!trailer.is_empty()).then(|| {
             let payload = [&message.payload[..], trailer].concat().into();
@@ -91,6 +105,7 @@ impl Area {
             (&mut admission.plan, trailer.len() as u32),
             to,
             self.new_version(batch),
+            due_ms,
         );
         self.apply(now, admission, unit, batch);
         Ok(())
@@ -157,7 +172,7 @@ impl Area {
     /// Iterates over the messages that wait only for their time, with that time, earliest first.
     #[doc(hidden)]
     pub fn scheduled(&self) -> impl Iterator<Item = (u64, Id)> {
-        self.messages.tracking().scheduled()
+        self.schedule().map(|scheduled| (scheduled.due_ms, scheduled.id))
     }
 
     /// Iterates over the current messages, oldest first.

@@ -165,8 +165,14 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
         let awaits_summary = self.wants_summary(message);
-        let record =
-            MovedRecord { address: device, is_cancelled: false, awaits_summary, version: None, result: None };
+        let record = MovedRecord {
+            address: device,
+            is_cancelled: false,
+            is_early: false,
+            awaits_summary,
+            version: None,
+            result: None,
+        };
         let record = awaits_summary.then_some(&record);
         let admission = self.plan_accepted(now, (device, Intake::Park), message, Route::Moved, record)?;
         self.apply(now, admission, unit, batch);

@@ -175,7 +175,7 @@ impl Tracking {
     fn insert_record(&mut self, id: Id, NewRecord { record, reply, .. }: NewRecord, commit: &mut Commit) {
         let first = if self.is_sharded { id } else { FIRST_ID };
         self.requests.add_summary(record.msg_id, first, reply, commit);
-        record.extras.iter().for_each(|extras| self.kept.insert(id, extras));
+        record.extras.iter().for_each(|extras| self.kept.insert(id, record.address, extras));
         self.records.insert(id, record);
     }
 
@@ -326,8 +326,18 @@ impl Messages {
         if route == (Route::New { is_retry: false }) && !is_returning {
             options.check_address(to.name)?;
         }
-        let is_needed =
-            is_requested || is_returning || to.is_group() || self.is_newest_only(to, &message.queue);
+        // A message that has waited behind a scheduled one has a record, which must count its copy.
+        let was_held = self.tracking.has_kept()
+            && self
+                .tracking
+                .records
+                .with_msg_id(message.descriptor.msg_id, FIRST_ID)
+                .any(|(_, record)| record.address == to.name && record.kept().is_some());
+        let is_needed = is_requested
+            || was_held
+            || is_returning
+            || to.is_group()
+            || self.is_newest_only(to, &message.queue);
         Ok(is_needed.then(|| {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };

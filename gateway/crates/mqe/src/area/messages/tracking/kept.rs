@@ -9,6 +9,7 @@ use store::{Id, Location};
 use super::Tracking;
 use super::extras::{Extras, Kept};
 use super::record::{FIRST_ID, Record};
+use super::schedule::{Schedule, Scheduled};
 use crate::DeviceName;
 use crate::area::common::{
     Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WAVES,
@@ -27,8 +28,7 @@ const BYTES_MAX: u64 = 1 << 30;
 /// The ids of the records whose messages are kept.
 #[derive(Debug, Default)]
 pub(super) struct KeptIndex {
-    /// The messages that wait only for their time, by that time.
-    scheduled: BTreeSet<(u64, Id)>,
+    scheduled: Schedule,
     pub(super) rollouts: BTreeSet<Id>,
     pub(super) current: BTreeSet<Id>,
     bytes: u64,
@@ -57,6 +57,8 @@ pub struct KeptMessage {
     pub subject: Option<u64>,
     /// The number of bytes at the end of its stored data that belong to the caller of `Area::hold`.
     pub trailer_bytes: u32,
+    /// The time before which it is not released.
+    pub due_ms: Option<u64>,
 }
 
 /// The numbers of kept messages.
@@ -79,7 +81,7 @@ impl KeptIndex {
         self.scheduled.is_empty() && self.rollouts.is_empty() && self.current.is_empty()
     }
 
-    pub(super) fn insert(&mut self, id: Id, extras: &Extras) {
+    pub(super) fn insert(&mut self, id: Id, address: DeviceName, extras: &Extras) {
         let Some(kept) = &extras.kept else { return };
         self.bytes += kept.bytes;
         if kept.is_current {
@@ -88,7 +90,7 @@ impl KeptIndex {
         } else if extras.rollout.is_some() {
             self.rollouts.insert(id);
         } else {
-            self.scheduled.insert((extras.not_before_ms.unwrap_or(0), id));
+            self.scheduled.insert((extras.not_before_ms.unwrap_or(0), id), address);
         }
     }
 
@@ -97,7 +99,7 @@ impl KeptIndex {
         self.current.remove(&id);
         self.unchecked.remove(&id);
         self.rollouts.remove(&id);
-        self.scheduled.remove(&(extras.not_before_ms.unwrap_or(0), id));
+        self.scheduled.remove((extras.not_before_ms.unwrap_or(0), id));
     }
 }
 
@@ -114,9 +116,8 @@ impl Tracking {
         self.records.get(id).and_then(Record::kept).is_some()
     }
 
-    /// Iterates over the scheduled messages with their times, earliest first.
-    pub(crate) fn scheduled(&self) -> impl Iterator<Item = (u64, Id)> {
-        self.kept.scheduled.iter().copied()
+    pub(crate) fn schedule(&self) -> &Schedule {
+        &self.kept.scheduled
     }
 
     /// Iterates over the current messages with their groups, oldest first.
@@ -248,9 +249,21 @@ impl Messages {
             msg_id: record.msg_id,
             address: record.address,
             version: record.version(),
+            due_ms: record.extras.as_ref()?.not_before_ms,
             subject: record.subject(),
             trailer_bytes: record.kept()?.trailer_bytes,
         })
+    }
+
+    pub(crate) fn cancel_scheduled(&mut self, id: Id, tx: &mut Transaction) {
+        self.tracking.records.mark_cancelled(id);
+        self.stop_keeping(id, tx);
+    }
+
+    pub(crate) fn return_scheduled(&mut self, Scheduled { due_ms, id, address }: Scheduled) {
+        self.tracking.kept.scheduled.remove((due_ms, id));
+        self.tracking.kept.scheduled.insert((Scheduled::RETURNED_MS, id), address);
+        self.tracking.records.change_extras(id, |extras| extras.not_before_ms = Some(Scheduled::RETURNED_MS));
     }
 
     /// Returns a current message whose group may have members that lack it, and counts it as checked.

@@ -50,6 +50,11 @@ impl Tracking {
         let record @ &Record { msg_id, address, is_cancelled, .. } = self.records.get(at.record)?;
         Some(MovedRecord {
             address,
+            is_early: !address.is_class()
+                && record
+                    .extras
+                    .as_ref()
+                    .is_some_and(|extras| extras.not_before_ms > Some(record.arrived_ms)),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.is_sharded && self.requests.summary_covers(msg_id, at.record),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),

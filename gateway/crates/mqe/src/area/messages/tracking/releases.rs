@@ -146,6 +146,13 @@ impl Messages {
         Ok(if is_held { Treatment::Held { has_waves } } else { Treatment::Retained })
     }
 
+    /// Returns whether the limits allow a message to be held.
+    pub(crate) fn may_hold(&self, now: Now, to: DeviceName, message: &DeviceMessage) -> bool {
+        let record = kept_record(now, to, message, Options::default(), true);
+        self.tracking.is_enabled()
+            && self.tracking.check_kept_limits(&record, self.settings.total_bytes_max).is_ok()
+    }
+
     /// Returns the groups that a message's waves name.
     pub(crate) fn wave_groups(&self, message: &DeviceMessage) -> Vec<DeviceName> {
         let rollout = Options::read(message).ok().and_then(|options| options.rollout);
@@ -160,11 +167,13 @@ impl Messages {
         (plan, trailer_bytes): (&mut Plan<'_>, u32),
         to: DeviceName,
         version: Version,
+        due_ms: Option<u64>,
     ) {
         let options = Options::read(plan.message).unwrap_or_default();
         let reply = if options.wants_summary { reply_envelope(plan.message) } else { Bytes::new() };
         let mut record = kept_record(now, to, plan.message, options, true);
         let extras = record.extras.get_or_insert_default();
+        extras.not_before_ms = due_ms.or(extras.not_before_ms);
         extras.version = extras.rollout.is_some().then_some(version);
         extras.kept.iter_mut().for_each(|kept| kept.trailer_bytes = trailer_bytes);
         plan.expiry_ms = 0;
@@ -309,7 +318,23 @@ impl DeviceMessage {
     /// Returns whether the message has a valid time before which it is not sent.
     #[doc(hidden)]
     pub fn is_scheduled(&self) -> bool {
-        Options::read(self).is_ok_and(|options| options.not_before_ms.is_some())
+        self.not_before_ms().is_some()
+    }
+
+    /// Returns that time.
+    #[doc(hidden)]
+    pub fn not_before_ms(&self) -> Option<u64> {
+        Options::read(self).ok()?.not_before_ms
+    }
+
+    /// Returns the latest time at which the message may count as put, by its descriptor and its schedule.
+    #[doc(hidden)]
+    pub fn counts_as_put_ms(&self) -> Option<u64> {
+        let time = self.descriptor.put_time.text();
+        let (seconds, hundredths) = time.split_at_checked(6)?;
+        let put: jiff::Timestamp =
+            format!("{}T{seconds}.{hundredths}9Z", self.descriptor.put_date.text()).parse().ok()?;
+        u64::try_from(put.as_millisecond()).ok().max(self.not_before_ms())
     }
 }
 

@@ -1,0 +1,82 @@
+//! The order of the messages that wait only for their time, in all and for each address.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::Id;
+
+use crate::DeviceName;
+
+/// A message's place in the schedule: its time, and then its id.
+type Position = (u64, Id);
+
+/// A message that waits only for its time.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Scheduled {
+    /// The time at which it counts as put.
+    pub due_ms: u64,
+    /// The id of the message and its record.
+    pub id: Id,
+    /// The device or group that it is for.
+    pub address: DeviceName,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Schedule {
+    all: BTreeMap<Position, DeviceName>,
+    for_devices: BTreeSet<(DeviceName, Position)>,
+    for_groups: BTreeMap<Position, DeviceName>,
+}
+
+impl Scheduled {
+    /// The time of a message whose device was removed. It is due at once, to become a dead letter.
+    pub const RETURNED_MS: u64 = 0;
+
+    fn new(entry: (&Position, &DeviceName)) -> Self {
+        let (&(due_ms, id), &address) = entry;
+        Self { due_ms, id, address }
+    }
+}
+
+impl Schedule {
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Scheduled> {
+        self.all.iter().map(Scheduled::new)
+    }
+
+    pub(crate) fn for_groups(&self) -> impl Iterator<Item = Scheduled> {
+        self.for_groups.iter().map(Scheduled::new)
+    }
+
+    /// Iterates over a device's own messages, without those of an earlier device with its name.
+    pub(crate) fn for_device(&self, device: DeviceName) -> impl Iterator<Item = Scheduled> {
+        let from_first = self.for_devices.range((device, (Scheduled::RETURNED_MS + 1, Id::from_u64(0)))..);
+        from_first
+            .take_while(move |(other, _)| *other == device)
+            .map(|(device, position)| Scheduled::new((position, device)))
+    }
+
+    pub(super) fn insert(&mut self, position: Position, address: DeviceName) {
+        self.all.insert(position, address);
+        if address.is_class() {
+            self.for_groups.insert(position, address);
+        } else {
+            self.for_devices.insert((address, position));
+        }
+    }
+
+    pub(super) fn remove(&mut self, position: Position) {
+        if let Some(address) = self.all.remove(&position) {
+            self.for_groups.remove(&position);
+            self.for_devices.remove(&(address, position));
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The messages that wait for their time, as a part of their devices' backlogs.
+
+use store::{Batch, Id, UnitId};
+
+use crate::area::messages::Transaction;
+use crate::area::{Area, EnqueueError, MessageState, MessageView, Scheduled};
+use crate::{DeviceMessage, DeviceName, Now};
+
+#[doc(hidden)]
+impl Area {
+    /// Iterates over the scheduled messages, in the order in which they are due.
+    pub fn schedule(&self) -> impl Iterator<Item = Scheduled> {
+        self.messages.tracking().schedule().iter()
+    }
+
+    /// Like [`Self::schedule`], for the messages to groups.
+    pub fn scheduled_for_groups(&self) -> impl Iterator<Item = Scheduled> {
+        self.messages.tracking().schedule().for_groups()
+    }
+
+    /// Like [`Self::schedule`], for the messages that are addressed to one device.
+    pub fn scheduled_for(&self, device: DeviceName) -> impl Iterator<Item = Scheduled> {
+        self.messages.tracking().schedule().for_device(device)
+    }
+
+    /// Describes a scheduled message as if it were waiting. Only its stored record has its priority and expiry.
+    pub fn scheduled_view(&self, id: Id) -> Option<MessageView> {
+        let kept = self.kept_message(id)?;
+        Some(MessageView {
+            uid: self.messages.uid(id),
+            id,
+            place: kept.location,
+            priority: 0,
+            persistent: true,
+            bytes: (kept.bytes as u32).saturating_sub(kept.trailer_bytes),
+            expiry_ms: None,
+            deliveries: 0,
+            state: MessageState::Waiting,
+        })
+    }
+
+    /// Checks the limits for holding a message behind a scheduled one.
+    pub fn check_hold(&self, now: Now, to: DeviceName, message: &DeviceMessage) -> Result<(), EnqueueError> {
+        if self.messages.may_hold(now, to, message) { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
+    }
+
+    /// Deletes a scheduled message, and records it as cancelled.
+    pub fn cancel_scheduled(&mut self, id: Id, batch: &mut Batch) {
+        let mut tx = Transaction::default();
+        self.messages.cancel_scheduled(id, &mut tx);
+        self.messages.commit(tx, batch);
+    }
+
+    /// Gives a scheduled message the time [`Scheduled::RETURNED_MS`].
+    pub fn return_scheduled(&mut self, scheduled: Scheduled, batch: &mut Batch) {
+        self.messages.return_scheduled(scheduled);
+        self.messages.commit(Transaction::default(), batch);
+    }
+
+    /// Checks that a peer's batch overtakes no due message, and that one which comes ahead of its time can be held.
+    pub(super) fn check_forwarded(
+        &self,
+        now: Now,
+        to: DeviceName,
+        early: Option<&DeviceMessage>,
+    ) -> Result<(), EnqueueError> {
+        if self.scheduled_for(to).next().is_some_and(|first| first.due_ms <= now.wall_ms) {
+            return Err(EnqueueError::BehindScheduled);
+        }
+        early.map_or(Ok(()), |message| self.check_hold(now, to, message))
+    }
+
+    /// Holds a message that has followed its device. The peer has sent its summary, as for any moved copy.
+    pub(super) fn hold_forwarded(
+        &mut self,
+        now: Now,
+        to: DeviceName,
+        message: &DeviceMessage,
+        unit: UnitId,
+        batch: &mut Batch,
+    ) -> Result<(), EnqueueError> {
+        let mut message = message.clone();
+        if self.wants_summary(&message) {
+            let mut properties = message.flat_properties();
+            properties.retain(|(name, _)| !name.ends_with("mqe_summary"));
+            _ = message.set_flat_properties(&properties);
+        }
+        self.hold(now, (to, &message), &[], unit, batch)
+    }
+}

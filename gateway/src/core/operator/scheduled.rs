@@ -1,0 +1,92 @@
+//! An operator's commands on the scheduled messages of one device. A hub has them for the devices of all members.
+
+use mqe::area::{MessageView, Scheduled};
+use mqe::{DeviceName, Uid};
+
+use super::operate::OperationError;
+use crate::core::turn::{Turn, format_time};
+use crate::core::unit::stores::Stores;
+use crate::schema::{Advice, DeviceDiagnosis, RemoveMode, human};
+
+/// The messages that are scheduled for a device, in the order in which they are due.
+#[derive(Debug)]
+pub(crate) struct ScheduledBacklog {
+    device: DeviceName,
+    messages: Vec<Scheduled>,
+}
+
+impl ScheduledBacklog {
+    pub(crate) fn of(device: DeviceName, stores: &Stores) -> Self {
+        Self { device, messages: stores.area.scheduled_for(device).collect() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    pub(crate) fn has_uid(&self, uid: &str, stores: &Stores) -> bool {
+        Uid::from_text(uid).is_some_and(|uid| self.views(stores).any(|view| view.uid == uid))
+    }
+
+    pub(crate) fn add_to(&self, found: &mut DeviceDiagnosis) {
+        let Some(first) = self.messages.first() else { return };
+        if found.scheduled > 0 {
+            return;
+        }
+        found.scheduled = self.messages.len() as u64;
+        found.remove_finding("empty");
+        let messages = human::count_with(found.scheduled, "message is", "messages are");
+        let fact = format!("{messages} scheduled for it, the first for {}", format_time(first.due_ms));
+        found.note("scheduled", Advice::new(fact, &format!("; see `messages list {}`", found.device.id)));
+    }
+
+    /// Checks a removal, and describes what it would do.
+    pub(crate) fn predict(&self, mode: RemoveMode) -> Result<Option<String>, OperationError> {
+        self.describe(mode, "message would be", "messages would be")
+    }
+
+    /// Purges the messages, or returns them to the dead-letter queue. A draining device accepts no further message either.
+    pub(crate) fn remove(
+        self,
+        mode: RemoveMode,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) -> Result<Option<String>, OperationError> {
+        let done = self.describe(mode, "message is", "messages are")?;
+        for scheduled in self.messages {
+            match mode {
+                RemoveMode::Purge => stores.area.cancel_scheduled(scheduled.id, &mut turn.batch),
+                _ => stores.area.return_scheduled(scheduled, &mut turn.batch),
+            }
+        }
+        Ok(done)
+    }
+
+    pub(super) fn views(&self, stores: &Stores) -> impl Iterator<Item = MessageView> {
+        self.messages.iter().filter_map(|scheduled| stores.area.scheduled_view(scheduled.id))
+    }
+
+    pub(super) fn describe_move(&self) -> Option<String> {
+        let Self { device, messages } = self;
+        let count =
+            human::count_with(messages.len(), "scheduled message follows", "scheduled messages follow");
+        (!messages.is_empty()).then(|| {
+            format!("its {count} it; keep this gateway running until `messages list {device}` is empty")
+        })
+    }
+
+    fn describe(&self, mode: RemoveMode, one: &str, several: &str) -> Result<Option<String>, OperationError> {
+        let Self { device, ref messages } = *self;
+        let outcome = match mode {
+            _ if messages.is_empty() => return Ok(None),
+            RemoveMode::Refuse => {
+                return Err(OperationError::HasScheduled { device, messages: messages.len() });
+            }
+            RemoveMode::Purge => "purged",
+            RemoveMode::Drain | RemoveMode::Return => "returned to the dead-letter queue",
+        };
+        let messages =
+            human::count_with(messages.len(), &format!("scheduled {one}"), &format!("scheduled {several}"));
+        Ok(Some(format!("{messages} {outcome} for device {device}")))
+    }
+}

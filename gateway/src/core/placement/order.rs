@@ -1,0 +1,270 @@
+//! Keeps a due message ahead of everything that is put for its devices after its time (devices.md#releases).
+//!
+//! A new message that would overtake one becomes its *follower*: it is held as if it were scheduled for its own time. So
+//! there is one order, that of the schedule, and a message that cannot enter holds up no source.
+//!
+//! | key | value |
+//! |---|---|
+//! | `gF` | the time of the latest follower, big-endian |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use mq_wire::Reason;
+use mqe::area::{Area, Scheduled};
+use mqe::{DeviceMessage, DeviceName};
+use store::{Id, KeyedChange, Recovered, UnitId};
+
+use super::Placement;
+use crate::core::turn::Turn;
+use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
+
+const KEY: &[u8] = b"gF";
+/// After a start, the schedule waits for the messages that were put during the outage: until none has arrived for the
+/// first of these times, and at most for the second.
+const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(in crate::core) struct EntryOrder {
+    /// The time of the latest follower. No later arrival gets an earlier one, whatever its sender's clock says.
+    floor_ms: u64,
+    followers: u64,
+    /// The times and addresses of the scheduled messages in open and prepared units.
+    uncommitted: BTreeSet<(u64, DeviceName, UnitId)>,
+    stalls: BTreeMap<DeviceName, Stall>,
+    /// The damaged messages, which hold up nothing.
+    unreadable: BTreeSet<Id>,
+    backlog: Option<Backlog>,
+}
+
+/// Why the next due message of an address has not entered.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) struct Stall {
+    pub(in crate::core) due_ms: u64,
+    pub(in crate::core) retry_at: Instant,
+    /// The reason, if the destination itself has refused it and no fallback has taken it.
+    pub(in crate::core) refusal: Option<Reason>,
+}
+
+/// The wait for the messages from before the start.
+#[derive(Debug)]
+struct Backlog {
+    started_ms: u64,
+    /// When the service began to serve, and when the last such message arrived.
+    began: Instant,
+    last_arrival: Instant,
+}
+
+impl EntryOrder {
+    pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
+        let stored = recovered.keyed.iter().find(|(key, _)| key == KEY);
+        let floor_ms = stored.and_then(|(_, value)| value[..].try_into().ok()).map_or(0, u64::from_be_bytes);
+        let now = crate::clock::now();
+        let backlog = (!recovered.keyed.is_empty()).then_some(Backlog {
+            started_ms: now.wall_ms,
+            began: now.instant,
+            last_arrival: now.instant,
+        });
+        Self { floor_ms, backlog, ..Self::default() }
+    }
+
+    /// Returns the number of followers since the start.
+    pub(in crate::core) fn followers(&self) -> u64 {
+        self.followers
+    }
+
+    pub(in crate::core) fn has_stalls(&self) -> bool {
+        !self.stalls.is_empty()
+    }
+
+    pub(in crate::core) fn stall(&mut self, address: DeviceName, stall: Stall) {
+        self.stalls.insert(address, stall);
+    }
+
+    /// Stalls an address until a time, and leaves any refusal as it is.
+    pub(in crate::core) fn wait(&mut self, address: DeviceName, due_ms: u64, retry_at: Instant) {
+        let stall = self.stalls.entry(address).or_insert(Stall { due_ms, retry_at, refusal: None });
+        *stall = Stall { due_ms, retry_at, ..*stall };
+    }
+
+    /// Records that a message has entered. An address that has refused one stays stalled until it has taken all that are due,
+    /// because a group's message may have passed them.
+    pub(in crate::core) fn record_entry(&mut self, address: &DeviceName) {
+        if self.stalls.get(address).is_some_and(|stall| stall.refusal.is_none()) {
+            self.stalls.remove(address);
+        }
+    }
+
+    pub(in crate::core) fn record_unreadable(&mut self, id: Id) {
+        self.unreadable.insert(id);
+    }
+
+    /// Returns why a member's copy is refused, if the member refuses a message that is ahead of it. Waiting would hold up
+    /// the whole group.
+    pub(in crate::core) fn refusal_of_copy(
+        &self,
+        member: &DeviceName,
+        copy: &DeviceMessage,
+    ) -> Option<Reason> {
+        let stall = self.stalls.get(member)?;
+        if copy.counts_as_put_ms().is_some_and(|put_ms| put_ms < stall.due_ms) { None } else { stall.refusal }
+    }
+
+    /// Ends the wait for the backlog when its time has come.
+    pub(in crate::core) fn check_backlog(&mut self, turn: &Turn) {
+        let Some(backlog) = &mut self.backlog else { return };
+        let now = turn.now.instant;
+        if !turn.is_serving {
+            *backlog = Backlog { started_ms: turn.now.wall_ms, began: now, last_arrival: now };
+        } else if now >= (backlog.last_arrival + BACKLOG_PAUSE).min(backlog.began + BACKLOG_WAIT_MAX) {
+            self.backlog = None;
+        }
+    }
+
+    /// Forgets the stalls of the addresses that have nothing due. Returns the first message of each other one whose retry is due,
+    /// the longest-waiting first.
+    pub(in crate::core) fn retries(&mut self, area: &Area, turn: &Turn) -> Vec<Id> {
+        let mut retries = Vec::new();
+        self.stalls.retain(|address, stall| {
+            let to_group = area
+                .scheduled_for_groups()
+                .take_while(|_| address.is_class())
+                .filter(|it| it.address == *address);
+            let first =
+                area.scheduled_for(*address).chain(to_group).find(|it| !self.unreadable.contains(&it.id));
+            let Some(due) = first.filter(|first| first.due_ms <= turn.now.wall_ms) else { return false };
+            // The message that was refused may have been cancelled.
+            if stall.retry_at <= turn.now.instant || stall.due_ms != due.due_ms {
+                retries.push((stall.retry_at, due.id));
+            }
+            true
+        });
+        retries.sort_unstable();
+        retries.into_iter().map(|(_, id)| id).collect()
+    }
+
+    pub(super) fn record_hold(&mut self, due_ms: u64, address: DeviceName, unit: UnitId) {
+        self.uncommitted.insert((due_ms, address, unit));
+    }
+
+    pub(super) fn record_follower(&mut self, due_ms: u64, unit: &mut Unit<'_>) {
+        self.followers += 1;
+        if due_ms > self.floor_ms {
+            self.floor_ms = due_ms;
+            let value = Some(due_ms.to_be_bytes().to_vec().into());
+            unit.turn.batch.keyed(None, KeyedChange { key: KEY.to_vec(), value });
+        }
+    }
+
+    pub(super) fn on_unit_ended(&mut self, unit: UnitId) {
+        self.uncommitted.retain(|(.., other)| *other != unit);
+    }
+}
+
+impl Placement {
+    /// Iterates over the due messages that are not behind a stalled one.
+    pub(in crate::core) fn due_messages(&self, area: &Area, now_ms: u64) -> impl Iterator<Item = Scheduled> {
+        let due = area.schedule().take_while(move |it| it.due_ms <= now_ms && self.order.backlog.is_none());
+        let is_stalled = |address| self.order.stalls.contains_key(&address);
+        due.filter(move |it| {
+            it.due_ms == Scheduled::RETURNED_MS
+                || !is_stalled(it.address)
+                    && !self.ahead_of(it.address, it.due_ms, it.id, area).any(is_stalled)
+        })
+    }
+
+    /// Returns whether followers are about to enter. A source then waits, or its next messages would follow them in turn.
+    pub(crate) fn is_releasing(&self, stores: &Stores) -> bool {
+        let now_ms = crate::clock::now().wall_ms;
+        let can_enter =
+            |it: Scheduled| it.due_ms != Scheduled::RETURNED_MS && !self.order.unreadable.contains(&it.id);
+        self.order.backlog.is_none()
+            && (self.routed_holds(now_ms).next().is_some()
+                || self.due_messages(&stores.area, now_ms).any(can_enter))
+    }
+
+    /// Returns whether another message must enter before a scheduled one.
+    pub(in crate::core) fn is_behind_another(
+        &self,
+        to: DeviceName,
+        due_ms: u64,
+        id: Id,
+        area: &Area,
+    ) -> bool {
+        self.ahead_of(to, due_ms, id, area).next().is_some()
+            || self.routed_holds(due_ms - 1).any(|ahead| self.must_follow(to, ahead, area))
+    }
+
+    /// Returns the time for which a new message must be held, if it would overtake a due one.
+    pub(super) fn time_as_follower(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        unit: &Unit<'_>,
+    ) -> Option<u64> {
+        let now = unit.turn.now;
+        let area = &unit.stores.area;
+        let mut due_ms = now.wall_ms;
+        let mut was_due_in_outage = false;
+        if let Some(backlog) = &mut self.order.backlog
+            && let Some(put_ms) = message.counts_as_put_ms().filter(|put_ms| *put_ms < backlog.started_ms)
+        {
+            backlog.last_arrival = now.instant;
+            due_ms = put_ms;
+            was_due_in_outage = message.is_scheduled();
+        }
+        let due_ms = due_ms.max(self.order.floor_ms).max(Scheduled::RETURNED_MS + 1);
+
+        let uncommitted = self.order.uncommitted.iter().take_while(|(at_ms, ..)| *at_ms <= due_ms);
+        let mut arriving = uncommitted.map(|(_, address, _)| *address).chain(self.routed_holds(due_ms));
+        let is_behind = was_due_in_outage
+            || self.ahead_of(to, due_ms, Id::from_u64(u64::MAX), area).next().is_some()
+            || arriving.any(|ahead| self.must_follow(to, ahead, area));
+        let has_expired = message.expiry_ms.is_some_and(|at_ms| at_ms <= now.wall_ms);
+        (is_behind && !has_expired).then_some(due_ms)
+    }
+
+    /// Iterates over the addresses of the scheduled messages that must enter before one with this time and id.
+    fn ahead_of(&self, to: DeviceName, due_ms: u64, id: Id, area: &Area) -> impl Iterator<Item = DeviceName> {
+        let is_earlier = move |it: &Scheduled| (it.due_ms, it.id) < (due_ms, id);
+        let for_group = to.is_class().then(|| area.schedule().take_while(is_earlier));
+        let for_device = (!to.is_class()).then(|| {
+            area.scheduled_for_groups()
+                .take_while(is_earlier)
+                .chain(area.scheduled_for(to).take_while(is_earlier))
+        });
+        let earlier = for_group.into_iter().flatten().chain(for_device.into_iter().flatten());
+
+        let mut previous = None;
+        earlier
+            .filter(|it| it.due_ms != Scheduled::RETURNED_MS && !self.order.unreadable.contains(&it.id))
+            .map(|it| it.address)
+            .filter(move |ahead| {
+                previous.replace(*ahead) != Some(*ahead) && self.must_follow(to, *ahead, area)
+            })
+    }
+
+    /// Returns whether a message to one address must wait for an earlier one to another.
+    fn must_follow(&self, to: DeviceName, ahead: DeviceName, area: &Area) -> bool {
+        if to == ahead || !to.is_class() && !ahead.is_class() {
+            return to == ahead;
+        }
+        let has_member = |group: &DeviceName, device: &DeviceName| {
+            area.group(group).is_some_and(|group| area.is_member(&group, device))
+        };
+        match self.order.stalls.get(&ahead) {
+            Some(Stall { refusal: Some(_), .. }) => false,
+            // Only the members of a sharded gateway know who is in a group.
+            _ if self.sharding.is_some() => true,
+            _ if !to.is_class() => has_member(&ahead, &to),
+            _ if !ahead.is_class() => has_member(&to, &ahead),
+            // Comparing two groups takes longer than a release.
+            None => true,
+            Some(_) => area
+                .devices(None)
+                .any(|device| has_member(&to, &device.name) && has_member(&ahead, &device.name)),
+        }
+    }
+}

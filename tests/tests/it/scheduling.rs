@@ -1,0 +1,128 @@
+//! Scheduled messages keep their order, hold up only their own destination, and are part of their device's backlog.
+
+use std::time::{Duration, SystemTime};
+
+use integration_tests::peers::Peers;
+use integration_tests::service::Service;
+use integration_tests::shards::{Layout, Shards};
+use integration_tests::{remote, wait};
+
+use crate::GATEWAY;
+use crate::delivery::put;
+use crate::groups::{fails, start, succeeds};
+use crate::inputs::assert_shell;
+use crate::returning::wait_for_output;
+use crate::rollouts::LISTED;
+use crate::written_bytes::pull;
+
+fn now_ms() -> u128 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()
+}
+
+fn at(due_ms: u128) -> String {
+    format!("--property mqe_not_before={due_ms}")
+}
+
+#[suite::long]
+#[test]
+fn waiting_messages_keep_their_order_and_hold_up_no_other_device() {
+    let gateway = start(&[LISTED, "messages_max = 1\n"]);
+    succeeds(&gateway, "devices add FULL MANY FREE && gw send FULL Q 0 && gw send MANY Q 0", "");
+    assert_shell(&gateway, "echo 'ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)' | gw runmqsc", true, "");
+    let due_ms = now_ms() + 10_000;
+    for number in [3, 1, 4, 2] {
+        put(&gateway, "Q%FULL", &number.to_string(), &at(due_ms + 300 * number));
+    }
+    put(&gateway, "Q%/all", "news", &at(due_ms + 1_500));
+    assert_shell(&gateway, &format!("seq 1100 | gw amqsput Q%MANY GATE1 {}", at(due_ms)), true, "");
+
+    wait_for_output(&gateway, "messages list FREE", "waiting");
+    gateway.wait_until_problem("is due, but");
+    assert_eq!(pull(&gateway, "FULL", 5), ["0", "1", "2", "3", "4"]);
+}
+
+#[test]
+fn due_message_takes_its_place_among_those_of_an_outage() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", LISTED);
+    gateway.restart();
+    succeeds(&gateway, "devices add SHOP1", "");
+    let due_ms = now_ms() + 3_000;
+    put(&hq, "Q%/all", "due", &at(due_ms));
+    wait_for_output(&gateway, "deliveries list", "/all");
+    gateway.stop().assert_success();
+
+    wait::until("the due time", Duration::from_secs(60), || (now_ms() > due_ms + 100).then_some(()));
+    put(&hq, "Q%SHOP1", "correction", "");
+    gateway.restart();
+    assert_eq!(pull(&gateway, "SHOP1", 2), ["due", "correction"]);
+}
+
+#[test]
+fn refused_message_follows_the_undelivered_rule() {
+    let gateway = start(&["[gateway]\nundelivered = 'compat'\n", LISTED]);
+    succeeds(
+        &gateway,
+        "devices add SHOP1 && gw devices disable SHOP1 --intake refuse && gw send SHOP1 Q due --delay 3s",
+        "",
+    );
+    gateway.wait_until_problem("is due, but");
+    succeeds(&gateway, "devices enable SHOP1 && gw send SHOP1 Q later", "");
+    assert_eq!(pull(&gateway, "SHOP1", 2), ["due", "later"]);
+}
+
+fn check_backlog(gateway: &Service) {
+    succeeds(
+        gateway,
+        "devices add OLD NEW && gw send OLD Q wipe --delay 1d && gw send OLD Q update --delay 2d",
+        "",
+    );
+    succeeds(gateway, "devices show OLD", "2 messages are scheduled");
+    let first = "$(gw messages list OLD | awk '/scheduled/ && !found++ { print $1 }')";
+    succeeds(gateway, &format!("messages show OLD {first}"), "wipe");
+    succeeds(gateway, &format!("messages remove OLD {first}"), "from the schedule");
+
+    fails(gateway, "devices remove OLD --yes", "1 scheduled message");
+    succeeds(gateway, "devices purge OLD --dry-run", "1 scheduled message would be purged");
+    succeeds(gateway, "devices remove OLD --mode return --yes", "1 scheduled message is returned");
+    wait_for_output(gateway, "dead-letters list", "OLD");
+    succeeds(gateway, "dead-letters redirect --all --yes --to-device NEW", "");
+    succeeds(gateway, "devices purge NEW --yes", "1 scheduled message is purged");
+
+    succeeds(
+        gateway,
+        "send NEW Q wipe --delay 1d && gw devices remove NEW --mode purge --yes",
+        "1 scheduled message is purged",
+    );
+    succeeds(gateway, "deliveries list --scheduled --json", "[]");
+}
+
+#[test]
+fn commands_for_a_device_cover_its_scheduled_messages() {
+    check_backlog(&start(&[LISTED]));
+}
+
+#[test]
+fn hub_adds_the_scheduled_messages_of_a_members_device() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    check_backlog(&shards[0]);
+}
+
+#[test]
+fn scheduled_messages_move_with_their_device() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    succeeds(
+        old,
+        "devices add SHOP1 && gw send SHOP1 Q tomorrow --delay 1d && gw send SHOP1 Q soon --delay 3s",
+        "",
+    );
+    peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
+
+    assert_eq!(pull(new, "SHOP1", 1), ["soon"]);
+    wait_for_output(new, "devices show SHOP1", "1 message is scheduled");
+    succeeds(old, "deliveries list --scheduled --json", "[]");
+}
