@@ -48,7 +48,7 @@ pub(crate) use net::{Listener, Stream, connect};
 use context::{Guard, SentBytes};
 use feature::Coverage;
 use history::Event;
-use model::Violation;
+use model::{Excuses, Violation};
 use run::Run;
 use scenario::Scenario;
 use world::World;
@@ -85,9 +85,9 @@ fn simulate_with_deadline(seed: u64, with_log: bool) -> Result<Arc<Run>, RecvTim
     receiver.recv_timeout(SEED_DEADLINE)
 }
 
-fn violations(run: &Run) -> Vec<Violation> {
+fn violations(run: &Run, excuses: &mut Excuses) -> Vec<Violation> {
     let counters = *run.counters.lock().unwrap();
-    model::check(&run.scenario, &run.history().entries, counters)
+    model::check(&run.scenario, &run.history().entries, counters, excuses)
 }
 
 /// Describes a violation with the run's configuration and the history of the messages concerned.
@@ -193,6 +193,7 @@ fn all_seeds_satisfy_model() {
     let count = seeds.len() as u64;
     let seeds = Mutex::new(seeds.into_iter());
     let (coverage, failures) = (Mutex::new(Coverage::default()), Mutex::new(Vec::new()));
+    let excuses = Mutex::new(Excuses::default());
     let work = || {
         while let Some(seed) = { seeds.lock().unwrap().next() } {
             let run = match simulate_with_deadline(seed, count == 1) {
@@ -200,8 +201,11 @@ fn all_seeds_satisfy_model() {
                 Err(error) => panic!("MQE_SEED={seed} hung or panicked: {error}"),
             };
             coverage.lock().unwrap().add(&run.scenario.features, outcomes(&run));
-            if let Some(violation) = violations(&run).first() {
-                println!("seed {seed}: {}", violation.text.lines().next().unwrap());
+            let violations = violations(&run, &mut excuses.lock().unwrap());
+            for Violation { messages, text } in &violations {
+                println!("seed {seed}, messages {messages:?}: {}", text.lines().next().unwrap());
+            }
+            if let Some(violation) = violations.first() {
                 failures.lock().unwrap().push((seed, explain(&run, violation)));
             }
         }
@@ -220,6 +224,7 @@ fn all_seeds_satisfy_model() {
     if count >= SHORT_SEEDS {
         println!("{coverage}");
     }
+    println!("{}", excuses.into_inner().unwrap());
     assert!(failures.is_empty(), "{} of {count} seeds violate the model", failures.len());
     if first.is_none() && count >= SHORT_SEEDS {
         assert_eq!(coverage.missing_features(), []);

@@ -16,6 +16,7 @@
 //! receive it.
 
 mod blocked;
+mod excuses;
 mod order;
 mod outcome;
 mod presence;
@@ -26,6 +27,8 @@ mod state;
 mod tests;
 
 use mq_wire::Reason;
+
+pub(super) use excuses::Excuses;
 
 use super::feature::Feature;
 use super::history::{Entry, Event};
@@ -67,7 +70,12 @@ struct Model<'a> {
     violations: Vec<Violation>,
 }
 
-pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) -> Vec<Violation> {
+pub(super) fn check(
+    scenario: &Scenario,
+    history: &[Entry],
+    counters: Counters,
+    excuses: &mut Excuses,
+) -> Vec<Violation> {
     let observed = history.iter().filter_map(|entry| match &entry.event {
         Event::Violation(text) => {
             Some(Violation { messages: Vec::from_iter(entry.message), text: text.clone() })
@@ -98,6 +106,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
         model.check_results();
         model.check_backlog(counters);
         model.check_state();
+        model.count_excuses(excuses);
     }
     [observed, model.violations].concat()
 }
@@ -199,24 +208,9 @@ impl Model<'_> {
                 (self.count(message, &Event::Accepted), self.count(message, &Event::Refused));
             let copies = self.count(message, &Event::Retrieved) + dead_letters;
 
-            // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has
-            // stopped.
-            let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
-            let was_blocked = self.count(message, &stopped_exits) > 0
-                && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
-            let may_be_full =
-                [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk, Feature::Sharding];
-            let has_cause = to_unknown_queue
-                || message.defect.is_some()
-                || self.exceeds_outbox(message)
-                || self.may_exceed_retry_limit(message)
-                || self.may_be_set_aside(message)
-                || self.count(message, &Event::StoppedByExit) > 0
-                || guarantee == Guarantee::AtMostOnce
-                    && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)));
             self.require(
                 message,
-                has_cause || refused + dead_letters == 0,
+                self.may_refuse_put(message) || refused + dead_letters == 0,
                 "the put was refused without a cause",
             );
             // A put that is set aside, or refused after its acknowledgement, is parked if the dead-letter queue refuses it.
@@ -240,5 +234,25 @@ impl Model<'_> {
                 );
             }
         }
+    }
+
+    fn may_refuse_put(&self, message: &Message) -> bool {
+        let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { return false };
+        // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has
+        // stopped.
+        let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
+        let was_blocked = self.count(message, &stopped_exits) > 0
+            && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
+        let may_be_full =
+            [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk, Feature::Sharding];
+        to_unknown_queue
+            || message.defect.is_some()
+            || self.exceeds_outbox(message)
+            || self.may_exceed_retry_limit(message)
+            || self.may_be_set_aside(message)
+            || self.count(message, &Event::StoppedByExit) > 0
+            || !over_http
+                && self.guarantee(device) == Guarantee::AtMostOnce
+                && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)))
     }
 }

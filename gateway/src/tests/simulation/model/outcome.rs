@@ -306,7 +306,7 @@ impl Model<'_> {
         self.has_any_cause(message, &reasons)
     }
 
-    fn may_be_refused(&self, message: &Message) -> bool {
+    pub(super) fn may_be_refused(&self, message: &Message) -> bool {
         let later = [Reason::OUTCOME_PENDING, REJECTED, Reason::BACKOUT_THRESHOLD_REACHED];
         self.may_be_refused_at_source(message) || self.has_any_cause(message, &later)
     }
@@ -317,7 +317,7 @@ impl Model<'_> {
             .any(|device| reasons.iter().any(|reason| self.has_cause(message, Some(device), *reason)))
     }
 
-    fn may_be_discarded(&self, message: &Message) -> bool {
+    pub(super) fn may_be_discarded(&self, message: &Message) -> bool {
         let by_rule = self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Discard;
         by_rule && self.may_be_refused_at_source(message)
             || message.report.contains(ReportOptions::DISCARD_MSG) && self.may_be_refused(message)
@@ -337,7 +337,7 @@ impl Model<'_> {
         message.expiry.is_some() || message.exit == ExitAction::SetExpiry || self.scenario.has(AgeLimit)
     }
 
-    fn may_be_purged(&self, message: &Message) -> bool {
+    pub(super) fn may_be_purged(&self, message: &Message) -> bool {
         // An operator can cancel a message that is parked under the gateway's name, which has no record.
         self.count(message, &Event::CancelRequested) > 0 && self.may_be_refused_at_source(message)
             || self.occurred(|event| match event {

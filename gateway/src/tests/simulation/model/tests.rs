@@ -41,7 +41,12 @@ fn violations(
     let mut stored: Vec<_> =
         events.iter().filter(|(_, event)| matches!(event, Event::Stored { .. })).collect();
     stored.dedup();
-    let found = check(&scenario, &history, Counters { delivered: stored.len() as u64, ..counters });
+    let found = check(
+        &scenario,
+        &history,
+        Counters { delivered: stored.len() as u64, ..counters },
+        &mut Excuses::default(),
+    );
     found.into_iter().map(|violation| violation.text).collect::<Vec<_>>().join("; ")
 }
 
