@@ -107,6 +107,7 @@ fn explain(run: &Run, violation: &Violation) -> String {
         .entries
         .iter()
         .filter(|entry| entry.message.is_none_or(|one| violation.messages.contains(&one)));
+    let entries = entries.filter(|entry| !matches!(entry.event, Event::Recounted | Event::OperationEnded));
     for entry in entries.take(LINES_MAX) {
         let subject = entry.message.map_or_else(String::new, |number| format!("message {number}: "));
         writeln!(text, "{:7.2} s  {subject}{:?}", entry.at.as_secs_f64(), entry.event).unwrap();

@@ -94,6 +94,7 @@ impl Application {
             let unit = unsent.clone().take_while(|message| message.due <= first.due.max(self.run.now()));
             let mut events = Events::new();
             for message in unit.take(1 + random_below(UNIT_MESSAGES_MAX) as usize) {
+                self.run.record(message.number, Event::SendStarted);
                 let (od, md, data) = to_mq(message);
                 session.connection.put1(od, md, syncpoint_options(), data).await?;
                 events.push((Some(message.number), Event::Accepted));

@@ -58,28 +58,30 @@ impl Disk {
         self.journal.open(options, mqe::area::OWNERS)
     }
 
-    /// Lets the committer work until `now`.
-    pub(super) fn advance(&self, now: Duration) {
+    /// Lets the committer work until `now`. Returns whether a sync failed.
+    pub(super) fn advance(&self, now: Duration) -> bool {
         let mut state = self.state();
         if !self.journal.has_jobs() {
             if now >= state.idle_at {
                 state.idle_at = now + IDLE_AFTER;
                 self.journal.run_idle_work();
             }
-            return;
+            return false;
         }
         let duration =
             || if chance(SLOW_SYNC_PERCENT) { random_duration(SLOW_SYNC_MS_MAX) } else { Duration::ZERO };
         if now < *state.sync_at.get_or_insert_with(|| now + duration()) {
-            return;
+            return false;
         }
         state.sync_at = None;
-        if std::mem::take(&mut state.fails_next) {
+        let fails = std::mem::take(&mut state.fails_next);
+        if fails {
             let error = "input/output error".to_owned();
             self.journal.fail(StoreError::Io { action: "sync", path: "journal".to_owned(), error });
         } else {
             self.sync(&mut state);
         }
+        fails
     }
 
     /// Simulates a crash, which the submitted jobs may or may not survive.

@@ -104,6 +104,9 @@ impl ReceiveExit for ScriptedExit {
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
         let Some(planned) = self.planned_message(message) else { return Ok(ExitResponse::Ok) };
+        if !cx.is_copy() {
+            self.0.record(planned.number, Event::ExitCalled);
+        }
         let limit = Duration::from_millis(EXIT_TIME_LIMIT_MS);
         // Devices check the property, which only the call for their copy restores.
         if planned.route == Route::ToCrowd {

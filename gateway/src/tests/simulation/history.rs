@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mq_wire::Reason;
-use store::{Id, Op, UnitId};
+use mqe::area::OWNERS;
+use store::{Id, Op, OwnerId, UnitId};
 
 use super::disk::Disk;
 use super::workload::find_tag;
@@ -19,16 +20,49 @@ pub(super) enum ReportKind {
     Exception,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Location {
+    Queue,
+    /// With the waiting, parked and scheduled messages.
+    DeviceStore,
+    /// On the way to a remote source, a hub or a member.
+    Outbox,
+}
+
+impl Location {
+    fn of(OwnerId(owner): OwnerId) -> Self {
+        if owner < *OWNERS.start() {
+            Self::Queue
+        } else if OWNERS.contains(&owner) {
+            Self::DeviceStore
+        } else {
+            Self::Outbox
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
     /// The application committed its put, or the gateway acknowledged a device's put.
     Accepted,
     /// The gateway refused a device's put or an operator's message.
     Refused,
-    /// The operator began to send the message. Without a further event, the outcome is unknown.
+    /// The application or the operator began to send the message. Without a further event, the outcome is unknown.
     SendStarted,
-    /// The operator tried to retry the message's dead letter.
-    LetterRetried,
+    /// The operator found a dead letter of the message, and began to retry that of one device, or all of them.
+    RetryStarted {
+        device: Option<usize>,
+    },
+    /// The retry certainly had no effect.
+    RetryFailed {
+        device: Option<usize>,
+    },
+    /// The operator tried to remove a waiting copy of the message.
+    RemovalRequested,
+    /// The scripted exit was called, other than for a copy.
+    ExitCalled,
+    /// An application, device or exit got invalid content. The run continues.
+    Mismatch(String),
     /// A device sent its put at QoS 0, which has no acknowledgement.
     SentAtQos0,
     /// The exit refused the message, failed or stalled.
@@ -92,7 +126,9 @@ pub(super) enum Event {
     /// The operator tried to resume the rollout.
     ResumeRequested,
     /// The operator tried to retry the rollout, or to send a device the message again.
-    RepeatRequested,
+    RepeatRequested {
+        device: Option<usize>,
+    },
     /// The operator tried to set the message aside while faults were injected.
     SetAsideEarly,
     /// The operator set aside the message's dead letter in an outbox. If that parks it, a release retries the message.
@@ -101,6 +137,7 @@ pub(super) enum Event {
     Written {
         host: &'static str,
         id: Id,
+        location: Location,
     },
     Deleted {
         host: &'static str,
@@ -119,6 +156,22 @@ pub(super) enum Event {
     /// The operator asked that a device refuse new messages.
     RefuseNewMessages {
         device: usize,
+    },
+    Enabled {
+        device: usize,
+    },
+    /// The operator asked to remove the device that never connects.
+    DeviceRemovalRequested,
+    /// An operation at the gateway succeeded or failed.
+    OperationEnded,
+    /// The operator began to block the gateway's queue for devices' puts.
+    PutQueueBlocked,
+    PutQueueUnblocked,
+    DiskFull {
+        host: &'static str,
+    },
+    DiskFreed {
+        host: &'static str,
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
     ParkedReleased,
@@ -194,7 +247,7 @@ struct WatchedDisk {
     disk: Arc<Disk>,
     /// The message number of each tagged record.
     records: BTreeMap<Id, usize>,
-    uncommitted: BTreeMap<UnitId, Vec<Id>>,
+    uncommitted: BTreeMap<UnitId, Vec<(usize, Event)>>,
 }
 
 impl History {
@@ -203,7 +256,7 @@ impl History {
     }
 
     pub(super) fn add(&mut self, message: Option<usize>, event: Event) {
-        tracing::info!(?message, ?event, "history");
+        tracing::info!(?message, at = ?self.now, ?event, "history");
         self.has_violation |= matches!(event, Event::Violation(_));
         if event != Event::Recounted {
             self.last_activity = self.now;
@@ -232,11 +285,13 @@ impl History {
                     Op::Message(stored, message) => {
                         let Some((number, _)) = find_tag(&message.body) else { continue };
                         records.insert(stored.id, number);
+                        let written =
+                            Event::Written { host, id: stored.id, location: Location::of(message.owner) };
                         let Some(unit) = message.unit else {
-                            events.push((number, Event::Written { host, id: stored.id }));
+                            events.push((number, written));
                             continue;
                         };
-                        uncommitted.entry(unit).or_default().push(stored.id);
+                        uncommitted.entry(unit).or_default().push((number, written));
                         continue;
                     }
                     Op::Commit(commit) => (
@@ -245,7 +300,7 @@ impl History {
                     ),
                     _ => continue,
                 };
-                events.extend(written.into_iter().map(|id| (records[&id], Event::Written { host, id })));
+                events.extend(written);
                 let deleted = deleted.iter().filter_map(|deletion| records.remove_entry(&deletion.id));
                 events.extend(deleted.map(|(id, number)| (number, Event::Deleted { host, id })));
             }

@@ -16,6 +16,7 @@
 //! receive it.
 
 mod blocked;
+mod causes;
 mod excuses;
 mod order;
 mod outcome;
@@ -25,13 +26,15 @@ mod releases;
 mod state;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 use mq_wire::Reason;
 
 pub(super) use excuses::Excuses;
+use timeline::Timeline;
 
 use super::feature::Feature;
-use super::history::{Entry, Event};
+use super::history::{Entry, Event, ReportKind};
 use super::scenario::{CROWD, Device, Scenario, Session};
 use super::workload::{ExitAction, Message, Route};
 
@@ -49,6 +52,7 @@ pub(super) struct Counters {
     pub(super) purged: u64,
     pub(super) displaced: u64,
     pub(super) forced: u64,
+    pub(super) expired: u64,
     pub(super) delivered: u64,
     /// The copies that wait for the crowd.
     pub(super) crowd_copies: u64,
@@ -67,6 +71,11 @@ struct Model<'a> {
     history: &'a [Entry],
     /// The events of each message.
     events: Vec<Vec<&'a Event>>,
+    /// The same events with their times.
+    entries: Vec<Vec<&'a Entry>>,
+    /// The entries that concern no single message.
+    global: Vec<&'a Entry>,
+    timelines: Vec<Timeline>,
     violations: Vec<Violation>,
 }
 
@@ -77,20 +86,12 @@ pub(super) fn check(
     excuses: &mut Excuses,
 ) -> Vec<Violation> {
     let observed = history.iter().filter_map(|entry| match &entry.event {
-        Event::Violation(text) => {
+        Event::Violation(text) | Event::Mismatch(text) => {
             Some(Violation { messages: Vec::from_iter(entry.message), text: text.clone() })
         }
         _ => None,
     });
-    let mut model = Model {
-        scenario,
-        history,
-        events: vec![Vec::new(); scenario.messages.len()],
-        violations: Vec::new(),
-    };
-    for entry in history {
-        entry.message.into_iter().for_each(|number| model.events[number].push(&entry.event));
-    }
+    let mut model = Model::new(scenario, history);
     model.check_durability();
     model.check_order();
     model.check_discards();
@@ -98,11 +99,11 @@ pub(super) fn check(
     model.check_presence();
     let observed: Vec<_> = observed.collect();
     // A run that has stopped early has messages without an outcome.
-    if observed.is_empty() {
+    if !history.iter().any(|entry| matches!(entry.event, Event::Violation(_))) {
         model.check_device_puts();
         model.check_refused_splits();
         model.check_outcomes(counters);
-        model.check_records(counters);
+        model.check_records();
         model.check_results();
         model.check_backlog(counters);
         model.check_state();
@@ -111,7 +112,35 @@ pub(super) fn check(
     [observed, model.violations].concat()
 }
 
-impl Model<'_> {
+impl<'a> Model<'a> {
+    fn new(scenario: &'a Scenario, history: &'a [Entry]) -> Self {
+        let mut entries = vec![Vec::new(); scenario.messages.len()];
+        let mut global = Vec::new();
+        for entry in history.iter().filter(|entry| !matches!(entry.event, Event::Note(_) | Event::Recounted))
+        {
+            match entry.message {
+                Some(number) => entries[number].push(entry),
+                None => global.push(entry),
+            }
+        }
+        let events = entries.iter().map(|own| own.iter().map(|entry| &entry.event).collect()).collect();
+
+        let mut model = Self {
+            scenario,
+            history,
+            events,
+            entries,
+            global,
+            timelines: Vec::new(),
+            violations: Vec::new(),
+        };
+        for message in &scenario.messages {
+            let original = &model.entries[model.original(message).number];
+            model.timelines.push(Timeline::new(message, &model.entries[message.number], original));
+        }
+        model
+    }
+
     fn require(&mut self, message: &Message, condition: bool, text: impl Into<String>) {
         if !condition {
             self.violations.push(Violation { messages: vec![message.number], text: text.into() });
@@ -122,8 +151,8 @@ impl Model<'_> {
         self.events[message.number].iter().filter(|other| **other == event).count()
     }
 
-    fn occurred(&self, matches: impl Fn(&Event) -> bool) -> bool {
-        self.history.iter().any(|entry| matches(&entry.event))
+    fn has_event(&self, message: &Message, matches: impl Fn(&Event) -> bool) -> bool {
+        self.events[message.number].iter().any(|event| matches(event))
     }
 
     /// Returns the guarantee of a device's main protocol. HTTP is always exactly once.
@@ -169,6 +198,7 @@ impl Model<'_> {
             self.scenario.messages.iter().filter(|message| matches!(message.exit, ExitAction::Split(_)))
         {
             let has_arrived = self.events[message.number].iter().any(|event| match event {
+                Event::Report(ReportKind::Exception) if self.returns(message) > 0 => false,
                 // `check_device_puts` checks the dead letters of puts that never reached the exit.
                 Event::DeadLetter { .. } | Event::Report(_) => {
                     message.sender().is_none() && !self.is_refused_whole(message)
@@ -183,9 +213,11 @@ impl Model<'_> {
     fn check_backlog(&mut self, counters: Counters) {
         let mut copies = 0..=0;
         for message in self.scenario.messages.iter().filter(|message| message.route == Route::ToCrowd) {
-            let may_be_gone = message.expiry.is_some_and(|expiry| expiry.as_secs() < 3_600)
-                || self.scenario.has(Feature::AgeLimit)
-                || self.scenario.has(Feature::GatewayLimit) && !self.scenario.has(Feature::FleetRule)
+            let may_be_refused = self.may_be_discarded_when_refused(message)
+                || self.meets_purge(message, None)
+                || self.has_event(message, |event| matches!(event, Event::DeadLetter { .. }));
+            let may_be_gone = self.may_expire(message)
+                || may_be_refused && self.may_fill_gateway(message) && !self.scenario.has(Feature::FleetRule)
                 || self.was_set_aside_early(message)
                 || self.count(message, &Event::CancelRequested) > 0;
             copies = copies.start() + if may_be_gone { 0 } else { CROWD }..=copies.end() + CROWD;
@@ -214,8 +246,7 @@ impl Model<'_> {
                 "the put was refused without a cause",
             );
             // A put that is set aside, or refused after its acknowledgement, is parked if the dead-letter queue refuses it.
-            let may_be_purged = self.may_be_set_aside(message)
-                && self.occurred(|event| *event == Event::Purge { device: None })
+            let may_be_purged = self.may_be_set_aside(message) && self.meets_purge(message, None)
                 || to_unknown_queue
                     && self.scenario.has(Feature::BlockedDeadLetterQueue)
                     && super::history::is_deleted_by_park_purge(self.history, message.number);
@@ -241,18 +272,23 @@ impl Model<'_> {
         // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has
         // stopped.
         let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
+        let life = self.timeline(message).life;
+        let mut earlier = self.history.iter().take_while(|entry| entry.at <= life.end);
         let was_blocked = self.count(message, &stopped_exits) > 0
-            && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
-        let may_be_full =
-            [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk, Feature::Sharding];
+            && earlier.any(|entry| matches!(entry.event, Event::StoppedByExit | Event::RetriedByExit));
+        let may_be_full = || {
+            self.scenario.has_small_outbox()
+                || self.scenario.may_roam(device) && self.scenario.has(Feature::BlockedPutQueue)
+                || self.applied_in(life, &Event::PutQueueBlocked, &Event::PutQueueUnblocked)
+                || self.has_full_disk_in(life)
+        };
+
         to_unknown_queue
             || message.defect.is_some()
             || self.exceeds_outbox(message)
             || self.may_exceed_retry_limit(message)
             || self.may_be_set_aside(message)
             || self.count(message, &Event::StoppedByExit) > 0
-            || !over_http
-                && self.guarantee(device) == Guarantee::AtMostOnce
-                && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)))
+            || !over_http && self.guarantee(device) == Guarantee::AtMostOnce && (was_blocked || may_be_full())
     }
 }

@@ -2,6 +2,7 @@
 //! unblocks the queues that it blocked, and fixes the problems that `status`, `devices list` and `park list`
 //! show. Everything else must recover automatically.
 
+mod letters;
 mod members;
 mod remedies;
 mod rollouts;
@@ -11,33 +12,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use mq_wire::{MsgId, Reason};
+use mq_wire::MsgId;
 use mqe::area::CopyRef;
-use mqe_exits::STOPPED_BY_MSG_EXIT;
 use qmgr::TransactionalPut;
 use sha2::{Digest, Sha512};
 
 use super::application::{id, to_mq};
 use super::context::{chance, pick, random_below, random_duration};
-use super::device::REJECTED;
 use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
 use super::run::{Status, crowd_copies};
 use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
 use super::scenario::{MISSPELT_NAME, ROAMING_DEVICE, crowd};
-use super::workload::ExitAction;
 use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::scan_copies;
 use crate::core::tests::recount::Recount;
 use crate::core::{CopyScan, Core};
 use crate::schema::{
-    BatchRequest, CopyFilter, DeadLetterOutcome, DeadLetterRequest, DevicePassword, DeviceQuery, Intake,
-    MessageQuery, MoveTarget, Operation, ParkAct, RemoveMode, SourceAct,
+    BatchRequest, CopyFilter, DevicePassword, DeviceQuery, Intake, MessageQuery, MoveTarget, Operation,
+    ParkAct, RemoveMode, SourceAct,
 };
 use crate::service::api::backend::Backend;
-use crate::service::api::dead_letters::actions;
 use crate::service::api::{batch, messages, send};
 
 pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
@@ -68,6 +65,9 @@ impl Operator<'_> {
             }
             if run.scenario.has(SetAside) {
                 self.set_aside_at_random().await;
+            }
+            if run.scenario.has(LetterRetries) && !self.host.name.starts_with("member") {
+                self.retry_dead_letters().await;
             }
             if self.host.is_gateway() {
                 self.resize_at_random().await;
@@ -174,58 +174,6 @@ impl Operator<'_> {
         }
     }
 
-    /// Retries the letters of every other message that has no reports or record, which a retry would repeat.
-    async fn retry_dead_letters(&self) {
-        let (run, mut selected) = (&self.host.run, Vec::new());
-        for message in run.scenario.messages.iter().step_by(2).filter(|message| message.due <= run.now()) {
-            if message.recipients().len() == 1
-                && message.report.is_empty()
-                && message.key.is_none()
-                && !message.wants_summary
-            {
-                if !run
-                    .history()
-                    .events_for_message(message.number)
-                    .any(|event| *event == Event::LetterRetried)
-                {
-                    run.record(message.number, Event::LetterRetried);
-                }
-                selected.push(message);
-            }
-        }
-        // With these reasons, no device has stored the message.
-        for reason in [
-            Reason::Q_FULL,
-            Reason::PUT_INHIBITED,
-            Reason::SEGMENTS_NOT_SUPPORTED,
-            STOPPED_BY_MSG_EXIT,
-            REJECTED,
-        ] {
-            for skip_exits in [false, true] {
-                // The letter of a rejected message already has the exit's suffix.
-                let ids = selected
-                    .iter()
-                    .filter(|message| {
-                        skip_exits == (reason == REJECTED && message.exit == ExitAction::AppendSuffix)
-                    })
-                    .map(|message| MsgId(id(b'M', message.number)).to_string())
-                    .collect();
-                let request = DeadLetterRequest {
-                    ids,
-                    reason: Some(reason.0.to_string()),
-                    skip_exits,
-                    ..DeadLetterRequest::default()
-                };
-                if !request.ids.is_empty()
-                    && let Ok(outcome @ DeadLetterOutcome { selected: 1.., .. }) =
-                        actions::perform(&self.admin, &request, &crate::schema::Scope::default()).await
-                {
-                    run.record_global(Event::Note(format!("{outcome:?}")));
-                }
-            }
-        }
-    }
-
     /// Pauses or resumes every device.
     async fn operate_in_bulk(&self, operation: fn(String) -> Operation) {
         let request = BatchRequest {
@@ -251,9 +199,6 @@ impl Operator<'_> {
             self.operate(Operation::CancelMessage { message_id: MsgId(id(b'M', number)).to_string() }).await;
         }
         self.send_due_messages().await;
-        if scenario.has(LetterRetries) {
-            self.retry_dead_letters().await;
-        }
         if scenario.has(Passwords) && chance(15) {
             self.import_passwords().await;
         }
@@ -288,7 +233,7 @@ impl Operator<'_> {
                 run.record_global(Event::RefuseNewMessages { device: index });
                 Operation::DisableDevice { device, intake: Intake::Refuse }
             }
-            7..=9 => Operation::EnableDevice { device },
+            7..=9 => return self.enable(index).await,
             10 => {
                 run.record_global(Event::Purge { device: Some(index) });
                 Operation::PurgeDevice { device }
@@ -297,7 +242,12 @@ impl Operator<'_> {
                 let messages =
                     messages::device_messages(&self.admin.core, &device, MessageQuery::default()).await;
                 let Some(message) = messages.ok().and_then(|mut page| page.items.pop()) else { return };
-                run.record_global(Event::Purge { device: Some(index) });
+                let number = run.history().message_in(self.host.name, message.id.parse().unwrap());
+                match number {
+                    Some(number) if !scenario.has(Sharding) => run.record(number, Event::RemovalRequested),
+                    // The message is not on the disk yet, or its id may be that of another at a member.
+                    _ => run.record_global(Event::Purge { device: Some(index) }),
+                }
                 Operation::RemoveMessage { device, id: message.id, force: false }
             }
             12 if chance(30) => {
@@ -342,7 +292,14 @@ impl Operator<'_> {
         self.operate(Operation::RedirectParked { device, to: device_name(UNKNOWN_DEVICE) }).await
     }
 
+    async fn enable(&self, device: usize) {
+        if self.operate(Operation::EnableDevice { device: device_name(device) }).await {
+            self.host.run.record_global(Event::Enabled { device });
+        }
+    }
+
     async fn remove_device(&self, mode: RemoveMode) {
+        self.host.run.record_global(Event::DeviceRemovalRequested);
         self.operate(Operation::RemoveDevice { device: device_name(REMOVED_DEVICE), mode, force: false })
             .await;
     }
@@ -364,6 +321,9 @@ impl Operator<'_> {
         if let Err(error) = &outcome {
             self.host.run.record_global(Event::Note(format!("the operation failed: {error}")));
         }
+        if self.host.is_gateway() {
+            self.host.run.record_global(Event::OperationEnded);
+        }
         outcome.is_ok()
     }
 
@@ -371,7 +331,16 @@ impl Operator<'_> {
     async fn alter(&self, queue: &str, attributes: &str) -> bool {
         let command = format!("ALTER QLOCAL({queue}) {attributes}");
         self.host.run.record_global(Event::Note(format!("{}: {command}", self.host.name)));
+        let is_put_queue = queue == "SALES" && self.host.is_gateway();
+        if is_put_queue && attributes != UNBLOCKED {
+            self.host.run.record_global(Event::PutQueueBlocked);
+        }
+
         let response = self.admin.mqsc(&command.as_str().into(), Actor::with_name("token", "operator")).await;
-        response.is_ok_and(|response| !response.failed)
+        let is_altered = response.is_ok_and(|response| !response.failed);
+        if is_put_queue && attributes == UNBLOCKED && is_altered {
+            self.host.run.record_global(Event::PutQueueUnblocked);
+        }
+        is_altered
     }
 }

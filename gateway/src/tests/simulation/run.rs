@@ -149,6 +149,7 @@ impl Run {
             counters.reports_dropped += health.reports_dropped;
             counters.purged += completions("purged");
             counters.displaced += completions("displaced");
+            counters.expired += completions("expired");
             counters.forced += completions("forced");
             counters.delivered += completions("delivered");
             counters.crowd_copies += crowd_copies(report);
@@ -175,7 +176,7 @@ impl Run {
     /// Records a violation unless the condition holds.
     pub(super) fn require(&self, message: &Message, condition: bool, text: &str) {
         if !condition {
-            self.record(message.number, Event::Violation(text.to_owned()));
+            self.record(message.number, Event::Mismatch(text.to_owned()));
         }
     }
 

@@ -127,13 +127,13 @@ pub(super) struct Scenario {
     /// The sections that both gateways have.
     exit_settings: String,
     /// The initial limits, and a second set. Reloads switch between the two.
-    limits: [Limits; 2],
+    pub(super) limits: [Limits; 2],
 }
 
 /// Configuration lines for the sections that a reload applies.
 #[derive(Debug, Default)]
-struct Limits {
-    devices: String,
+pub(super) struct Limits {
+    pub(super) devices: String,
     class: String,
     park: String,
     total_messages_max: Option<u64>,
@@ -228,6 +228,22 @@ impl Scenario {
         let messages = lowest(|limits| limits.total_messages_max);
         let bytes = lowest(|limits| limits.total_bytes_max);
         (messages.unwrap_or(u64::MAX), bytes.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the lowest value that a limit in `[devices]` ever has.
+    pub(super) fn lowest_device_limit(&self, key: &str) -> u64 {
+        lowest_value(self.limits.iter().flat_map(|limits| limits.devices.lines()), key)
+    }
+
+    pub(super) fn lowest_class_limit(&self) -> u64 {
+        lowest_value(self.limits.iter().flat_map(|limits| limits.class.lines()), "total_messages_max")
+    }
+
+    /// Returns whether a few puts, reports or events can fill an outbox, or a member's queue to the hub.
+    pub(super) fn has_small_outbox(&self) -> bool {
+        lowest_value(self.source_settings.lines(), "outbox_messages_max") < 1_000
+            || self.has(RemoteSource) && self.has(InvalidMessages)
+            || self.has(Sharding) && self.has(GatewayLimit)
     }
 
     /// Returns the hosts of the gateway, which are several if it is sharded.
@@ -504,4 +520,9 @@ impl Scenario {
 pub(super) fn service_config(name: &str, folder: &Path) -> String {
     let script = folder.join("queues.mqsc");
     format!("[store]\ndirectory = {folder:?}\n[queue_manager]\nname = '{name}'\nmqsc = [{script:?}]\n")
+}
+
+fn lowest_value<'a>(lines: impl Iterator<Item = &'a str>, key: &str) -> u64 {
+    let values = lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix(" = ")?.parse().ok());
+    values.min().unwrap_or(u64::MAX)
 }

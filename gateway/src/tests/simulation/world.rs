@@ -223,7 +223,10 @@ impl World<'_> {
                     self.sim.repair(self.kernels[server].host(), self.kernels[client].host());
                 }
                 Outage::Host(host) => self.sim.bounce(self.kernels[host].host()),
-                Outage::FullDisk(host) => self.services[host].disk.set_full(false),
+                Outage::FullDisk(host) => {
+                    self.services[host].disk.set_full(false);
+                    self.run.record_global(Event::DiskFreed { host: self.services[host].name });
+                }
             }
         }
         self.tick();
@@ -237,7 +240,11 @@ impl World<'_> {
         if context::take_panic() {
             self.run.record_global(Event::Violation("a connection's task panicked".to_owned()));
         }
-        self.services.iter().for_each(|service| service.disk.advance(self.sim.elapsed()));
+        for service in &self.services {
+            if service.disk.advance(self.sim.elapsed()) {
+                self.run.record_global(Event::Restart { host: format!("the disk of {}", service.name) });
+            }
+        }
         let mut history = self.run.history();
         history.now = self.sim.elapsed();
         history.read_disks();
@@ -286,14 +293,10 @@ impl World<'_> {
                 context::record_link_break(self.address(server), self.address(client));
             }
             3..=5 if run.scenario.has(Crashes) => self.crash(if chance(50) { server } else { client }),
-            6..=7 if run.scenario.has(FailingDisk) => {
-                run.record_global(Event::Restart {
-                    host: format!("the disk of {}", self.services[service].name),
-                });
-                self.services[service].disk.fail_next();
-            }
+            6..=7 if run.scenario.has(FailingDisk) => self.services[service].disk.fail_next(),
             8 if run.scenario.has(FullDisk) && self.begin_outage(Outage::FullDisk(service)) => {
                 self.services[service].disk.set_full(true);
+                run.record_global(Event::DiskFull { host: self.services[service].name });
             }
             9 => self.sim.set_max_message_latency(Duration::from_millis(1 + random_below(100))),
             _ => {}

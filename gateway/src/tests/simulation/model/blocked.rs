@@ -10,9 +10,9 @@ use crate::tests::simulation::scenario::{OUTBOX_BYTES_MAX, RETRIES_MAX};
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
 /// The bytes that a copy needs besides the message's data, at most.
-const COPY_OVERHEAD_BYTES: u64 = 700;
+pub(super) const COPY_OVERHEAD_BYTES: u64 = 700;
 /// The bytes that the crowd's backlog needs, at most.
-const BACKLOG_BYTES_MAX: u64 = 250_000;
+pub(super) const BACKLOG_BYTES_MAX: u64 = 250_000;
 
 impl Model<'_> {
     /// Checks that a message that was refused instead of being split has an outcome of its own.
@@ -23,8 +23,8 @@ impl Model<'_> {
                     self.events[message.number].iter().any(|event| matches!(event, Event::DeadLetter { .. }));
                 let is_accounted = has_letter
                     || self.may_be_discarded_when_refused(message)
-                    || self.count(message, &Event::CancelRequested) > 0
-                    || self.occurred(|event| *event == Event::Purge { device: None })
+                    || self.may_be_cancelled(message)
+                    || self.meets_purge(message, None)
                     || self.parts(message).iter().all(|part| self.may_vanish(part));
                 self.require(
                     message,
@@ -42,7 +42,7 @@ impl Model<'_> {
 
     /// Returns whether a message that an exit splits had a cause to be refused, and none of its parts has appeared.
     pub(super) fn is_refused_whole(&self, message: &Message) -> bool {
-        let has_appeared = |event: &&Event| !matches!(event, Event::CancelRequested | Event::LetterRetried);
+        let has_appeared = |event: &&Event| **event != Event::CancelRequested;
         matches!(message.exit, ExitAction::Split(_))
             && (self.may_never_fit(message) || self.may_be_set_aside(message))
             && !self.parts(message).iter().any(|part| self.events[part.number].iter().any(has_appeared))
@@ -79,12 +79,6 @@ impl Model<'_> {
             }
             _ => false,
         }
-    }
-
-    /// Returns how often a release of the park area may have retried a message's dead letter.
-    pub(super) fn released_letters(&self, message: &Message) -> usize {
-        let was_released = self.occurred(|event| *event == Event::ParkedReleased);
-        if was_released { self.count(message, &Event::LetterSetAside) } else { 0 }
     }
 
     pub(super) fn was_set_aside_early(&self, message: &Message) -> bool {

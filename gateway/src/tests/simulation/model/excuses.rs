@@ -1,11 +1,9 @@
-//! Counts the messages for which the model would accept more than one delivery in order, whatever happened to them.
+//! Counts the messages for which the model would accept anything but one delivery in order, even if that is what happened.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{Guarantee, Model};
-use crate::tests::simulation::feature::Feature::*;
-use crate::tests::simulation::history::Event;
 use crate::tests::simulation::workload::{Message, Route};
 
 /// The excuse that a device chooses with its protocol, and that no event causes.
@@ -49,9 +47,7 @@ impl Model<'_> {
         let connecting = message.recipients().filter(|device| *device < self.scenario.devices.len());
         let any = |applies: &dyn Fn(usize) -> bool| connecting.clone().any(applies);
         let is_inexact = |device| self.delivery_guarantee(device) != Guarantee::ExactlyOnce;
-        let is_put_again = self.count(message, &Event::LetterRetried) > 0
-            || self.occurred(|event| *event == Event::ParkedReleased)
-                && (self.scenario.has(ExitState) || self.may_be_refused_at_source(message));
+        let is_put_again = self.returns(message) + self.returns(self.original(message)) > 0;
         let kinds = match message.route {
             Route::FromDevice { device, over_http, .. } => vec![
                 (PROTOCOL, !over_http && self.guarantee(device) != Guarantee::ExactlyOnce),
@@ -66,7 +62,7 @@ impl Model<'_> {
                 ("expiry", self.may_expire(message)),
                 ("purge", self.may_be_purged(message)),
                 ("restart", self.may_be_lost_in_restart(message)),
-                ("displacement", self.scenario.has(WhenFullDropOldest)),
+                ("displacement", self.may_be_displaced(message)),
                 (
                     "in doubt",
                     any(&|device| !is_inexact(device) && self.may_stay_unconfirmed(message, device)),
@@ -74,7 +70,7 @@ impl Model<'_> {
                 ("withdrawal", any(&|device| self.is_withdrawn(message, device))),
                 ("sent again", self.repeats(message) > 0),
                 ("version", message.route == Route::ToTills),
-                ("unordered", message.is_from_operator || message.not_before.is_some()),
+                ("unordered", message.not_before.is_some()),
             ],
         };
         kinds.into_iter().filter_map(|(kind, applies)| applies.then_some(kind)).collect()

@@ -24,16 +24,9 @@ impl Model<'_> {
     /// lets later ones overtake it.
     pub(super) fn check_order(&mut self) {
         let mut arrived: BTreeMap<Stream, BTreeSet<usize>> = BTreeMap::new();
-        let mut was_put_again = false;
         for entry in self.history {
-            was_put_again |= entry.event == Event::ParkedReleased;
             let Some(message) = entry.message.map(|number| &self.scenario.messages[number]) else { continue };
-            // These do not pass through the transmission queue, which defines the order.
-            if message.is_from_operator || self.count(message, &Event::LetterRetried) > 0 {
-                continue;
-            }
             let stream = match (&entry.event, message.route) {
-                (Event::Read { device }, _) if self.may_be_overtaken_in_transit(*device) => continue,
                 (Event::Read { device }, _) => Stream::ToDevice(*device),
                 (Event::Retrieved, Route::FromDevice { device, over_http, .. }) => {
                     // In MQTT, resending a put whose refusal was lost creates a new put.
@@ -54,26 +47,18 @@ impl Model<'_> {
                 _ => continue,
             };
             let earlier = arrived.entry(stream).or_default();
-            // A message that an operator puts again is a new message.
-            let may_be_parked = self.may_be_refused_at_source(message)
-                || self.may_be_set_aside(self.original(message))
-                || self.scenario.has(Feature::Sharding) && self.exceeds_outbox(message);
-            if !earlier.insert(message.number) || was_put_again && may_be_parked {
+            if !earlier.insert(message.number) || self.may_lose_its_place(message, stream) {
                 continue;
             }
-            let mut later =
-                earlier.range(message.number + 1..).map(|number| &self.scenario.messages[*number]);
-            let may_be_unmatched = self.scenario.has(Feature::Templates)
-                && message.is_setting()
-                && matches!(stream, Stream::ToDevice(device) if self.scenario.devices[device].mqtt().is_some());
-            let is_allowed = |later: &Message| {
-                may_overtake(later, message)
-                    // A redirected message takes its place when it is redirected.
-                    || message.is_misspelt && !later.is_misspelt
-                    || may_be_unmatched && !later.is_setting()
-                    || matches!(stream, Stream::ToDevice(device) if self.may_be_released_after(message, later, device))
+
+            let mut ahead = earlier.iter().map(|number| &self.scenario.messages[*number]);
+            let is_early = |other: &&Message| match stream {
+                Stream::ToDevice(device) => {
+                    self.must_precede(message, other) && !self.may_overtake(other, message, device)
+                }
+                Stream::FromDevice { .. } => message.number < other.number,
             };
-            if let Some(later) = later.find(|later| !is_allowed(later)) {
+            if let Some(later) = ahead.find(is_early) {
                 let text =
                     format!("{stream:?}: message {} overtook message {}", later.number, message.number);
                 self.violations.push(Violation { messages: vec![message.number, later.number], text });
@@ -81,18 +66,39 @@ impl Model<'_> {
         }
     }
 
-    /// Returns `true` if the gateway can complete a message, and continue over another protocol, while the
-    /// device is still downloading it.
-    fn may_be_overtaken_in_transit(&self, device: usize) -> bool {
-        self.scenario.devices[device].has_two_receivers()
-            && (self.guarantee(device) == Guarantee::AtMostOnce || self.scenario.has(Feature::InDoubtLimit))
+    /// Returns whether any message may overtake this one.
+    fn may_lose_its_place(&self, message: &Message, stream: Stream) -> bool {
+        let Stream::ToDevice(device) = stream else { return self.returns(message) > 0 };
+        // The gateway can complete a message, and continue over another protocol, while the device is still downloading it.
+        let may_be_in_transit = self.scenario.devices[device].has_two_receivers()
+            && (self.guarantee(device) == Guarantee::AtMostOnce || self.may_be_given_up(message, device));
+        may_be_in_transit || self.has_returned(message, device)
     }
-}
 
-fn may_overtake(later: &Message, earlier: &Message) -> bool {
-    let after_exits = |message: &Message| match message.exit {
-        ExitAction::SetPriority(priority) => priority,
-        _ => message.priority,
-    };
-    later.priority > earlier.priority || after_exits(later) > after_exits(earlier)
+    /// Returns whether a message must enter a device's queue before another.
+    fn must_precede(&self, message: &Message, other: &Message) -> bool {
+        // Priority counts on the transmission queue, which an operator's message bypasses.
+        let is_queued_ahead = message.number < other.number
+            && message.priority >= other.priority
+            && !message.is_from_operator
+            && !other.is_from_operator;
+        let taken = self.timeline(message).taken;
+        is_queued_ahead || taken < self.timeline(other).life.start
+    }
+
+    fn may_overtake(&self, later: &Message, message: &Message, device: usize) -> bool {
+        let priority = |message: &Message| match message.exit {
+            ExitAction::SetPriority(priority) => priority,
+            _ => message.priority,
+        };
+        let may_be_unmatched = self.scenario.has(Feature::Templates)
+            && message.is_setting()
+            && self.scenario.devices[device].mqtt().is_some();
+
+        priority(later) > priority(message) && !self.scenario.has(Feature::Fifo)
+// A redirected message takes its place when it is redirected.
+|| message.is_misspelt && !later.is_misspelt
+|| may_be_unmatched && !later.is_setting()
+|| self.may_be_released_after(message, later, device)
+    }
 }

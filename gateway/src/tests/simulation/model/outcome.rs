@@ -7,7 +7,7 @@ use super::{Counters, Guarantee, Model, Violation};
 use crate::tests::simulation::device::REJECTED;
 use crate::tests::simulation::exits::final_action;
 use crate::tests::simulation::feature::Feature::*;
-use crate::tests::simulation::history::{Event, ReportKind};
+use crate::tests::simulation::history::{Event, Location, ReportKind};
 use crate::tests::simulation::scenario::{MEMBERS, RELEASES_MAX, REMOVED_DEVICE, Session, UNKNOWN_DEVICE};
 use crate::tests::simulation::workload::{ExitAction, Message, Reaction, Route};
 
@@ -19,6 +19,7 @@ bitflags::bitflags! {
         const PURGED = 2;
         const DISPLACED = 4;
         const FORCED = 8;
+        const EXPIRED = 16;
     }
 }
 
@@ -49,7 +50,7 @@ impl Model<'_> {
             let has_effect = copies.confirmed + copies.unconfirmed + copies.dead_letters > 0;
             let is_refused = self.count(message, &Event::Refused) > 0;
             self.require(message, !(is_refused && has_effect), "it was refused, but stored");
-            let dropped = self.check_reports(message, &copies);
+            let dropped = self.check_reports(message, &copies) + self.check_summary(message);
             unobserved.extend(std::iter::repeat_n((message.number, CounterSet::REPORTS_DROPPED), dropped));
             let unexplained = self.count_unexplained(message, &copies);
             if let Some(counted) = self.counters_for(message).filter(|_| unexplained > 0) {
@@ -77,7 +78,13 @@ impl Model<'_> {
     /// Checks that the counters cover the unobserved outcomes. By Hall's theorem, they do if each subset of
     /// counters covers all outcomes that only that subset can account for.
     fn check_counters(&mut self, unobserved: &[(usize, CounterSet)], counters: Counters) {
-        let values = [counters.reports_dropped, counters.purged, counters.displaced, counters.forced];
+        let values = [
+            counters.reports_dropped,
+            counters.purged,
+            counters.displaced,
+            counters.forced,
+            counters.expired,
+        ];
         for set in (1..=CounterSet::all().bits()).map(CounterSet::from_bits_retain) {
             let total: u64 = CounterSet::all()
                 .iter()
@@ -111,8 +118,8 @@ impl Model<'_> {
         let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
         let anonymous = self.count(message, &Event::ReportedDelivered { device: None });
         self.require(message, anonymous == 0, "a delivery report names no device");
-        let repeats = self.repeats(message);
         for device in 0..=REMOVED_DEVICE {
+            let repeats = self.repeats_at(message, device);
             let stored = self.count(message, &Event::Stored { device });
             let reported = self.count(message, &Event::ReportedDelivered { device: Some(device) });
             self.require(
@@ -151,7 +158,12 @@ impl Model<'_> {
                     );
                 }
                 (0, 0) if guarantee == Guarantee::AtMostOnce => copies.maybe_sent += 1,
-                (0, 0) => copies.missing += usize::from(self.is_owed(message, device)),
+                (0, 0) => {
+                    // A record can add an obligation, but its absence removes none.
+                    let is_recorded = |event: &Event| matches!(event, Event::Recorded { device: Some(to), .. } if *to == device);
+                    copies.missing +=
+                        usize::from(self.is_owed(message, device) || self.has_event(message, is_recorded));
+                }
                 (0, _) => {}
                 _ if self.may_stay_unconfirmed(message, device) => copies.unconfirmed += 1,
                 _ => copies.confirmed += 1,
@@ -168,8 +180,8 @@ impl Model<'_> {
             .max(usize::from(message.route == Route::ToTills || message.is_kept()));
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
-        let may_fail = self.may_be_refused(message) || self.scenario.has(WhenFullDropOldest);
-        let retries = self.released_letters(message);
+        let may_fail = self.may_be_refused(message) || self.may_be_displaced(message);
+        let retries = self.returns(message);
         let expected = [
             (ReportKind::Arrival, ReportOptions::COA, (confirmed + unconfirmed).min(1), 1 + retries),
             (ReportKind::Delivery, ReportOptions::COD, confirmed, confirmed + unconfirmed),
@@ -202,9 +214,8 @@ impl Model<'_> {
             self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
         // An exception report counts as an outcome on its own only if no dead letter is expected, or if the
         // dead letter may have expired.
-        let exception_suffices = self.may_be_discarded(message)
-            || self.scenario.has(WhenFullDropOldest)
-            || self.may_expire(message);
+        let exception_suffices =
+            self.may_be_discarded(message) || self.may_be_displaced(message) || self.may_expire(message);
         let reported = self.count(message, &Event::Report(ReportKind::Expiration))
             + if exception_suffices { exceptions } else { 0 };
         // A class message that is deleted before it is copied has one outcome for all members.
@@ -216,10 +227,12 @@ impl Model<'_> {
     /// deleted without a report.
     fn counters_for(&self, message: &Message) -> Option<CounterSet> {
         let requests = |option| message.report.contains(option) && !self.reports_may_be_lost(message);
-        let (may_expire, may_be_discarded) = (self.may_expire(message), self.may_be_discarded(message));
+        let may_expire = self.may_expire(message);
+        let may_expire_silently = may_expire && !requests(ReportOptions::EXPIRATION);
+        let may_be_discarded = self.may_be_discarded(message);
         if self.may_be_lost_in_restart(message)
             || message.is_from_operator && self.count(message, &Event::Accepted) == 0
-            || may_expire && !requests(ReportOptions::EXPIRATION)
+            || may_expire_silently && !self.is_expiry_counted(message)
             || may_be_discarded && !requests(ReportOptions::EXCEPTION)
         {
             return None;
@@ -228,9 +241,13 @@ impl Model<'_> {
         // options.
         let report_is_dispensable =
             message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG);
-        let may_be_displaced = self.scenario.has(WhenFullDropOldest);
+        let may_be_displaced = self.may_be_displaced(message);
         let mut counted = CounterSet::empty();
-        counted.set(CounterSet::REPORTS_DROPPED, may_expire || may_be_discarded && report_is_dispensable);
+        counted.set(CounterSet::EXPIRED, may_expire_silently);
+        counted.set(
+            CounterSet::REPORTS_DROPPED,
+            may_expire && !may_expire_silently || may_be_discarded && report_is_dispensable,
+        );
         counted.set(CounterSet::PURGED, self.may_be_purged(message));
         counted.set(
             CounterSet::DISPLACED,
@@ -243,19 +260,28 @@ impl Model<'_> {
         Some(counted)
     }
 
-    /// Returns `true` if the run contains a cause for a dead letter with this reason.
+    /// Returns `true` if the message met a cause for a dead letter with this reason.
     fn has_cause(&self, message: &Message, device: Option<usize>, reason: Reason) -> bool {
         let has = |feature| self.scenario.has(feature);
         let is_stopped = self.count(message, &Event::StoppedByExit) > 0;
+        let life = self.timeline(message).life;
+        let is_removed = device == Some(REMOVED_DEVICE)
+            && self
+                .global
+                .iter()
+                .any(|entry| entry.event == Event::DeviceRemovalRequested && entry.at <= life.end);
+
         match reason {
             _ if self.may_be_set_aside_for(message, reason) => true,
             Reason::MSG_TOO_BIG_FOR_Q => self.may_never_fit(message),
             // The gateway's size also limits the messages that it keeps.
-            Reason::Q_FULL if message.is_kept() && has(GatewayLimit) => true,
-            Reason::PROPERTY_TYPE_ERROR => message.not_before.is_some() && self.may_expire(message),
-            Reason::Q_FULL => {
-                has(DeviceLimit) || has(ClassLimit) && device.is_some_and(|device| device < MEMBERS)
+            Reason::Q_FULL if message.is_kept() && self.may_fill_gateway(message) => true,
+            Reason::PROPERTY_TYPE_ERROR => {
+                self.expiry_time(message).is_some_and(|at| Some(at) <= message.not_before)
             }
+            Reason::Q_FULL => device.is_some_and(|device| {
+                self.may_fill_device(message, device) || device < MEMBERS && self.may_fill_class(message)
+            }),
             // A scheduled message has left its source, so it cannot wait there for room in the park area.
             Reason::Q_SPACE_NOT_AVAILABLE
                 if message.not_before.is_some() && device >= Some(UNKNOWN_DEVICE) =>
@@ -263,23 +289,23 @@ impl Model<'_> {
                 true
             }
             // The fleet and compat rules wait for space.
-            Reason::Q_SPACE_NOT_AVAILABLE => has(GatewayLimit) && (has(DlqRule) || has(CustomRule)),
+            Reason::Q_SPACE_NOT_AVAILABLE => {
+                (has(DlqRule) || has(CustomRule)) && self.may_fill_gateway(message)
+            }
             Reason::PUT_INHIBITED => device.is_some_and(|device| {
-                device == REMOVED_DEVICE
-                    || self.occurred(|event| *event == Event::RefuseNewMessages { device })
+                is_removed
+                    || self.applied_in(life, &Event::RefuseNewMessages { device }, &Event::Enabled { device })
             }),
-            Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || device == Some(REMOVED_DEVICE),
-            Reason::Q_DELETED => device == Some(REMOVED_DEVICE),
+            Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || is_removed,
+            Reason::Q_DELETED => is_removed,
             Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
             // Resets do not count as deliveries, so a run whose devices crash has the limit as a last resort.
             Reason::OUTCOME_PENDING => {
-                has(InDoubtLimit)
+                self.may_reach_in_doubt_limit(message)
                     || has(PoisonMessages) && matches!(message.reaction, Reaction::Crash | Reaction::Ignore)
             }
             // A released letter is put again as it was stored, with the exit's invalid descriptor.
-            Reason::MSG_TYPE_ERROR => {
-                message.exit == ExitAction::Invalidate && self.released_letters(message) > 0
-            }
+            Reason::MSG_TYPE_ERROR => message.exit == ExitAction::Invalidate && self.returns(message) > 0,
             REJECTED => message.reaction == Reaction::Reject,
             // A bad link alone never causes the delivery limit to be reached, and neither does being in
             // flight with a poison message.
@@ -333,29 +359,27 @@ impl Model<'_> {
         self.may_be_discarded(message) || self.may_expire(message)
     }
 
-    pub(super) fn may_expire(&self, message: &Message) -> bool {
-        message.expiry.is_some() || message.exit == ExitAction::SetExpiry || self.scenario.has(AgeLimit)
-    }
-
-    pub(super) fn may_be_purged(&self, message: &Message) -> bool {
-        // An operator can cancel a message that is parked under the gateway's name, which has no record.
-        self.count(message, &Event::CancelRequested) > 0 && self.may_be_refused_at_source(message)
-            || self.occurred(|event| match event {
-                Event::Purge { device: Some(device) } => message.recipients().contains(device),
-                Event::Purge { device: None } => self.may_be_refused_at_source(message),
-                Event::HopelessPurged => message.is_blocker(),
-                _ => false,
-            })
-    }
-
-    pub(super) fn may_be_lost_in_restart(&self, message: &Message) -> bool {
-        message.is_non_persistent && self.occurred(|event| matches!(event, Event::Restart { .. }))
-    }
-
     /// Returns `true` if a report may be lost because it inherits its message's expiry or non-persistence.
     fn reports_may_be_lost(&self, message: &Message) -> bool {
-        self.may_be_lost_in_restart(message)
-            || self.may_expire(message) && message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY)
+        self.may_lose_report_in_restart(message)
+            || self.expiry_time(message).is_some()
+                && message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY)
+    }
+
+    /// Returns `true` if a message can only have expired in a device's queue, where the gateway counts it.
+    fn is_expiry_counted(&self, message: &Message) -> bool {
+        let timeline = self.timeline(message);
+        let is_last = timeline.periods_in(Location::DeviceStore).any(|stay| stay.end == timeline.life.end);
+        is_last && !message.is_kept() && (message.recipients().len() == 1 || !self.may_be_refused(message))
+    }
+
+    /// Returns `true` if a copy was given up in doubt. Its dead letter shows that, unless the letter had a cause to vanish.
+    pub(super) fn may_be_given_up(&self, message: &Message, device: usize) -> bool {
+        let letter = Event::DeadLetter { device: Some(device), reason: Reason::OUTCOME_PENDING };
+        self.may_reach_in_doubt_limit(message)
+            && (self.count(message, &letter) > 0
+                || self.may_vanish(message)
+                || self.count(message, &Event::LetterSetAside) > 0)
     }
 
     /// Returns `true` if a copy can have an outcome other than delivery although its device has stored it.
@@ -366,14 +390,14 @@ impl Model<'_> {
         let may_be_requeued = plan.mqtt().is_some_and(|client| client.session != Session::Persistent)
             || plan.has_two_receivers() && self.delivery_guarantee(device) != Guarantee::ExactlyOnce;
         let may_be_deleted_while_queued =
-            self.may_expire(message) || self.may_be_purged(message) || self.scenario.has(WhenFullDropOldest);
+            self.may_expire(message) || self.may_be_purged(message) || self.may_be_displaced(message);
         // With `repeat_expired = false`, a QoS 1 message whose PUBACK was lost is not repeated once it has expired.
         let may_expire_in_flight = self.scenario.has(FirmwareClass)
             && plan.mqtt().is_some_and(|client| client.qos == 1)
             && self.may_expire(message);
         self.guarantee(device) == Guarantee::AtMostOnce
             || may_expire_in_flight
-            || self.scenario.has(InDoubtLimit)
+            || self.may_be_given_up(message, device)
             || self.may_be_lost_in_restart(message)
             || may_be_requeued && may_be_deleted_while_queued
             || self.is_withdrawn_in_doubt(message, device)

@@ -1,31 +1,34 @@
 //! Checks the delivery records and summaries against what the devices saw.
 
-use super::{Counters, Guarantee, Model};
+use super::{Guarantee, Model};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::scenario::Session;
 use crate::tests::simulation::workload::Message;
 
 impl Model<'_> {
-    pub(super) fn check_records(&mut self, counters: Counters) {
+    pub(super) fn check_records(&mut self) {
         for message in &self.scenario.messages {
-            message.recipients().for_each(|device| self.check_record(message, device));
-            let has_record =
-                self.events[message.number].iter().any(|event| matches!(event, Event::Recorded { .. }));
-            let (summaries, due) =
-                (self.count(message, &Event::Summary), usize::from(message.wants_summary && has_record));
-            let may_be_lost = counters.reports_dropped > 0 || self.may_be_lost_in_restart(message);
-            // A kept message has a summary even if it is withdrawn or refused before it has a copy.
-            let may_be_empty = message.wants_summary
-                && message.is_kept()
-                && (1..=1 + self.released_letters(message)).contains(&summaries);
-            self.require(
-                message,
-                may_be_empty || summaries == due || summaries < due && may_be_lost,
-                format!("it has {summaries} summaries"),
-            );
+            for device in message.recipients() {
+                self.check_record(message, device);
+            }
         }
     }
 
+    /// Checks that no summary is unrequested or repeated, and returns how many are missing.
+    pub(super) fn check_summary(&mut self, message: &Message) -> usize {
+        let has_copy =
+            self.has_event(message, |event| matches!(event, Event::Stored { .. } | Event::Recorded { .. }));
+        // A kept message has a summary even if it is withdrawn or refused before it has a copy.
+        let may_have_one = message.wants_summary && (has_copy || message.is_kept());
+        let most = if may_have_one { 1 + self.returns(message) } else { 0 };
+        let summaries = self.count(message, &Event::Summary);
+        self.require(message, summaries <= most, format!("it has {summaries} summaries"));
+        usize::from(
+            message.wants_summary && has_copy && summaries == 0 && !self.may_lose_report_in_restart(message),
+        )
+    }
+
+    /// Returns whether the gateway claims to have withdrawn a copy. `check_record` requires a cause for the claim.
     pub(super) fn is_withdrawn(&self, message: &Message, device: usize) -> bool {
         ["replaced", "cancelled"].iter().any(|state| self.is_recorded(message, device, state))
     }
@@ -38,12 +41,15 @@ impl Model<'_> {
         });
         may_lose_track
             && self.is_recorded(message, device, "discarded")
-            && (self.count(message, &Event::CancelRequested) > 0 || self.has_successor(message, device))
+            && (self.may_be_cancelled(message) || self.has_successor(message, device))
     }
 
     fn has_successor(&self, message: &Message, device: usize) -> bool {
         let is_later = |other: &&Message| {
-            other.number > message.number || other.number < message.number && other.not_before.is_some()
+            let may_follow = other.number > message.number || other.not_before.is_some();
+            may_follow
+                && other.number != message.number
+                && self.put_time(other) <= self.timeline(message).life.end
         };
         let mut later = self.scenario.messages.iter().filter(is_later);
         message.key.is_some()
@@ -57,11 +63,11 @@ impl Model<'_> {
         let has_successor = self.has_successor(message, device);
         let faults = [
             (
-                is_stored && self.is_withdrawn(message, device) && self.repeats(message) == 0,
+                is_stored && self.is_withdrawn(message, device) && self.repeats_at(message, device) == 0,
                 "the device stored a withdrawn copy",
             ),
             (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),
-            (is("cancelled") && self.count(message, &Event::CancelRequested) == 0, "nobody cancelled it"),
+            (is("cancelled") && !self.may_be_cancelled(message), "nobody cancelled it"),
             (
                 is("delivered") && !is_stored && self.guarantee(device) != Guarantee::AtMostOnce,
                 "its record claims a delivery",

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::timeline::Period;
 use super::{Guarantee, Model};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::scenario::{FIRST_TILL, MEMBERS, REMOVED_DEVICE};
@@ -54,41 +55,71 @@ impl Model<'_> {
     /// Returns whether a device must have a copy. A message to the tills is only for the members at its release, unless
     /// it stays current.
     pub(super) fn is_owed(&self, message: &Message, device: usize) -> bool {
-        let is_recorded =
-            |event: &&Event| matches!(event, Event::Recorded { device: Some(to), .. } if *to == device);
-        let is_cancelled = self.count(message, &Event::CancelRequested) > 0;
-        match message.route {
-            _ if self.events[message.number].iter().any(is_recorded) => true,
-            Route::ToTills => {
-                (message.is_retained || device == FIRST_TILL)
-                    && !is_cancelled
-                    && !self.scenario.may_roam(device)
-                    && self.is_last_version(message)
-            }
-            _ => !(is_cancelled && message.not_before.is_some()),
+        let is_cancelled = self.may_be_cancelled(message);
+        if message.route != Route::ToTills {
+            return !(is_cancelled && message.not_before.is_some());
         }
+        if is_cancelled || self.scenario.may_roam(device) {
+            return false;
+        }
+
+        let is_member = self.is_till_throughout(device, self.timeline(message).life);
+        is_member && !message.has_waves && !self.may_be_superseded_on_arrival(message)
+            || (is_member || message.is_retained) && self.is_last_version(message)
+    }
+
+    fn is_till_throughout(&self, device: usize, period: Period) -> bool {
+        let joined = Event::Joined { device };
+        device == FIRST_TILL
+            || self.global.iter().any(|entry| entry.event == joined && entry.at < period.start)
+                && !self.applied_in(period, &Event::LeaveRequested { device }, &joined)
+    }
+
+    /// Returns whether a newer version may have arrived before this one was copied.
+    fn may_be_superseded_on_arrival(&self, version: &Message) -> bool {
+        let copied = self.timeline(version).stays.last().map_or(Duration::MAX, |stay| stay.period.start);
+        let arrival = Period { start: self.put_time(version), end: copied };
+        self.scenario
+            .versions()
+            .any(|other| other.number != version.number && arrival.contains(self.put_time(other)))
+    }
+
+    /// Returns the most further copies that the operator may have sent to any one device.
+    pub(super) fn repeats(&self, message: &Message) -> usize {
+        message.recipients().map(|device| self.repeats_at(message, device)).max().unwrap_or(0)
     }
 
     /// Returns the number of further copies that the operator may have sent to a device. A device that is sent the current
     /// version again also gets the next one again.
-    pub(super) fn repeats(&self, message: &Message) -> usize {
-        let others = self
+    pub(super) fn repeats_at(&self, message: &Message, device: usize) -> usize {
+        if message.route != Route::ToTills {
+            return 0;
+        }
+        let resent = self
             .scenario
             .versions()
-            .filter(|other| other.number != message.number && other.is_retained && message.has_waves);
-        others.chain([message]).map(|version| self.count(version, &Event::RepeatRequested)).sum()
+            .filter(|other| other.number == message.number || other.is_retained && message.has_waves);
+        let resends: usize =
+            resent.map(|version| self.count(version, &Event::RepeatRequested { device: Some(device) })).sum();
+
+        // A rollout is retried only at the devices that have not reported success.
+        let success = Event::ResultAcknowledged { device, is_applied: true };
+        let before_success = self.events[message.number].iter().take_while(|event| ***event != success);
+        let retries = before_success.filter(|event| ***event == Event::RepeatRequested { device: None });
+        resends + if message.result_seconds.is_some() { retries.count() } else { 0 }
     }
 
     /// Returns whether a message can be released after a later one was.
     pub(super) fn may_be_released_after(&self, message: &Message, later: &Message, device: usize) -> bool {
-        let has_joined =
-            self.history.iter().any(|entry| entry.event == Event::Joined { device } && entry.at < later.due)
-                && !self.occurred(|event| *event == Event::LeaveRequested { device });
+        let since_later = Period {
+            start: self.timeline(later).life.start,
+            end: self.first_time(message, &Event::Read { device }),
+        };
         match (message.route, later.route) {
-            _ if message.not_before.is_some() || self.repeats(message) > 0 => true,
+            _ if message.not_before.is_some() || self.repeats_at(message, device) > 0 => true,
             (Route::ToTills, _) if self.scenario.may_roam(device) => true,
             (Route::ToTills, Route::ToTills) => false,
-            (Route::ToTills, _) => message.has_waves || !(has_joined || device == FIRST_TILL),
+            (Route::ToTills, _) => message.has_waves || !self.is_till_throughout(device, since_later),
             _ => false,
         }
     }
@@ -96,8 +127,6 @@ impl Model<'_> {
     /// Returns whether a version certainly counts as put after all others, and lasts.
     fn is_last_version(&self, version: &Message) -> bool {
         let earliest = version.due.max(version.not_before.unwrap_or_default());
-        // A parked message is put again when it is released.
-        let was_park_released = self.occurred(|event| *event == Event::ParkedReleased);
         let is_earlier = |other: &Message| {
             let is_accepted =
                 |entry: &&super::Entry| entry.message == Some(other.number) && entry.event == Event::Accepted;
@@ -105,8 +134,7 @@ impl Model<'_> {
             let latest =
                 other.not_before.map(|at| at.max(accepted).saturating_add(Duration::from_millis(50)));
             latest.map_or(other.number < version.number, |latest| latest < earliest)
-                && !(was_park_released
-                    && (self.may_be_refused_at_source(other) || self.may_be_set_aside(other)))
+                && self.returns(other) == 0
         };
         !self.may_expire(version)
             && self.scenario.versions().filter(|other| other.number != version.number).all(is_earlier)
@@ -118,7 +146,7 @@ impl Model<'_> {
             |result: &str| has(Event::RecordedResult { device: Some(device), result: result.to_owned() });
         let was_sent = |is_applied| has(Event::ResultSent { device, is_applied });
         let may_be_lost = self.may_stay_unconfirmed(message, device)
-            || self.repeats(message) > 0
+            || self.repeats_at(message, device) > 0
             || has(Event::ResultLetter);
         let is_certain = |is_applied| has(Event::ResultAcknowledged { device, is_applied }) && !may_be_lost;
         let faults = [
@@ -137,6 +165,6 @@ impl Model<'_> {
     }
 
     fn may_refuse_result(&self, message: &Message, device: usize) -> bool {
-        self.may_stay_unconfirmed(message, device) || self.repeats(message) > 0
+        self.may_stay_unconfirmed(message, device) || self.repeats_at(message, device) > 0
     }
 }

@@ -39,22 +39,25 @@ impl Model<'_> {
             let text = format!("{host}: the tallies exceed their sum {index} by {difference}");
             self.violations.push(Violation { messages: Vec::new(), text });
         }
-        let is_put_again = self.occurred(|event| *event == Event::ParkedReleased);
         for (message, tally) in self.scenario.messages.iter().zip(tallies) {
             let events = self.events[message.number].clone();
             let has = |matches: fn(&Event) -> bool| events.iter().any(|event| matches(event));
             let has_arrived = has(|event| matches!(event, Event::Stored { .. } | Event::Retrieved));
-            let is_retried = is_put_again || has(|event| *event == Event::LetterRetried);
+            let returns = self.returns(message);
             let may_repeat =
                 message.sender().is_some_and(|device| self.guarantee(device) == Guarantee::AtLeastOnce);
             // The tally comes before the exit that emits, and a crash may undo the transfer of a non-persistent message.
-            if has_arrived && !message.is_emitted && !message.is_non_persistent && !is_retried {
+            if has_arrived && !message.is_emitted && !self.may_be_lost_in_restart(message) {
                 self.require(message, tally > 0, "it has arrived, but its exit's state was not committed");
             }
-            if is_retried || may_repeat {
+            if may_repeat {
                 continue;
             }
-            self.require(message, tally <= 1, format!("its exit's state was committed {tally} times"));
+            self.require(
+                message,
+                tally <= 1 + returns,
+                format!("its exit's state was committed {tally} times"),
+            );
             let is_direct = matches!(message.route, Route::ToDevice(_) | Route::FromDevice { .. });
             let is_refused_by_exit = is_direct
                 && !matches!(message.exit, ExitAction::Split(_))
@@ -65,7 +68,7 @@ impl Model<'_> {
             let is_refused = is_refused_by_exit || has(|event| *event == Event::Refused) && !may_be_overdue;
             self.require(
                 message,
-                !is_refused || tally == 0,
+                !is_refused || tally <= returns,
                 "it was refused, but its exit's state was committed",
             );
         }

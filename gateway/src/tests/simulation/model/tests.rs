@@ -1,11 +1,14 @@
 //! Shows that the model accepts correct histories and rejects each kind of fault.
 
+mod excuses;
+mod history;
+
 use std::time::Duration;
 
 use mq_wire::{Reason, ReportOptions};
 
 use super::*;
-use crate::tests::simulation::history::ReportKind;
+use crate::tests::simulation::history::Location;
 use crate::tests::simulation::scenario::{Device, Protocol, SecondaryHttp};
 use crate::tests::simulation::workload::Reaction;
 
@@ -20,30 +23,39 @@ fn dead_letter(reason: Reason) -> Event {
     Event::DeadLetter { device: Some(0), reason }
 }
 
+fn scenario(messages: &[Message], features: &[Feature], limits: &str) -> Scenario {
+    let mut scenario = Scenario::default();
+    scenario.features.extend(features);
+    scenario.limits[0].devices = limits.to_owned();
+    scenario.devices =
+        vec![Device { protocol: Protocol::Native, secondary_http: SecondaryHttp::No, link_rate: None }; 6];
+    scenario.messages =
+        messages.iter().zip(0..).map(|(message, number)| Message { number, ..message.clone() }).collect();
+    scenario
+}
+
 fn violations(
     messages: &[Message],
     features: &[Feature],
     events: &[(usize, Event)],
     counters: Counters,
 ) -> String {
-    let mut scenario = Scenario::default();
-    scenario.features.extend(features);
-    scenario.devices =
-        vec![Device { protocol: Protocol::Native, secondary_http: SecondaryHttp::No, link_rate: None }; 3];
-    scenario.messages =
-        messages.iter().zip(0..).map(|(message, number)| Message { number, ..message.clone() }).collect();
     let entry = |(number, event): &(usize, Event)| Entry {
         at: Duration::ZERO,
         message: Some(*number),
         event: event.clone(),
     };
     let history: Vec<Entry> = events.iter().map(entry).collect();
+    violations_in(&scenario(messages, features, "bytes_max = 1"), &history, counters)
+}
+
+fn violations_in(scenario: &Scenario, history: &[Entry], counters: Counters) -> String {
     let mut stored: Vec<_> =
-        events.iter().filter(|(_, event)| matches!(event, Event::Stored { .. })).collect();
-    stored.dedup();
+        history.iter().filter(|entry| matches!(entry.event, Event::Stored { .. })).collect();
+    stored.dedup_by_key(|entry| (entry.message, entry.event.clone()));
     let found = check(
-        &scenario,
-        &history,
+        scenario,
+        history,
         Counters { delivered: stored.len() as u64, ..counters },
         &mut Excuses::default(),
     );
@@ -153,7 +165,7 @@ fn only_higher_priority_may_overtake() {
 #[test]
 fn device_put_outcome_matches_response() {
     let route = Route::FromDevice { device: 0, over_http: false, to_unknown_queue: false };
-    let written = Event::Written { host: "gateway", id: store::Id::from_u64(1) };
+    let written = Event::Written { host: "gateway", id: store::Id::from_u64(1), location: Location::Queue };
     let check = |events: &[Event], expected| {
         let events = [std::slice::from_ref(&written), events].concat();
         assert_violation(

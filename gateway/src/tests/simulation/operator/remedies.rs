@@ -124,7 +124,7 @@ impl Operator<'_> {
         }
     }
 
-    fn record_remedy(&self, command: &str) {
+    pub(super) fn record_remedy(&self, command: &str) {
         self.host.run.record_global(Event::Remedy(command.to_owned()));
     }
 

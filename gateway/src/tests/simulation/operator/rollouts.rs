@@ -32,12 +32,12 @@ impl Operator<'_> {
                 self.operate(Operation::RemoveFromGroup { group: GROUP.to_owned(), devices }).await;
             }
             (1, Some(version)) if version.is_retained => {
-                run.record(version.number, Event::RepeatRequested);
+                run.record(version.number, Event::RepeatRequested { device: Some(device) });
                 let message_id = Some(message_id(version));
                 self.operate(Operation::ResendCurrent { device: device_name(device), message_id }).await;
             }
             (2, Some(version)) if version.has_waves => {
-                run.record(version.number, Event::RepeatRequested);
+                run.record(version.number, Event::RepeatRequested { device: None });
                 self.operate(Operation::RetryRollout { message_id: message_id(version) }).await;
             }
             (3, Some(version)) if version.has_waves => {

@@ -1,0 +1,108 @@
+//! The operator's work on dead letters. It knows of a letter only what a dry run lists, and not what the exits did to it.
+
+use std::time::Duration;
+
+use mq_client::ConnectOptions;
+use mq_wire::{MsgId, Reason};
+use mqe_exits::STOPPED_BY_MSG_EXIT;
+
+use super::Operator;
+use crate::dead_letters::{Settings, Table, run_handler};
+use crate::schema::{DeadLetterAction, DeadLetterRequest, Scope};
+use crate::service::api::dead_letters::actions;
+use crate::tests::simulation::application::id;
+use crate::tests::simulation::context::chance;
+use crate::tests::simulation::device::REJECTED;
+use crate::tests::simulation::history::Event;
+use crate::tests::simulation::host::MQ_PORT;
+use crate::tests::simulation::net;
+use crate::tests::simulation::scenario::device_name;
+use crate::tests::simulation::workload::{ExitAction, Message};
+
+/// The reasons with which no device has stored the message.
+const RETRIED_REASONS: [Reason; 5] =
+    [Reason::Q_FULL, Reason::PUT_INHIBITED, Reason::SEGMENTS_NOT_SUPPORTED, STOPPED_BY_MSG_EXIT, REJECTED];
+const RE_DRIVE_TIME_MAX: Duration = Duration::from_secs(5);
+/// The number of messages that are retried for each reason, before the operator turns to other work.
+const RETRIED_MAX: usize = 2;
+
+impl Operator<'_> {
+    pub(super) async fn retry_dead_letters(&self) {
+        for reason in RETRIED_REASONS {
+            let all =
+                DeadLetterRequest { reason: Some(reason.0.to_string()), ..DeadLetterRequest::default() };
+            for listed in self.list_letters(&all).await.into_iter().rev().take(RETRIED_MAX) {
+                let msg_id = MsgId(hex::FromHex::from_hex(&listed).unwrap());
+                let mut planned = self.host.run.scenario.messages.iter();
+                let Some(message) = planned.find(|message| msg_id.0 == id(b'M', message.number)) else {
+                    continue;
+                };
+                if message.exit == ExitAction::AppendSuffix || message.recipients().len() != 1 {
+                    continue;
+                }
+                if self.host.name == "hq" || chance(20) {
+                    self.re_drive(message, reason).await;
+                } else {
+                    self.retry(message, DeadLetterRequest { ids: vec![listed], ..all.clone() }).await;
+                }
+            }
+        }
+    }
+
+    /// Returns the MsgIds of the selected letters.
+    async fn list_letters(&self, selection: &DeadLetterRequest) -> Vec<String> {
+        let request =
+            DeadLetterRequest { action: DeadLetterAction::Discard, dry_run: true, ..selection.clone() };
+        actions::perform(&self.admin, &request, &Scope::default()).await.unwrap_or_default().message_ids
+    }
+
+    /// Retries one letter of a message, or redirects it to the device that it was meant for.
+    async fn retry(&self, message: &Message, mut request: DeadLetterRequest) {
+        let mut device = None;
+        for recipient in message.recipients() {
+            request.device = Some(device_name(recipient));
+            if !self.list_letters(&request).await.is_empty() {
+                device = Some(recipient);
+                break;
+            }
+        }
+        if device.is_none() {
+            request.device = Some("*".to_owned());
+        } else if chance(30) {
+            request.action = DeadLetterAction::Redirect;
+            request.to_device = request.device.clone();
+        }
+
+        self.host.run.record(message.number, Event::RetryStarted { device });
+        let Ok(outcome) = actions::perform(&self.admin, &request, &Scope::default()).await else { return };
+        self.host.run.record(message.number, Event::Note(format!("{:?}: {outcome:?}", request.action)));
+        if outcome.succeeded == 0 {
+            self.host.run.record(message.number, Event::RetryFailed { device });
+        } else {
+            let copy = if message.recipients().len() > 1 { ", to a group" } else { "" };
+            self.record_remedy(&format!("dead-letters {:?}{copy}", request.action));
+        }
+    }
+
+    /// Runs `re-drive` for the letters of a message, as an MQ client.
+    async fn re_drive(&self, message: &Message, reason: Reason) {
+        let channel = format!("DEV.ADMIN.SVRCONN/TCP/{}({MQ_PORT})", self.host.name);
+        let settings = Settings {
+            table: Table::for_re_drive(&format!("REASON({})", reason.0)).unwrap(),
+            dry_run: false,
+            is_re_drive: true,
+            msg_id_filter: Some(MsgId(id(b'M', message.number))),
+            rate_max: None,
+        };
+        let Ok(connection) = net::connect(&ConnectOptions::parse(&channel).unwrap()).await else { return };
+
+        self.host.run.record(message.number, Event::RetryStarted { device: None });
+        let handler = Box::pin(run_handler(connection, None, settings, std::io::sink()));
+        let Ok(Ok(totals)) = tokio::time::timeout(RE_DRIVE_TIME_MAX, handler).await else { return };
+        if totals.put == 0 {
+            self.host.run.record(message.number, Event::RetryFailed { device: None });
+        } else {
+            self.record_remedy("re-drive");
+        }
+    }
+}
