@@ -18,6 +18,7 @@ use mq_wire::{
 };
 
 use super::context::{chance, random_below, random_duration};
+use super::feature::Feature;
 use super::history::{Event, ReportKind};
 use super::net;
 use super::operator::DEAD_LETTER_QUEUE;
@@ -136,7 +137,11 @@ impl Application {
         let gmo = Mqgmo { options: GetOptions::SYNCPOINT, ..Mqgmo::default() };
         loop {
             let mut events = Events::new();
-            for handle in &handles {
+            // The operator needs time to find the dead letters.
+            let leaves_letters = self.run.scenario.has(Feature::LetterRetries)
+                && !self.run.faults_have_stopped()
+                && chance(60);
+            for handle in &handles[..handles.len() - usize::from(leaves_letters)] {
                 for _ in 0..2 * UNIT_MESSAGES_MAX {
                     let md = Mqmd { version: 2, ..Mqmd::default() };
                     let Some(message) =
@@ -235,11 +240,7 @@ impl Application {
             self.run.require(message, data == message.changed_data(), "the application got other data");
             return (number, Event::Retrieved);
         };
-        self.run.require(
-            message,
-            is_complete_data(&self.run, message, data),
-            "the dead letter has other data",
-        );
+        self.run.require(message, is_complete_data(message, data), "the dead letter has other data");
         let destination = format!("{} {}", header.dest_q_name, header.dest_q_mgr_name);
         let named = (0..=REMOVED_DEVICE).find(|device| destination.contains(&device_name(*device)));
         // A dead letter has the address that the application used, even if an exit has redirected the
@@ -268,7 +269,7 @@ impl Application {
         let has_ids = md.correl_id.0 == correl_id && (md.msg_id.0 == id(b'M', number)) == has(R::PASS_MSG_ID);
         self.run.require(message, has_ids, "a report has the wrong MsgId or CorrelId");
         let has_data = match find_tag(data) {
-            Some((_, data)) if has(with_full_data) => is_complete_data(&self.run, message, data),
+            Some((_, data)) if has(with_full_data) => is_complete_data(message, data),
             Some((_, data)) => {
                 has(with_data)
                     && data.len() >= message.data().len().min(100)
@@ -292,8 +293,8 @@ fn presence_event(data: &[u8]) -> Option<Event> {
 }
 
 /// Returns `true` if `data` is the message's complete data, before or after the exits.
-fn is_complete_data(run: &Run, message: &Message, data: &[u8]) -> bool {
-    (0..=run.exit_passes_max(message.number)).any(|passes| data == message.data_after_exits(passes))
+fn is_complete_data(message: &Message, data: &[u8]) -> bool {
+    data == message.data() || data == message.changed_data()
 }
 
 pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {

@@ -146,9 +146,7 @@ impl Device {
             .count();
         run.record(number, Event::Read { device });
 
-        let is_expected =
-            (1..=run.exit_passes_max(number)).any(|passes| arrival.data == message.data_after_exits(passes));
-        run.require(message, is_expected, "a device received other data");
+        run.require(message, arrival.data == message.changed_data(), "a device received other data");
         let property = message.has_property.then(|| number.to_string());
         run.require(
             message,

@@ -77,6 +77,29 @@ impl ScriptedExit {
         Some(&self.0.scenario.messages[find_tag(message.bytes())?.0])
     }
 
+    fn emit_parts(
+        &self,
+        cx: &mut ExitContext,
+        planned: &Message,
+        message: &ExitMessage,
+    ) -> Result<(), ExitError> {
+        for part in self.0.scenario.parts(planned) {
+            let ((od, md, data), Mqmd { reply_to_q_mgr, put_date, put_time, .. }) =
+                (to_mq(part), message.xqh()?.msg_desc);
+            let address = od.object_name.to_string();
+            let (queue, device) = address.split_once('%').unwrap();
+            let header = Mqxqh {
+                remote_q_name: queue.parse().unwrap(),
+                msg_desc: Mqmd { reply_to_q_mgr, put_date, put_time, ..md },
+                ..message.xqh()?
+            };
+            let mut part = ExitMessage::wrap(message.origin().clone(), &header, &data);
+            part.set_device(device)?;
+            cx.emit(part);
+        }
+        Ok(())
+    }
+
     /// Returns `true`, and records the event, if the exit is to stop the message. It stops the first
     /// `attempts` attempts, but none after `REPAIRED_AT`.
     fn should_stop(&self, message: &Message, attempts: u32) -> bool {
@@ -106,6 +129,7 @@ impl ReceiveExit for ScriptedExit {
         let Some(planned) = self.planned_message(message) else { return Ok(ExitResponse::Ok) };
         if !cx.is_copy() {
             self.0.record(planned.number, Event::ExitCalled);
+            self.0.require(planned, !message.bytes().ends_with(SUFFIX), "an exit got its own changes");
         }
         let limit = Duration::from_millis(EXIT_TIME_LIMIT_MS);
         // Devices check the property, which only the call for their copy restores.
@@ -129,21 +153,9 @@ impl ReceiveExit for ScriptedExit {
                 self.0.record(planned.number, Event::RetriedByExit);
                 return Ok(ExitResponse::retry("scripted endless retry"));
             }
-            ExitAction::Split(count) => {
-                for part in &self.0.scenario.messages[planned.number + 1..][..count] {
-                    let ((od, md, data), Mqmd { reply_to_q_mgr, put_date, put_time, .. }) =
-                        (to_mq(part), message.xqh()?.msg_desc);
-                    let address = od.object_name.to_string();
-                    let (queue, device) = address.split_once('%').unwrap();
-                    let header = Mqxqh {
-                        remote_q_name: queue.parse().unwrap(),
-                        msg_desc: Mqmd { reply_to_q_mgr, put_date, put_time, ..md },
-                        ..message.xqh()?
-                    };
-                    let mut part = ExitMessage::wrap(message.origin().clone(), &header, &data);
-                    part.set_device(device)?;
-                    cx.emit(part);
-                }
+            ExitAction::Emit => self.emit_parts(cx, planned, message)?,
+            ExitAction::Split(_) => {
+                self.emit_parts(cx, planned, message)?;
                 return Ok(ExitResponse::discard("scripted split"));
             }
             ExitAction::Refuse(attempts) if self.should_stop(planned, attempts) => {

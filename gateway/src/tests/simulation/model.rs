@@ -11,6 +11,7 @@
 //! 8. Nothing is delivered before its time or its wave, every member gets the last version, and the recorded results are
 //!    those that the devices reported.
 //! 9. An exit's state is committed once with each accepted message, never with a refused one, and loses no update.
+//! 10. However a message returns, each exit changes it once, and nothing that an exit emitted is repeated.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.

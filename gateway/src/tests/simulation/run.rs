@@ -125,15 +125,6 @@ impl Run {
         self.is_settled.load(Ordering::Relaxed)
     }
 
-    /// Returns how often a message may have passed the exits. A dead letter that was parked and released passes them again.
-    pub(super) fn exit_passes_max(&self, message: usize) -> usize {
-        1 + self
-            .history()
-            .events_for_message(message)
-            .filter(|event| **event == Event::LetterSetAside)
-            .count()
-    }
-
     /// Takes the services' final counters, and adds their delivery records to the history.
     pub(super) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);

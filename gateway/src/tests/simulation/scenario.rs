@@ -10,7 +10,7 @@ use std::path::Path;
 use super::application::PROPERTY;
 use super::context::{chance, pick, random_below};
 use super::feature::Feature::{self, *};
-use super::workload::{self, Message, Route};
+use super::workload::{self, ExitAction, Message, Route};
 
 /// The number of class members, which are the first devices.
 pub(super) const MEMBERS: usize = 3;
@@ -212,6 +212,15 @@ impl Scenario {
         self.has(Moves) && device == ROAMING_DEVICE
     }
 
+    /// Returns the messages that an exit emits for a message.
+    pub(super) fn parts(&self, message: &Message) -> &[Message] {
+        let count = match message.exit {
+            ExitAction::Split(count) => count,
+            exit => usize::from(exit == ExitAction::Emit),
+        };
+        &self.messages[message.number + 1..][..count]
+    }
+
     /// Iterates over the versions of the message to the tills.
     pub(super) fn versions(&self) -> impl Iterator<Item = &Message> {
         self.messages.iter().filter(|message| message.route == Route::ToTills)
@@ -376,6 +385,9 @@ impl Scenario {
         self.features.extend(rare.into_iter().filter(|_| chance(percent / 2)));
         self.features.extend([Reports, Crashes, BrokenLinks, FailingDisk].into_iter().filter(|_| chance(75)));
         self.features.extend(self.has(Templates).then_some(Properties));
+        if self.has(LetterRetries) && chance(40) {
+            self.features.extend([ExitChanges, GroupMessages, Rejections]);
+        }
         let is_sharded =
             !self.has(Moves) && (chance(25) || std::env::var_os("MQE_SIMULATION_SHARDED").is_some());
         self.features.extend(is_sharded.then_some(Sharding));

@@ -59,6 +59,8 @@ pub(super) enum ExitAction {
     Invalidate,
     /// Discards the message, and emits this many of the following ones.
     Split(usize),
+    /// Passes the message, and also emits the following one.
+    Emit,
 }
 
 /// A device's reaction to a message. A reaction that its protocol cannot express becomes `Store`.
@@ -164,12 +166,8 @@ impl Message {
 
     /// Returns the data after the exits.
     pub(super) fn changed_data(&self) -> Bytes {
-        self.data_after_exits(1)
-    }
-
-    pub(super) fn data_after_exits(&self, passes: usize) -> Bytes {
         let suffix = if self.exit == ExitAction::AppendSuffix { SUFFIX } else { b"" };
-        [&self.data()[..], &suffix.repeat(passes)].concat().into()
+        [&self.data()[..], suffix].concat().into()
     }
 
     /// Returns the devices that should receive the message. The crowd is not among them.
@@ -203,6 +201,8 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
             messages.push(Message { route, due, not_before, ..random_device_message(scenario) });
             if scenario.has(ExitSplits) && chance(12) {
                 add_split(scenario, due, &mut messages);
+            } else if scenario.has(ExitSplits) && scenario.has(LetterRetries) && chance(15) {
+                add_companion(&mut messages);
             }
         }
     }
@@ -317,6 +317,21 @@ fn add_split(scenario: &Scenario, due: Duration, messages: &mut Vec<Message>) {
     }
 }
 
+/// Makes the exit emit a message to another device for the last one.
+fn add_companion(messages: &mut Vec<Message>) {
+    let original = messages.last_mut().unwrap();
+    original.exit = ExitAction::Emit;
+    let device = (0..REMOVED_DEVICE).find(|device| !original.recipients().contains(device)).unwrap();
+    let Message { due, priority, .. } = *original;
+    messages.push(Message {
+        route: Route::ToDevice(device),
+        due,
+        priority,
+        is_emitted: true,
+        ..Message::default()
+    });
+}
+
 fn random_schedule(scenario: &Scenario, due: Duration) -> Option<Duration> {
     (scenario.has(Scheduling) && chance(15)).then(|| due + random_duration(15_000))
 }
@@ -410,6 +425,9 @@ fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
         28..=31 if scenario.has(ExitSplits) && !is_to_device => ExitAction::Split(0),
         32..=35 if scenario.has(InvalidMessages) && is_to_device => ExitAction::Invalidate,
         36 if scenario.has(Blockers) => ExitAction::RetryForever,
+        _ if scenario.has(ExitChanges) && scenario.has(LetterRetries) && chance(50) => {
+            ExitAction::AppendSuffix
+        }
         _ => ExitAction::Pass,
     }
 }

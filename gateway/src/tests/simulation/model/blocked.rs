@@ -18,14 +18,14 @@ impl Model<'_> {
     /// Checks that a message that was refused instead of being split has an outcome of its own.
     pub(super) fn check_refused_splits(&mut self) {
         for message in &self.scenario.messages {
-            if self.is_refused_whole(message) && !self.parts(message).is_empty() {
+            if self.is_refused_whole(message) && !self.scenario.parts(message).is_empty() {
                 let has_letter =
                     self.events[message.number].iter().any(|event| matches!(event, Event::DeadLetter { .. }));
                 let is_accounted = has_letter
                     || self.may_be_discarded_when_refused(message)
                     || self.may_be_cancelled(message)
                     || self.meets_purge(message, None)
-                    || self.parts(message).iter().all(|part| self.may_vanish(part));
+                    || self.scenario.parts(message).iter().all(|part| self.may_vanish(part));
                 self.require(
                     message,
                     is_accounted,
@@ -37,7 +37,12 @@ impl Model<'_> {
 
     /// Returns whether an exit emits the message for one that was refused as a whole.
     pub(super) fn is_never_emitted(&self, message: &Message) -> bool {
-        message.is_emitted && self.is_refused_whole(self.original(message))
+        let original = self.original(message);
+        let is_unseen = !self.has_event(message, |event| *event != Event::CancelRequested);
+        let is_delivered = self.has_event(original, |event| matches!(event, Event::Read { .. }));
+        message.is_emitted
+            && (self.is_refused_whole(original)
+                || original.exit == ExitAction::Emit && is_unseen && !is_delivered)
     }
 
     /// Returns whether a message that an exit splits had a cause to be refused, and none of its parts has appeared.
@@ -45,7 +50,11 @@ impl Model<'_> {
         let has_appeared = |event: &&Event| **event != Event::CancelRequested;
         matches!(message.exit, ExitAction::Split(_))
             && (self.may_never_fit(message) || self.may_be_set_aside(message))
-            && !self.parts(message).iter().any(|part| self.events[part.number].iter().any(has_appeared))
+            && !self
+                .scenario
+                .parts(message)
+                .iter()
+                .any(|part| self.events[part.number].iter().any(has_appeared))
     }
 
     /// Returns whether the message, with its copies or parts, may exceed a limit of the whole gateway.
@@ -95,18 +104,12 @@ impl Model<'_> {
     }
 
     fn needed_capacity(&self, message: &Message) -> (u64, u64) {
-        let parts = self.parts(message);
-        let stored = if parts.is_empty() { std::slice::from_ref(message) } else { parts };
-        stored.iter().fold((0, 0), |(messages, bytes), message| {
+        let parts = self.scenario.parts(message);
+        let is_stored = parts.is_empty() || message.exit == ExitAction::Emit;
+        parts.iter().chain(is_stored.then_some(message)).fold((0, 0), |(messages, bytes), message| {
             let copies = if message.route == Route::ToCrowd { 1 } else { message.recipients().len() as u64 };
             (messages + copies, bytes + message.data_bytes() as u64 + copies * COPY_OVERHEAD_BYTES)
         })
-    }
-
-    /// Returns the messages that an exit emits for a message.
-    fn parts(&self, message: &Message) -> &[Message] {
-        let count = if let ExitAction::Split(count) = message.exit { count } else { 0 };
-        &self.scenario.messages[message.number + 1..][..count]
     }
 
     /// Returns the message for which an exit emits this one, or else the message itself.

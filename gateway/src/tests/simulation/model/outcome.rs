@@ -304,8 +304,6 @@ impl Model<'_> {
                 self.may_reach_in_doubt_limit(message)
                     || has(PoisonMessages) && matches!(message.reaction, Reaction::Crash | Reaction::Ignore)
             }
-            // A released letter is put again as it was stored, with the exit's invalid descriptor.
-            Reason::MSG_TYPE_ERROR => message.exit == ExitAction::Invalidate && self.returns(message) > 0,
             REJECTED => message.reaction == Reaction::Reject,
             // A bad link alone never causes the delivery limit to be reached, and neither does being in
             // flight with a poison message.

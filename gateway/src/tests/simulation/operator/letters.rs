@@ -17,7 +17,7 @@ use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::MQ_PORT;
 use crate::tests::simulation::net;
 use crate::tests::simulation::scenario::device_name;
-use crate::tests::simulation::workload::{ExitAction, Message};
+use crate::tests::simulation::workload::Message;
 
 /// The reasons with which no device has stored the message.
 const RETRIED_REASONS: [Reason; 5] =
@@ -37,9 +37,6 @@ impl Operator<'_> {
                 let Some(message) = planned.find(|message| msg_id.0 == id(b'M', message.number)) else {
                     continue;
                 };
-                if message.exit == ExitAction::AppendSuffix || message.recipients().len() != 1 {
-                    continue;
-                }
                 if self.host.name == "hq" || chance(20) {
                     self.re_drive(message, reason).await;
                 } else {
