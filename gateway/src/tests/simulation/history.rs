@@ -162,6 +162,12 @@ pub(super) enum Event {
     },
     /// The operator asked to remove the device that never connects.
     DeviceRemovalRequested,
+    /// A purge or removal of a device succeeded.
+    Emptied {
+        device: usize,
+        started: Duration,
+        is_purge: bool,
+    },
     /// An operation at the gateway succeeded or failed.
     OperationEnded,
     /// The operator began to block the gateway's queue for devices' puts.

@@ -12,6 +12,7 @@
 //!    those that the devices reported.
 //! 9. An exit's state is committed once with each accepted message, never with a refused one, and loses no update.
 //! 10. However a message returns, each exit changes it once, and nothing that an exit emitted is repeated.
+//! 11. A scheduled message counts as put at its due time, and until then belongs to its device's backlog.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
@@ -24,6 +25,7 @@ mod outcome;
 mod presence;
 mod records;
 mod releases;
+mod scheduled;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -106,6 +108,7 @@ pub(super) fn check(
         model.check_outcomes(counters);
         model.check_records();
         model.check_results();
+        model.check_scheduled();
         model.check_backlog(counters);
         model.check_state();
         model.count_excuses(excuses);

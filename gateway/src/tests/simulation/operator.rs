@@ -234,10 +234,8 @@ impl Operator<'_> {
                 Operation::DisableDevice { device, intake: Intake::Refuse }
             }
             7..=9 => return self.enable(index).await,
-            10 => {
-                run.record_global(Event::Purge { device: Some(index) });
-                Operation::PurgeDevice { device }
-            }
+            10 => return self.purge(index).await,
+            14 if scenario.has(Scheduling) => return self.purge(index).await,
             11 => {
                 let messages =
                     messages::device_messages(&self.admin.core, &device, MessageQuery::default()).await;
@@ -298,10 +296,28 @@ impl Operator<'_> {
         }
     }
 
+    async fn purge(&self, device: usize) {
+        let run = &self.host.run;
+        let started = run.now();
+        run.record_global(Event::Purge { device: Some(device) });
+        if self.operate(Operation::PurgeDevice { device: device_name(device) }).await {
+            run.record_global(Event::Emptied { device, started, is_purge: true });
+        }
+    }
+
     async fn remove_device(&self, mode: RemoveMode) {
-        self.host.run.record_global(Event::DeviceRemovalRequested);
-        self.operate(Operation::RemoveDevice { device: device_name(REMOVED_DEVICE), mode, force: false })
-            .await;
+        let run = &self.host.run;
+        let started = run.now();
+        run.record_global(Event::DeviceRemovalRequested);
+        let operation = Operation::RemoveDevice { device: device_name(REMOVED_DEVICE), mode, force: false };
+        // A member does not have the scheduled messages.
+        if self.operate(operation).await && mode != RemoveMode::Drain && self.host.is_gateway() {
+            run.record_global(Event::Emptied {
+                device: REMOVED_DEVICE,
+                started,
+                is_purge: mode == RemoveMode::Purge,
+            });
+        }
     }
 
     async fn control_sources(&self, act: SourceAct) {

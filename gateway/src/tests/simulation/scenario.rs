@@ -388,6 +388,9 @@ impl Scenario {
         if self.has(LetterRetries) && chance(40) {
             self.features.extend([ExitChanges, GroupMessages, Rejections]);
         }
+        if self.has(Scheduling) && chance(30) {
+            self.features.extend([DeviceLimit, BlockedDeadLetterQueue]);
+        }
         let is_sharded =
             !self.has(Moves) && (chance(25) || std::env::var_os("MQE_SIMULATION_SHARDED").is_some());
         self.features.extend(is_sharded.then_some(Sharding));

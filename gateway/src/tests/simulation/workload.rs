@@ -7,7 +7,9 @@ use mq_wire::ReportOptions;
 
 use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
-use super::scenario::{GROUP_MEMBERS, MEMBERS, Protocol, REMOVED_DEVICE, Scenario, SecondaryHttp, TILLS};
+use super::scenario::{
+    GROUP_MEMBERS, MEMBERS, Protocol, REMOVED_DEVICE, ROAMING_DEVICE, Scenario, SecondaryHttp, TILLS,
+};
 use super::world::FAULT_PERIOD;
 
 const TAG: &[u8] = b"<message ";
@@ -192,8 +194,12 @@ pub(super) fn find_tag(bytes: &[u8]) -> Option<(usize, &[u8])> {
 /// Returns the messages in the order in which their senders put them.
 pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
+    let series = if scenario.has(Scheduling) { 2 } else { 0 };
+    for _ in 0..series {
+        add_scheduled_series(scenario, &mut messages);
+    }
     // Bursts put several messages for one device into one batch.
-    for _ in 0..8 + random_below(12) {
+    for _ in 2 * series..8 + random_below(12) {
         let (due, favourite) = (random_duration(FAULT_PERIOD.as_millis() as u64), recipient(scenario));
         for _ in 0..=random_below(8) {
             let route = if chance(60) { favourite } else { recipient(scenario) };
@@ -330,6 +336,29 @@ fn add_companion(messages: &mut Vec<Message>) {
         is_emitted: true,
         ..Message::default()
     });
+}
+
+/// Adds messages for one device that become due close together in any order, and puts that follow a due time closely.
+fn add_scheduled_series(scenario: &Scenario, messages: &mut Vec<Message>) {
+    let favourite =
+        if scenario.has(Moves) && chance(50) { Route::ToDevice(ROAMING_DEVICE) } else { recipient(scenario) };
+    let due = random_duration(18_000);
+    let first = due + Duration::from_secs(1) + random_duration(7_000);
+    for _ in 0..6 {
+        let route = if chance(80) { favourite } else { recipient(scenario) };
+        let at = first + random_duration(3_000);
+        messages.push(Message {
+            route,
+            due,
+            not_before: Some(at),
+            priority: 0,
+            ..random_device_message(scenario)
+        });
+        if chance(40) {
+            let due = at + random_duration(pick(&[60, 1_000]));
+            messages.push(Message { route, due, priority: 0, ..random_device_message(scenario) });
+        }
+    }
 }
 
 fn random_schedule(scenario: &Scenario, due: Duration) -> Option<Duration> {

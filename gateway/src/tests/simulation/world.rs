@@ -37,7 +37,7 @@ const TICK: Duration = Duration::from_millis(10);
 const LATENCY_MAX: Duration = Duration::from_millis(20);
 /// The mean number of ticks between two faults.
 const FAULT_INTERVAL_TICKS: u64 = 80;
-const FAULT_MS_MAX: u64 = 6_000;
+pub(super) const FAULT_MS_MAX: u64 = 6_000;
 const SITES: usize = 3;
 
 /// A fault that lasts for a while. The numbers are indexes of hosts.
@@ -129,6 +129,8 @@ impl World<'_> {
             if context::take_due_trigger() {
                 let (server, client) = self.armed_link;
                 self.inject_fault(server, client);
+            } else if self.run.scenario.has(Crashes) && self.is_just_before_due_time() && chance(5) {
+                self.crash(0);
             } else if random_below(FAULT_INTERVAL_TICKS) == 0 {
                 let (server, client) = self.random_link();
                 if chance(50) { self.arm_fault(server, client) } else { self.inject_fault(server, client) }
@@ -140,6 +142,12 @@ impl World<'_> {
         self.outages.iter_mut().for_each(|(end, _)| *end = Duration::ZERO);
         self.sim.set_max_message_latency(LATENCY_MAX);
         true
+    }
+
+    fn is_just_before_due_time(&self) -> bool {
+        let next_tick = self.sim.elapsed() + TICK;
+        let mut times = self.run.scenario.messages.iter().filter_map(|message| message.not_before);
+        times.any(|at| (next_tick..next_tick + TICK).contains(&at))
     }
 
     /// Waits until everything but the crowd's backlog has drained.

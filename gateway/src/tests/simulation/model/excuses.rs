@@ -70,7 +70,6 @@ impl Model<'_> {
                 ("withdrawal", any(&|device| self.is_withdrawn(message, device))),
                 ("sent again", self.repeats(message) > 0),
                 ("version", message.route == Route::ToTills),
-                ("unordered", message.not_before.is_some()),
             ],
         };
         kinds.into_iter().filter_map(|(kind, applies)| applies.then_some(kind)).collect()

@@ -1,11 +1,15 @@
 //! Checks message order, as defined in messages.md#order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::{Guarantee, Model, Violation};
 use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
+
+/// PutTime has hundredths of a second, and the hosts' clocks differ by up to a tick.
+const PUT_TIME_PRECISION: Duration = Duration::from_millis(20);
 
 /// A sequence of messages whose order must be preserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,7 +87,13 @@ impl Model<'_> {
             && !message.is_from_operator
             && !other.is_from_operator;
         let taken = self.timeline(message).taken;
-        is_queued_ahead || taken < self.timeline(other).life.start
+        let Some(due) = message.not_before else {
+            return is_queued_ahead || taken < self.timeline(other).life.start;
+        };
+
+        // The gateway can only sort the scheduled messages that it has.
+        let put = self.put_time(other);
+        due + PUT_TIME_PRECISION < put && (is_queued_ahead || taken < put)
     }
 
     fn may_overtake(&self, later: &Message, message: &Message, device: usize) -> bool {

@@ -282,12 +282,6 @@ impl Model<'_> {
             Reason::Q_FULL => device.is_some_and(|device| {
                 self.may_fill_device(message, device) || device < MEMBERS && self.may_fill_class(message)
             }),
-            // A scheduled message has left its source, so it cannot wait there for room in the park area.
-            Reason::Q_SPACE_NOT_AVAILABLE
-                if message.not_before.is_some() && device >= Some(UNKNOWN_DEVICE) =>
-            {
-                true
-            }
             // The fleet and compat rules wait for space.
             Reason::Q_SPACE_NOT_AVAILABLE => {
                 (has(DlqRule) || has(CustomRule)) && self.may_fill_gateway(message)

@@ -116,7 +116,7 @@ impl Model<'_> {
             end: self.first_time(message, &Event::Read { device }),
         };
         match (message.route, later.route) {
-            _ if message.not_before.is_some() || self.repeats_at(message, device) > 0 => true,
+            _ if self.repeats_at(message, device) > 0 => true,
             (Route::ToTills, _) if self.scenario.may_roam(device) => true,
             (Route::ToTills, Route::ToTills) => false,
             (Route::ToTills, _) => message.has_waves || !self.is_till_throughout(device, since_later),

@@ -2,6 +2,7 @@
 
 mod excuses;
 mod history;
+mod scheduled;
 
 use std::time::Duration;
 

@@ -1,0 +1,80 @@
+//! Checks that a scheduled message waits only for its own destination, and is part of its device's backlog.
+
+use std::time::Duration;
+
+use super::Model;
+use super::timeline::Period;
+use crate::tests::simulation::feature::Feature::*;
+use crate::tests::simulation::history::{Event, Location};
+use crate::tests::simulation::workload::Message;
+use crate::tests::simulation::world::FAULT_MS_MAX;
+
+/// The time that an undisturbed gateway may take to act on a scheduled message.
+const DELAY_MAX: Duration = Duration::from_secs(3);
+
+impl Model<'_> {
+    pub(super) fn check_scheduled(&mut self) {
+        for message in self.scenario.messages.iter().filter(|message| message.recipients().len() == 1) {
+            let device = message.recipients().start;
+            let Some(due) = message.not_before else { continue };
+            let Some(held) = self.timeline(message).periods_in(Location::DeviceStore).next() else {
+                continue;
+            };
+            // A message that was refused on arrival is in the park area instead.
+            let may_be_parked = self.count(message, &Event::StoppedByExit) > 0
+                || self.returns(message) > 0
+                || self.meets_purge(message, None)
+                || message.is_blocker();
+            if held.start >= due || may_be_parked || message.is_misspelt || self.scenario.may_roam(device) {
+                continue;
+            }
+
+            let is_late = self.is_overdue(held, due) && !self.may_wait_when_due(message);
+            self.require(message, !is_late, "it was due, but waited without a cause at its own device");
+            self.check_emptied(message, held, due);
+        }
+    }
+
+    /// Checks that a purge or removal of its device ended a message that was not due yet.
+    fn check_emptied(&mut self, message: &Message, held: Period, due: Duration) {
+        for entry in self.history.iter().take_while(|entry| entry.at < due) {
+            let Event::Emptied { device, started, is_purge } = entry.event else { continue };
+            if !message.recipients().contains(&device) || started <= held.start || started >= held.end {
+                continue;
+            }
+
+            let may_wait = !is_purge && self.scenario.has(BlockedDeadLetterQueue);
+            let has_survived = self.count(message, &Event::Read { device }) > 0
+                || !may_wait && self.is_overdue(held, entry.at);
+            self.require(
+                message,
+                !has_survived,
+                "it was scheduled, and survived the purge or removal of its device",
+            );
+        }
+    }
+
+    /// Returns whether a message was still held well after a time, although the gateway was working.
+    fn is_overdue(&self, held: Period, time: Duration) -> bool {
+        let recent =
+            Period { start: time.saturating_sub(Duration::from_millis(FAULT_MS_MAX)), end: time + DELAY_MAX };
+        held.end > recent.end && !self.has_restart_in(recent) && !self.has_full_disk_in(recent)
+    }
+
+    /// Returns whether a due message, or one that is scheduled ahead of it for its device, may have to wait.
+    fn may_wait_when_due(&self, message: &Message) -> bool {
+        let is_ahead = |other: &&Message| {
+            other.not_before.is_some()
+                && other.not_before <= message.not_before
+                && other.recipients().contains(&message.recipients().start)
+        };
+        let mut ahead = self.scenario.messages.iter().filter(is_ahead);
+        // A hub routes nothing to a slot that is moving, or to a member whose queue is full.
+        self.scenario.has(Sharding)
+            || ahead.any(|other| {
+                other.recipients().len() > 1
+                    || self.may_be_refused_at_source(other)
+                    || self.may_fill_gateway(other)
+            })
+    }
+}

@@ -1,0 +1,49 @@
+//! Shows that a scheduled message counts as put at its due time, and belongs to its device until then.
+
+use super::history::case;
+use super::*;
+
+fn scheduled(seconds: u64) -> Message {
+    Message { not_before: Some(Duration::from_secs(seconds)), ..device_message() }
+}
+
+#[test]
+fn message_enters_at_its_time() {
+    let arriving = |at| case(&[], [scheduled(5)]).waits(0, 1..at).arrives(0, at);
+    arriving(5).accepts();
+    arriving(4).rejects("before its time");
+    arriving(9).rejects("waited without a cause");
+    arriving(9).global(4, Event::Restart { host: "gateway".to_owned() }).accepts();
+    case(&[], [scheduled(5)]).waits(0, 1..5).rejects("lost");
+}
+
+#[test]
+fn messages_arrive_in_order_of_due_time() {
+    let both = || case(&[], [scheduled(6), scheduled(5)]).waits(0, 1..6).waits(1, 2..6);
+    both().arrives(1, 7).arrives(0, 8).accepts();
+    both().arrives(0, 7).arrives(1, 8).rejects("0 overtook message 1");
+}
+
+#[test]
+fn only_a_message_that_was_put_before_the_due_time_may_overtake() {
+    let overtaking = |put| {
+        case(&[], [scheduled(5), device_message()])
+            .waits(0, 1..7)
+            .waits(1, put..7)
+            .arrives(1, 7)
+            .arrives(0, 8)
+    };
+    overtaking(4).accepts();
+    overtaking(6).rejects("overtook");
+}
+
+#[test]
+fn purge_covers_scheduled_message() {
+    let purged = |device, at| {
+        let emptied = Event::Emptied { device, started: Duration::from_secs(at), is_purge: true };
+        case(&[], [scheduled(5)]).waits(0, 2..5).global(at, emptied).arrives(0, 5)
+    };
+    purged(0, 3).rejects("survived");
+    purged(0, 1).accepts();
+    purged(1, 3).accepts();
+}
