@@ -53,7 +53,7 @@ use run::Run;
 use scenario::Scenario;
 use world::World;
 
-const SHORT_SEEDS: u64 = 24;
+const SHORT_SEEDS: u64 = 20;
 const FULL_SEEDS: u64 = 5_000;
 /// The real-time limit for one seed, which normally takes about a second.
 const SEED_DEADLINE: Duration = Duration::from_secs(300);

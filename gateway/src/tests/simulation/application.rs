@@ -140,7 +140,7 @@ impl Application {
             // The operator needs time to find the dead letters.
             let leaves_letters = self.run.scenario.has(Feature::LetterRetries)
                 && !self.run.faults_have_stopped()
-                && chance(60);
+                && chance(80);
             for handle in &handles[..handles.len() - usize::from(leaves_letters)] {
                 for _ in 0..2 * UNIT_MESSAGES_MAX {
                     let md = Mqmd { version: 2, ..Mqmd::default() };

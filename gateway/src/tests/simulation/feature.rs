@@ -29,7 +29,7 @@ features! {
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo FirmwareClass
         NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases
-        MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk Passwords Ignoring RetryLimit Misspelt
+        MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk Passwords Ignoring RetryLimit Misspelt DueWhileFull
 }
 
 /// Coverage counts over many seeds.

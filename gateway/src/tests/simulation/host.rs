@@ -45,7 +45,13 @@ impl Host {
         let folder = parent.join(name);
         let disk = Arc::new(Disk::new(run.scenario.segment_bytes));
         std::fs::create_dir(&folder).unwrap();
-        std::fs::write(folder.join("queues.mqsc"), QUEUES).unwrap();
+        // No channel would empty a transmission queue from the second gateway to the first.
+        let queues = if name == "east" {
+            QUEUES.replace("DEFINE QLOCAL(GATE1) USAGE(XMITQ)\n", "")
+        } else {
+            QUEUES.to_owned()
+        };
+        std::fs::write(folder.join("queues.mqsc"), queues).unwrap();
         let secret = folder.join("peer.secret");
         std::fs::write(&secret, "the secret that both simulated gateways share").unwrap();
         std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).unwrap();

@@ -39,6 +39,8 @@ use crate::service::api::{batch, messages, send};
 
 pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 const UNBLOCKED: &str = "MAXDEPTH(5000) PUT(ENABLED)";
+/// With `DueWhileFull`, the dead-letter queue refuses puts until well after the series of scheduled messages are due.
+const INHIBITED_UNTIL: Duration = Duration::from_secs(20);
 const ACTION_INTERVAL_MS_MAX: u64 = 2_500;
 
 pub(super) struct Operator<'a> {
@@ -66,9 +68,7 @@ impl Operator<'_> {
             if run.scenario.has(SetAside) {
                 self.set_aside_at_random().await;
             }
-            if run.scenario.has(LetterRetries) && !self.host.name.starts_with("member") {
-                self.retry_dead_letters().await;
-            }
+            self.retry_dead_letters().await;
             if self.host.is_gateway() {
                 self.resize_at_random().await;
                 self.steer_at_random().await;
@@ -83,6 +83,7 @@ impl Operator<'_> {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
+        self.retry_dead_letters().await;
         let mut keeps_versions = self.host.is_gateway();
         loop {
             if let Some(status) = self.read_status().await {
@@ -130,7 +131,10 @@ impl Operator<'_> {
             (BlockedDeadLetterQueue, DEAD_LETTER_QUEUE),
         ];
         for (feature, queue) in queues {
-            if self.host.run.scenario.has(feature) && chance(30) {
+            let run = &self.host.run;
+            if queue == DEAD_LETTER_QUEUE && run.scenario.has(DueWhileFull) && run.now() < INHIBITED_UNTIL {
+                self.alter(queue, "PUT(DISABLED)").await;
+            } else if run.scenario.has(feature) && chance(30) {
                 self.alter(
                     queue,
                     pick(&["MAXDEPTH(0)", "MAXDEPTH(1)", "PUT(DISABLED)", UNBLOCKED, UNBLOCKED]),
@@ -221,6 +225,14 @@ impl Operator<'_> {
         if !scenario.has(OperatorActions) {
             return;
         }
+        let mut scheduled =
+            scenario.messages.iter().filter(|it| it.not_before > Some(run.now()) && run.is_sent(it.number));
+        if let Some(device) = scheduled.find_map(|message| message.recipients().next())
+            && chance(15)
+        {
+            self.purge(device).await;
+        }
+
         let index = random_below(scenario.devices.len() as u64) as usize;
         let device = device_name(index);
         let operation = match random_below(16) {
@@ -235,7 +247,6 @@ impl Operator<'_> {
             }
             7..=9 => return self.enable(index).await,
             10 => return self.purge(index).await,
-            14 if scenario.has(Scheduling) => return self.purge(index).await,
             11 => {
                 let messages =
                     messages::device_messages(&self.admin.core, &device, MessageQuery::default()).await;

@@ -386,10 +386,10 @@ impl Scenario {
         self.features.extend([Reports, Crashes, BrokenLinks, FailingDisk].into_iter().filter(|_| chance(75)));
         self.features.extend(self.has(Templates).then_some(Properties));
         if self.has(LetterRetries) && chance(40) {
-            self.features.extend([ExitChanges, GroupMessages, Rejections]);
+            self.features.extend([ExitChanges, GroupMessages, pick(&[Rejections, DeviceLimit])]);
         }
-        if self.has(Scheduling) && chance(30) {
-            self.features.extend([DeviceLimit, BlockedDeadLetterQueue]);
+        if self.has(Scheduling) && chance(if self.has(LocalSource) { 40 } else { 20 }) {
+            self.features.extend([DueWhileFull, DeviceLimit, BlockedDeadLetterQueue]);
         }
         let is_sharded =
             !self.has(Moves) && (chance(25) || std::env::var_os("MQE_SIMULATION_SHARDED").is_some());
@@ -494,14 +494,17 @@ impl Scenario {
         let mut limits = Limits::default();
         let mut set = |line: String| writeln!(limits.devices, "{line}").unwrap();
         if self.has(DeviceLimit) {
-            let (policy, feature) = pick(&[
+            let policies = [
                 ("reject", WhenFullReject),
                 ("expired-first", WhenFullExpiredFirst),
                 ("drop-oldest", WhenFullDropOldest),
-            ]);
+            ];
+            let (policy, feature) = pick(&policies[..if self.has(DueWhileFull) { 2 } else { 3 }]);
             self.features.insert(feature);
             set(format!("when_full = '{policy}'"));
-            set(if chance(70) {
+            set(if self.has(DueWhileFull) {
+                "messages_max = 1".to_owned()
+            } else if chance(70) {
                 format!("messages_max = {}", 1 + random_below(4))
             } else {
                 format!("bytes_max = {}", pick(&[1_500, 45_000]))

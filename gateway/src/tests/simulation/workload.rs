@@ -342,11 +342,13 @@ fn add_companion(messages: &mut Vec<Message>) {
 fn add_scheduled_series(scenario: &Scenario, messages: &mut Vec<Message>) {
     let favourite =
         if scenario.has(Moves) && chance(50) { Route::ToDevice(ROAMING_DEVICE) } else { recipient(scenario) };
-    let due = random_duration(18_000);
+    // The series must pass the source before a refused message blocks it.
+    let due = if scenario.has(DueWhileFull) { Duration::ZERO } else { random_duration(18_000) };
+    let spread_ms = pick(&[300, 1_000, 3_000]);
     let first = due + Duration::from_secs(1) + random_duration(7_000);
     for _ in 0..6 {
         let route = if chance(80) { favourite } else { recipient(scenario) };
-        let at = first + random_duration(3_000);
+        let at = first + random_duration(spread_ms);
         messages.push(Message {
             route,
             due,
@@ -356,7 +358,8 @@ fn add_scheduled_series(scenario: &Scenario, messages: &mut Vec<Message>) {
         });
         if chance(40) {
             let due = at + random_duration(pick(&[60, 1_000]));
-            messages.push(Message { route, due, priority: 0, ..random_device_message(scenario) });
+            // After an outage, the operator is faster than any source.
+            messages.push(Message { route, due, is_from_operator: chance(40), ..Message::default() });
         }
     }
 }
@@ -388,6 +391,7 @@ fn recipient(scenario: &Scenario) -> Route {
         0 if scenario.has(ClassMessages) => Route::ToClass,
         1 if scenario.has(RemovedDevice) => Route::ToDevice(REMOVED_DEVICE),
         2 if scenario.has(GroupMessages) => Route::ToGroup,
+        3 if scenario.has(GroupMessages) && scenario.has(LetterRetries) => Route::ToGroup,
         _ => Route::ToDevice(random_below(scenario.devices.len() as u64) as usize),
     }
 }

@@ -129,7 +129,7 @@ impl World<'_> {
             if context::take_due_trigger() {
                 let (server, client) = self.armed_link;
                 self.inject_fault(server, client);
-            } else if self.run.scenario.has(Crashes) && self.is_just_before_due_time() && chance(5) {
+            } else if self.run.scenario.has(Crashes) && self.is_just_before_due_time() && chance(8) {
                 self.crash(0);
             } else if random_below(FAULT_INTERVAL_TICKS) == 0 {
                 let (server, client) = self.random_link();

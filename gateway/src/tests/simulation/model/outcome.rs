@@ -273,6 +273,12 @@ impl Model<'_> {
 
         match reason {
             _ if self.may_be_set_aside_for(message, reason) => true,
+            // A message waits at its source while one that an exit emits for it is refused.
+            _ if self.may_be_set_aside(message)
+                && self.scenario.parts(message).iter().any(|part| self.has_any_cause(part, &[reason])) =>
+            {
+                true
+            }
             Reason::MSG_TOO_BIG_FOR_Q => self.may_never_fit(message),
             // The gateway's size also limits the messages that it keeps.
             Reason::Q_FULL if message.is_kept() && self.may_fill_gateway(message) => true,

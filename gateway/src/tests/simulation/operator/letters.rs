@@ -11,8 +11,9 @@ use crate::dead_letters::{Settings, Table, run_handler};
 use crate::schema::{DeadLetterAction, DeadLetterRequest, Scope};
 use crate::service::api::dead_letters::actions;
 use crate::tests::simulation::application::id;
-use crate::tests::simulation::context::chance;
+use crate::tests::simulation::context::{chance, random_below};
 use crate::tests::simulation::device::REJECTED;
+use crate::tests::simulation::feature::Feature::LetterRetries;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::MQ_PORT;
 use crate::tests::simulation::net;
@@ -23,15 +24,20 @@ use crate::tests::simulation::workload::Message;
 const RETRIED_REASONS: [Reason; 5] =
     [Reason::Q_FULL, Reason::PUT_INHIBITED, Reason::SEGMENTS_NOT_SUPPORTED, STOPPED_BY_MSG_EXIT, REJECTED];
 const RE_DRIVE_TIME_MAX: Duration = Duration::from_secs(5);
-/// The number of messages that are retried for each reason, before the operator turns to other work.
-const RETRIED_MAX: usize = 2;
+/// The number of letters that are retried for each reason, before the operator turns to other work.
+const RETRIED_MAX: usize = 3;
 
 impl Operator<'_> {
     pub(super) async fn retry_dead_letters(&self) {
+        if !self.host.run.scenario.has(LetterRetries) || self.host.name.starts_with("member") {
+            return;
+        }
         for reason in RETRIED_REASONS {
             let all =
                 DeadLetterRequest { reason: Some(reason.0.to_string()), ..DeadLetterRequest::default() };
-            for listed in self.list_letters(&all).await.into_iter().rev().take(RETRIED_MAX) {
+            let mut letters = self.list_letters(&all).await;
+            for _ in 0..letters.len().min(RETRIED_MAX) {
+                let listed = letters.swap_remove(random_below(letters.len() as u64) as usize);
                 let msg_id = MsgId(hex::FromHex::from_hex(&listed).unwrap());
                 let mut planned = self.host.run.scenario.messages.iter();
                 let Some(message) = planned.find(|message| msg_id.0 == id(b'M', message.number)) else {
