@@ -62,6 +62,9 @@ impl Operator<'_> {
         while !run.faults_have_stopped() {
             self.block_or_unblock_queues().await;
             self.recount().await;
+            if self.host.is_gateway() && run.scenario.has(Moves) {
+                self.locate_roaming_device().await;
+            }
             if let Some(peer) = self.host.peer_name().filter(|_| chance(20)) {
                 self.move_roaming_device(peer).await;
             }
@@ -111,6 +114,18 @@ impl Operator<'_> {
         let violation = |difference| Event::Violation(format!("{}: {difference}", self.host.name));
         self.host.run.record_global(recount.differences.first().map_or(Event::Recounted, violation));
         Some(recount)
+    }
+
+    async fn locate_roaming_device(&self) {
+        let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
+        let Some(device) = devices.items.iter().find(|device| device.name == device_name(ROAMING_DEVICE))
+        else {
+            return;
+        };
+        let has_moved = device.moving.as_ref().is_some_and(|moving| moving.state == "moved");
+        if has_moved || device.moving.is_none() {
+            self.host.run.record_global(Event::RoamerListed { has_moved });
+        }
     }
 
     async fn move_roaming_device(&self, peer: &str) {

@@ -78,7 +78,11 @@ impl Model<'_> {
 
     /// Returns whether a message was in a device store while the operator purged a device, or else the park area.
     pub(super) fn meets_purge(&self, message: &Message, device: Option<usize>) -> bool {
-        let mut stays = self.timeline(message).periods_in(Location::DeviceStore);
+        let timeline = self.timeline(message);
+        // A hub passes a scheduled message through its own outbox.
+        let in_outbox =
+            timeline.periods_in(Location::Outbox).filter(|stay| Some(stay.start) < message.not_before);
+        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox);
         stays.any(|stay| {
             self.applied_in(stay.widened(SYNC_TIME_MAX), &Event::Purge { device }, &Event::OperationEnded)
         })

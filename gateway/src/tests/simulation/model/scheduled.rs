@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Model;
-use super::timeline::Period;
+use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Event, Location};
 use crate::tests::simulation::workload::Message;
@@ -25,7 +25,11 @@ impl Model<'_> {
                 || self.returns(message) > 0
                 || self.meets_purge(message, None)
                 || message.is_blocker();
-            if held.start >= due || may_be_parked || message.is_misspelt || self.scenario.may_roam(device) {
+            if held.start >= due || may_be_parked || message.is_misspelt {
+                continue;
+            }
+            if self.scenario.may_roam(device) {
+                self.check_follows_device(message, held);
                 continue;
             }
 
@@ -33,6 +37,22 @@ impl Model<'_> {
             self.require(message, !is_late, "it was due, but waited without a cause at its own device");
             self.check_emptied(message, held, due);
         }
+    }
+
+    /// Checks that a message did not stay at the gateway throughout a move of its device.
+    fn check_follows_device(&mut self, message: &Message, held: Period) {
+        let before_deletion = Period { end: held.end.saturating_sub(SYNC_TIME_MAX), ..held };
+        let mut entries = self.global.iter().filter(|entry| before_deletion.contains(entry.at));
+        let has_left = entries.any(|entry| entry.event == Event::RoamerListed { has_moved: false })
+            && entries.any(|entry| entry.event == Event::RoamerListed { has_moved: true });
+        let is_at_gateway = self.entries[message.number].iter().any(|entry| {
+            entry.at == held.start && matches!(entry.event, Event::Written { host: "gateway", .. })
+        });
+        self.require(
+            message,
+            !(has_left && is_at_gateway),
+            "it was scheduled, and did not move with its device",
+        );
     }
 
     /// Checks that a purge or removal of its device ended a message that was not due yet.

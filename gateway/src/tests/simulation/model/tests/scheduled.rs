@@ -2,6 +2,7 @@
 
 use super::history::case;
 use super::*;
+use crate::tests::simulation::scenario::ROAMING_DEVICE;
 
 fn scheduled(seconds: u64) -> Message {
     Message { not_before: Some(Duration::from_secs(seconds)), ..device_message() }
@@ -46,4 +47,20 @@ fn purge_covers_scheduled_message() {
     purged(0, 3).rejects("survived");
     purged(0, 1).accepts();
     purged(1, 3).accepts();
+}
+
+#[test]
+fn message_follows_its_device() {
+    let message = Message { route: Route::ToDevice(ROAMING_DEVICE), ..scheduled(9) };
+    let leaving = |at| {
+        let case = case(&[Feature::Moves], [message.clone()]).waits(0, 1..at).event(
+            0,
+            9,
+            Event::Stored { device: ROAMING_DEVICE },
+        );
+        case.global(2, Event::RoamerListed { has_moved: false })
+            .global(4, Event::RoamerListed { has_moved: true })
+    };
+    leaving(3).accepts();
+    leaving(9).rejects("did not move");
 }
