@@ -114,6 +114,11 @@ impl Model<'_> {
         for (device, reason) in &dead_letters {
             let has_cause = self.has_cause(message, *device, *reason);
             self.require(message, has_cause, format!("it became a dead letter without a cause: {reason}"));
+            self.require(
+                message,
+                !self.defies_rule(message, *reason),
+                format!("it became a dead letter against the undelivered rule: {reason}"),
+            );
         }
         let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
         let anonymous = self.count(message, &Event::ReportedDelivered { device: None });
@@ -314,6 +319,18 @@ impl Model<'_> {
             STOPPED_BY_MSG_EXIT => is_stopped || self.may_exceed_retry_limit(message),
             _ => is_stopped && matches!(message.exit, ExitAction::Fail(_) | ExitAction::Stall(_)),
         }
+    }
+
+    /// Returns `true` if the undelivered rule decides a refusal, and never makes this message a dead letter.
+    fn defies_rule(&self, message: &Message, reason: Reason) -> bool {
+        let Route::ToDevice(device) = message.route else { return false };
+        let is_ruled = matches!(reason, Reason::Q_FULL | Reason::PUT_INHIBITED)
+            && !message.is_emitted
+            && !self.scenario.may_roam(device)
+            && !self.may_be_set_aside(message);
+        let avoids_letter = self.scenario.has(CompatRule)
+            || self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Discard;
+        is_ruled && avoids_letter
     }
 
     pub(super) fn may_be_refused_at_source(&self, message: &Message) -> bool {

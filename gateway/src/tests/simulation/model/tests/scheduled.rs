@@ -64,3 +64,16 @@ fn message_follows_its_device() {
     leaving(3).accepts();
     leaving(9).rejects("did not move");
 }
+
+#[test]
+fn refusal_follows_the_undelivered_rule() {
+    let refused = |rule| {
+        case(&[rule], [scheduled(5)]).waits(0, 1..5).global(2, Event::RefuseNewMessages { device: 0 }).event(
+            0,
+            5,
+            dead_letter(Reason::PUT_INHIBITED),
+        )
+    };
+    refused(Feature::FleetRule).accepts();
+    refused(Feature::CompatRule).rejects("against the undelivered rule");
+}
