@@ -349,13 +349,9 @@ fn add_scheduled_series(scenario: &Scenario, messages: &mut Vec<Message>) {
     for _ in 0..6 {
         let route = if chance(80) { favourite } else { recipient(scenario) };
         let at = first + random_duration(spread_ms);
-        messages.push(Message {
-            route,
-            due,
-            not_before: Some(at),
-            priority: 0,
-            ..random_device_message(scenario)
-        });
+        let message =
+            if scenario.has(DueWhileFull) { Message::default() } else { random_device_message(scenario) };
+        messages.push(Message { route, due, not_before: Some(at), priority: 0, ..message });
         if chance(40) {
             let due = at + random_duration(pick(&[60, 1_000]));
             // After an outage, the operator is faster than any source.

@@ -24,7 +24,9 @@ impl Model<'_> {
             let may_be_parked = self.count(message, &Event::StoppedByExit) > 0
                 || self.returns(message) > 0
                 || self.meets_purge(message, None)
-                || message.is_blocker();
+                || message.is_blocker()
+                || self.may_be_refused_at_source(message)
+                    && (self.may_expire(message) || self.may_be_cancelled(message));
             if held.start >= due || may_be_parked || message.is_misspelt {
                 continue;
             }
@@ -55,9 +57,11 @@ impl Model<'_> {
         );
     }
 
-    /// Checks that a purge or removal of its device ended a message that was not due yet.
+    /// Checks that a purge or removal of its device ended a message that was still held.
     fn check_emptied(&mut self, message: &Message, held: Period, due: Duration) {
-        for entry in self.history.iter().take_while(|entry| entry.at < due) {
+        for entry in
+            self.history.iter().take_while(|entry| entry.at < due || entry.at + SYNC_TIME_MAX < held.end)
+        {
             let Event::Emptied { device, started, is_purge } = entry.event else { continue };
             if !message.recipients().contains(&device) || started <= held.start || started >= held.end {
                 continue;
