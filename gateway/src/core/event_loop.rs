@@ -58,7 +58,7 @@ pub(crate) struct Core {
     pub(super) remotes: RemoteStates,
     pub(super) copies: Copies,
     pub(super) summaries: Summaries,
-    pub(super) releases: Releases,
+    pub(crate) releases: Releases,
     pub(super) reports: PendingReports,
     pub(crate) devices: Devices,
     pub(super) clients: MqClients,

@@ -2,6 +2,7 @@
 //!
 //! A held message is read outside the core. What was due is therefore checked again when it returns.
 
+mod blocking;
 pub(super) mod rollouts;
 mod scheduled;
 
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use self::blocking::Blocking;
 use self::scheduled::Question;
 use mq_wire::{MsgId, Reason};
 use mqe::DeviceMessage;
@@ -48,7 +50,7 @@ pub(crate) struct DueMessages {
 }
 
 #[derive(Debug)]
-pub(super) struct Releases {
+pub(crate) struct Releases {
     jobs: Arc<Jobs<DueMessages>>,
     is_reading: bool,
     next_check: Option<Instant>,
@@ -60,6 +62,7 @@ pub(super) struct Releases {
     /// The last message that could not be released, and why.
     refusal: Option<(Id, MsgId, Reason)>,
     reviews: Reviews,
+    blocking: Blocking,
     rule: Arc<OnceLock<Arc<Rule>>>,
     /// The refusals of the scheduled messages that are still held.
     questions: BTreeMap<Id, Question>,
@@ -126,6 +129,7 @@ impl Releases {
         Self {
             jobs,
             rule,
+            blocking: Blocking::default(),
             questions: BTreeMap::new(),
             is_reading: false,
             next_check: None,
@@ -175,6 +179,7 @@ impl Releases {
 
         self.delayed.retain(|_, due| *due > now);
 
+        self.blocking.retain_held(&stores.area);
         self.questions.retain(|id, _| stores.area.is_kept(*id));
         self.review_rollouts(placement, stores, turn);
         placement.finish_supply(presence, stores, turn);
@@ -196,7 +201,8 @@ impl Releases {
     }
 
     pub(super) fn release_problem(&self, stores: &Stores) -> Option<String> {
-        let (_, msg_id, reason) = self.refusal.filter(|(id, ..)| stores.area.is_kept(*id))?;
+        let (_, msg_id, reason) =
+            self.refusal.filter(|(id, ..)| stores.area.is_kept(*id) && !self.blocking.contains(*id))?;
         Some(format!("message {msg_id} is due, but its release or report fails with {reason}"))
     }
 
@@ -361,7 +367,10 @@ impl Releases {
                 return Ok(());
             }
             Work::Send => {
-                self.send_scheduled(kept, content, placement, unit)?;
+                let set_aside = self.blocking.set_aside_if_requested(kept, content, placement, unit);
+                let outcome =
+                    if set_aside { Ok(()) } else { self.send_scheduled(kept, content, placement, unit) };
+                outcome.inspect_err(|obstacle| self.blocking.record(kept, content, obstacle, unit.turn))?;
                 None
             }
             Work::Forward => {

@@ -36,6 +36,8 @@ pub(crate) enum Blocked {
     Outbox,
     /// The later puts of a device, which still has the message.
     Device,
+    /// The later messages to the device or group of a scheduled message.
+    Schedule,
 }
 
 impl BlockingMessage {
@@ -53,6 +55,9 @@ impl BlockingMessage {
             }
             (Blocked::Outbox, None) => {
                 format!("message {id} for {destination} blocks the outbox of {source}: {why}")
+            }
+            (Blocked::Schedule, _) => {
+                format!("message {id} for {destination} is due, but blocks its destination: {why}")
             }
             (Blocked::Device, device) => {
                 let device = device.as_deref().unwrap_or_default();

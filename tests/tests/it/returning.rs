@@ -217,8 +217,10 @@ fn put_that_an_exit_has_refused_must_pass_it() {
 
     fails(&gateway, "dead-letters retry --all --dry-run", "size-limit");
     fails(&gateway, "dead-letters retry --all --yes", "size-limit");
-    succeeds(&gateway, "re-drive", "");
-    wait_for_output(&gateway, "dead-letters list --json", "device DEV1");
+    for as_application_or_administrator in ["gw re-drive", "unset MQSERVER; gw re-drive"] {
+        shell(&gateway, as_application_or_administrator);
+        wait_for_output(&gateway, "dead-letters list --json", "device DEV1");
+    }
     assert_eq!(gateway.depth("DEV.QUEUE.2"), 0);
 
     assert_shell(

@@ -70,6 +70,12 @@ fn refused_message_follows_the_undelivered_rule() {
     gateway.wait_until_problem("is due, but");
     succeeds(&gateway, "devices enable SHOP1 && gw send SHOP1 Q later", "");
     assert_eq!(pull(&gateway, "SHOP1", 2), ["due", "later"]);
+
+    succeeds(&gateway, "devices disable SHOP1 --intake refuse && gw send SHOP1 Q hopeless --delay 3s", "");
+    gateway.wait_until_problem("messages set-aside");
+    let id = gateway.status()["blocking"][0]["id"].clone();
+    succeeds(&gateway, &format!("messages set-aside {id}"), "is now a dead letter");
+    assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 1);
 }
 
 fn check_backlog(gateway: &Service) {

@@ -17,12 +17,15 @@ use crate::cli::response;
 use crate::clock;
 use crate::schema::human::count;
 use crate::schema::{
-    DeviceQuery, DeviceReport, DeviceState, MoveReport, MoveTarget, Operation, OperationReport,
+    DeviceDiagnosis, DeviceQuery, DeviceState, MoveReport, MoveTarget, Operation, OperationReport,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval for several devices, for which each poll visits the whole fleet.
 const BULK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long the command waits for a moved device's scheduled messages. An older peer never takes them early.
+const SCHEDULED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Each gateway decides a group's members when it copies a message, so no order of puts is safe during a move.
 const GROUP_ADVICE: &str = "a moving device can miss a message to a group, or get it twice; stop such messages and \
      wait until they are copied before you move devices";
@@ -172,11 +175,27 @@ fn wait_for_move(
 ) -> anyhow::Result<Option<String>> {
     let deadline = clock::instant() + Duration::from_secs((*wait).into());
     let mut last_reported = None;
+    let mut had_scheduled = false;
+    let mut scheduled_deadline = None;
     loop {
         let text = devices.output.service.get_json(&format!("/devices/{}", percent_encode(device)))?;
-        let report: DeviceReport = response::parse(&text)?;
+        let DeviceDiagnosis { device: report, scheduled, .. } = response::parse(&text)?;
+        had_scheduled |= scheduled > 0;
         let Some(moving) = report.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {
+            // Scheduled messages leave after the device, and pass through its queue.
+
+            let waits_until = *scheduled_deadline.get_or_insert(clock::instant() + SCHEDULED_WAIT_MAX);
+            if had_scheduled && scheduled + report.waiting > 0 {
+                if clock::instant() < waits_until {
+                    std::thread::sleep(BULK_POLL_INTERVAL);
+                    continue;
+                }
+                writeln!(
+                    io::stderr(),
+                    "warning: some scheduled messages have yet to follow; keep this gateway running until `messages list` shows none"
+                )?;
+            }
             return Ok(Some(moving.gateway));
         }
         anyhow::ensure!(

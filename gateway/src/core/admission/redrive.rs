@@ -34,8 +34,14 @@ pub(in crate::core) fn handle_mq_call(
     // The letter of a put that has yet to pass the exits goes to them, whatever its destination.
     let needs_exits = || {
         let (Verb::Put1(put) | Verb::Put1File(put, _)) = &verb else { return false };
-        LetterRecord::read(DataDescription::from_md(&put.md), &put.body)
-            .is_some_and(|record| record.trail.stage == Stage::UncheckedPut)
+        let is_unchecked = |record: LetterRecord| {
+            record.trail.stage == Stage::UncheckedPut
+                && record.queue == put.od.object_name.to_string()
+                && record.q_mgr == put.od.object_q_mgr_name.to_string()
+        };
+        // Read it first, because verifying hashes the whole message.
+        LetterRecord::read(DataDescription::from_md(&put.md), &put.body).is_some_and(is_unchecked)
+            && stores.seal.verify(&put.md, &put.body).is_some()
     };
     let passes_context = match &verb {
         // Such a put passes on a message that the application got, typically a dead letter.
@@ -54,8 +60,9 @@ pub(in crate::core) fn handle_mq_call(
     };
 
     let diverted = passes_context.is_some_and(|od| {
-        stores.queue_manager.has_all_rights(conn)
-            && (needs_exits() || placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores))
+        needs_exits()
+            || stores.queue_manager.has_all_rights(conn)
+                && placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores)
     });
     let (now, manager) = (turn.qmgr_now(), &mut stores.queue_manager);
     if !diverted {

@@ -98,6 +98,10 @@ impl Core {
                 Advice::new(fact, &format!("; `trace {}` shows why they end", found.device.id)),
             );
         }
+        let mut blocking = self.releases.blocking_messages(&self.stores);
+        if let Some(message) = blocking.find(|message| message.device.as_deref() == Some(name.as_str())) {
+            found.obstacle("blocked-schedule", message.advice());
+        }
         diagnose_intake(&view, &mut found);
         scheduled.add_to(&mut found);
         Ok(found)

@@ -115,6 +115,7 @@ impl Core {
             blocking: self.devices.blocked_puts.recent(crate::clock::now().wall_ms),
             ..StatusReport::default()
         };
+        report.blocking.extend(self.releases.blocking_messages(&self.stores).cloned());
         if self.stores.queue_manager.dead_letter_queue().is_none() {
             let description = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
                  source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";

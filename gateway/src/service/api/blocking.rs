@@ -6,6 +6,7 @@ use std::time::Duration;
 use mqe::DeviceName;
 
 use super::backend::Backend;
+use crate::core::CoreHandle;
 use crate::core::Stopped;
 use crate::core::retry_outbox_entry;
 use crate::schema::{Blocked, BlockingMessage, DeviceDiagnosis, Problem, ProblemKind, StatusReport, human};
@@ -64,6 +65,9 @@ pub(super) async fn predict_set_aside(backend: &Backend, id: &str) -> Result<Vec
 pub(super) async fn set_aside(backend: &Backend, id: &str) -> Result<Vec<String>, Problem> {
     let (control, message) = find(backend, id).await?;
     let core = backend.core.live_connection().await?;
+    if message.blocks == Blocked::Schedule {
+        return set_aside_scheduled(&core, message.id).await;
+    }
     let Some(control) = control else {
         let (done, position) = core
             .update(move |core, turn| core.devices.set_aside_put(&message.id, &core.stores, turn))
@@ -86,6 +90,26 @@ pub(super) async fn set_aside(backend: &Backend, id: &str) -> Result<Vec<String>
     }
 }
 
+async fn set_aside_scheduled(core: &CoreHandle, id: String) -> Result<Vec<String>, Problem> {
+    let subject = format!("message {id}");
+    let (outcome, _) = core
+        .update(move |core, turn| {
+            core.releases.request_set_aside(&id, &mut core.placement, &core.stores, turn)
+        })
+        .await?;
+    match tokio::time::timeout(RESPONSE_TIME_MAX, outcome).await {
+        Ok(Ok(Ok(()))) => {
+            Ok(core.update_durably(move |_, _| vec![format!("{subject} is now a dead letter")]).await?)
+        }
+        Ok(Ok(Err(reason))) => Err(Problem::refused(format!(
+            "{subject} was not set aside, because its dead letter is refused with {reason}"
+        ))),
+        _ => Err(Problem::refused(format!(
+            "{subject} was not set aside; `mqe-gateway status` shows whether it still blocks"
+        ))),
+    }
+}
+
 fn of_sources(backend: &Backend) -> impl Iterator<Item = (&Arc<SourceControl>, BlockingMessage)> {
     let controls = backend.sources.iter_including_hidden();
     controls
@@ -100,7 +124,16 @@ async fn find(backend: &Backend, id: &str) -> Result<(Option<Arc<SourceControl>>
         let id = id.to_owned();
         return Ok((
             None,
-            backend.core.query(move |core| core.devices.find_blocking_put(&id, &core.stores)).await??,
+            backend
+                .core
+                .query(move |core| {
+                    let due = core
+                        .releases
+                        .blocking_messages(&core.stores)
+                        .find(|message| message.id.eq_ignore_ascii_case(&id));
+                    due.cloned().map_or_else(|| core.devices.find_blocking_put(&id, &core.stores), Ok)
+                })
+                .await??,
         ));
     };
     let name = control.name();

@@ -122,7 +122,9 @@ impl Operator<'_> {
         else {
             return;
         };
-        let has_moved = device.moving.as_ref().is_some_and(|moving| moving.state == "moved");
+        // A backlog that the new gateway has no room for stays behind, and the scheduled messages after it.
+        let has_moved =
+            device.waiting == 0 && device.moving.as_ref().is_some_and(|moving| moving.state == "moved");
         if has_moved || device.moving.is_none() {
             self.host.run.record_global(Event::RoamerListed { has_moved });
         }

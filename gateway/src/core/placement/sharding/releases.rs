@@ -52,7 +52,9 @@ impl Placement {
     ) {
         let mut entry = to_entry(Some(to), message);
         let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
-        let mut ticket = ticket_for(to, message, true, true, unit.stores);
+        // A follower requests its summary when it enters.
+        let is_summarized = due_ms.is_none() || message.is_scheduled();
+        let mut ticket = ticket_for(to, message, is_summarized, true, unit.stores);
         ticket.scheduled = due_ms.map(|due_ms| (due_ms, to.to_string()));
         let note = |stub| Routed::Hold { stub, due_ms }.with_original(original.as_ref());
         let entries = self.own_queue().map(|hub| (hub, note));

@@ -46,7 +46,13 @@ impl Model<'_> {
         let before_deletion = Period { end: held.end.saturating_sub(SYNC_TIME_MAX), ..held };
         let mut entries = self.global.iter().filter(|entry| before_deletion.contains(entry.at));
         let has_left = entries.any(|entry| entry.event == Event::RoamerListed { has_moved: false })
-            && entries.any(|entry| entry.event == Event::RoamerListed { has_moved: true });
+            && entries.any(|entry| {
+                entry.event == Event::RoamerListed { has_moved: true }
+                    && self.is_overdue(held, entry.at)
+                    && !self.occurred_in(Period { start: entry.at, end: entry.at + DELAY_MAX }, |event| {
+                        *event == Event::RoamerListed { has_moved: false }
+                    })
+            });
         let is_at_gateway = self.entries[message.number].iter().any(|entry| {
             entry.at == held.start && matches!(entry.event, Event::Written { host: "gateway", .. })
         });

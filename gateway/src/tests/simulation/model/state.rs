@@ -46,8 +46,11 @@ impl Model<'_> {
             let returns = self.returns(message);
             let may_repeat =
                 message.sender().is_some_and(|device| self.guarantee(device) == Guarantee::AtLeastOnce);
+            // The state of a put is dropped when it is set aside, although the put has passed the exits.
+            let has_lost_state = message.sender().is_some() && has(|event| *event == Event::SetAsideEarly);
             // The tally comes before the exit that emits, and a crash may undo the transfer of a non-persistent message.
-            if has_arrived && !message.is_emitted && !self.may_be_lost_in_restart(message) {
+            if has_arrived && !has_lost_state && !message.is_emitted && !self.may_be_lost_in_restart(message)
+            {
                 self.require(message, tally > 0, "it has arrived, but its exit's state was not committed");
             }
             if may_repeat {

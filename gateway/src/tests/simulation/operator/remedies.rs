@@ -35,6 +35,13 @@ impl Operator<'_> {
     pub(super) async fn fix_reported_problems(&self, status: &Status) {
         self.record_stalls(&status.report.blocking);
         for message in &status.report.blocking {
+            // As for a source that the rule has stopped, the operator first removes the causes that it can.
+            if message.blocks == Blocked::Schedule
+                && [Reason::Q_FULL, Reason::UNKNOWN_REMOTE_Q_MGR].contains(&Reason(message.reason))
+            {
+                self.reload(None).await;
+                self.operate(Operation::AddDevice { device: device_name(REMOVED_DEVICE) }).await;
+            }
             if self.is_hopeless(message, status) && self.others_have_finished(message).await {
                 self.set_aside(message, status).await;
             }
@@ -94,7 +101,9 @@ impl Operator<'_> {
     fn identify(&self, blocking: &BlockingMessage) -> Option<usize> {
         let run = &self.host.run;
         let is_named = |message: &&Message| match (blocking.blocks, message.sender()) {
-            (Blocked::Source, _) => MsgId(id(b'M', message.number)).to_string() == blocking.id,
+            (Blocked::Source | Blocked::Schedule, _) => {
+                MsgId(id(b'M', message.number)).to_string() == blocking.id
+            }
             (Blocked::Outbox, Some(_)) => self.message_in_outbox(blocking) == Some(message.number),
             (Blocked::Device, Some(device)) => {
                 let fingerprint =
@@ -154,13 +163,14 @@ impl Operator<'_> {
         if Duration::from_millis(message.last_attempt_ms) < EPOCH + CAUSES_END {
             return false;
         }
+        let is_for_devices = matches!(message.blocks, Blocked::Source | Blocked::Schedule);
         // A limit makes a message wait for those that devices have yet to fetch, which the crowd never does. The
         // operator also restores the devices that refuse messages.
         let has_other_remedy = match Reason(message.reason) {
             Reason::Q_FULL | Reason::Q_SPACE_NOT_AVAILABLE | Reason::UNKNOWN_REMOTE_Q_MGR => true,
-            reason => reason == Reason::PUT_INHIBITED && message.blocks == Blocked::Source,
+            reason => reason == Reason::PUT_INHIBITED && is_for_devices,
         };
-        let is_held_by_crowd = message.blocks == Blocked::Source
+        let is_held_by_crowd = is_for_devices
             && report.area.messages > 0
             && report.area.messages + report.area.parked == crowd_copies(report)
             && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15);

@@ -3,7 +3,7 @@
 use store::{Batch, Id, UnitId};
 
 use crate::area::messages::Transaction;
-use crate::area::{Area, EnqueueError, MessageState, MessageView, Scheduled};
+use crate::area::{Area, Counter, EnqueueError, MessageState, MessageView, Scheduled};
 use crate::{DeviceMessage, DeviceName, Now};
 
 #[doc(hidden)]
@@ -44,9 +44,11 @@ impl Area {
         if self.messages.may_hold(now, to, message) { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
     }
 
-    /// Deletes a scheduled message, and records it as cancelled.
+    /// Deletes a scheduled message, and counts it as purged.
     pub fn cancel_scheduled(&mut self, id: Id, batch: &mut Batch) {
         let mut tx = Transaction::default();
+        let device = self.kept_message(id).and_then(|kept| self.registry.device_number(&kept.address));
+        self.messages.count_lazily(device, Counter::Purged, 1, &mut tx);
         self.messages.cancel_scheduled(id, &mut tx);
         self.messages.commit(tx, batch);
     }

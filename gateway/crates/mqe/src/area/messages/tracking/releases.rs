@@ -170,7 +170,10 @@ impl Messages {
         due_ms: Option<u64>,
     ) {
         let options = Options::read(plan.message).unwrap_or_default();
-        let reply = if options.wants_summary { reply_envelope(plan.message) } else { Bytes::new() };
+        // A message that only waits behind another has not arrived yet, and has no summary if it never does.
+        let has_arrived = due_ms.is_none() || options.not_before_ms.is_some();
+        let reply =
+            if options.wants_summary && has_arrived { reply_envelope(plan.message) } else { Bytes::new() };
         let mut record = kept_record(now, to, plan.message, options, true);
         let extras = record.extras.get_or_insert_default();
         extras.not_before_ms = due_ms.or(extras.not_before_ms);
