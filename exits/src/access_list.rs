@@ -110,6 +110,10 @@ impl ReceiveExit for AccessList {
         self.devices.allow.is_some() || !self.devices.deny.is_empty()
     }
 
+    fn checks_every_attempt(&self) -> bool {
+        true
+    }
+
     fn is_restriction(&self) -> bool {
         true
     }

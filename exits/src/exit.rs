@@ -86,6 +86,12 @@ pub trait ReceiveExit: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the exit is also called for a retried dead letter that a later exit has changed. Return `true` if it
+    /// decides who may receive a message, and does not depend on the data.
+    fn checks_every_attempt(&self) -> bool {
+        false
+    }
+
     /// Returns whether the exit only passes, delays or refuses messages. If its section has `classes`, it is then
     /// also called for the copies of a group message, because the group's address does not reveal their classes.
     #[doc(hidden)]

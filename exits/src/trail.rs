@@ -65,6 +65,9 @@ pub struct Trail {
     /// The stable id of its first attempt.
     #[serde(skip_serializing_if = "is_default")]
     pub first_id: Option<String>,
+    /// The time of a group's message that has entered ahead of due messages for some members. Their copies follow those.
+    #[serde(skip_serializing_if = "is_default")]
+    pub due_ms: Option<u64>,
 }
 
 impl Trail {
@@ -76,6 +79,11 @@ impl Trail {
     /// Returns whether any exit must not see the message again.
     pub fn is_changed(&self) -> bool {
         !self.changed_by.is_empty() || !self.copy_changed_by.is_empty()
+    }
+
+    /// Returns whether a retry without this trail would have a wrong result.
+    pub fn is_essential(&self) -> bool {
+        self.is_changed() || self.has_emitted
     }
 
     /// Sets the address with which a changed message continues.

@@ -35,6 +35,7 @@ pub(super) struct ExitSpec {
     pub(super) is_suppressed: AtomicBool,
     /// Whether the exit is called for group copies. Set when an instance starts.
     pub(super) receives_copies: AtomicBool,
+    pub(super) checks_every_attempt: AtomicBool,
 }
 
 /// Runs a message through the remaining exits of the stage. Returns `None` if the worker is abandoned meanwhile.
@@ -156,6 +157,7 @@ impl ExitSpec {
             problem: ProblemReporter::default(),
             is_suppressed,
             receives_copies,
+            checks_every_attempt: AtomicBool::new(false),
         }
     }
 

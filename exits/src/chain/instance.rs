@@ -229,6 +229,9 @@ async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>)
         let receives_copies = catch_panic("receives_copies", || spec.section.selector.needs_copies(&*exit))
             .map_err(startup_error)?;
         spec.receives_copies.store(receives_copies, Relaxed);
+        let checks_every_attempt =
+            catch_panic("checks_every_attempt", || exit.checks_every_attempt()).map_err(startup_error)?;
+        spec.checks_every_attempt.store(checks_every_attempt, Relaxed);
         let init = InitContext {
             exit_name: spec.name().into(),
             exit_data: config.data.as_str().into(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use mq_wire::Reason;
 
@@ -44,7 +44,8 @@ impl Item {
     /// Returns whether an exit must not be called, because the message has had its effects.
     pub(super) fn has_passed(&self, exit: &ExitSpec) -> bool {
         let has_changed = |trail: &Arc<Trail>| trail.exits(self.message.origin()).contains(&exit.trail_name);
-        exit.number <= self.passed_exits || self.trail.as_ref().is_some_and(has_changed)
+        exit.number <= self.passed_exits && !exit.checks_every_attempt.load(Relaxed)
+            || self.trail.as_ref().is_some_and(has_changed)
     }
 
     /// Adds the exit that has produced the message to its trail. A device's put never returns halfway, so it needs none.

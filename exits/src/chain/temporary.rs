@@ -46,6 +46,7 @@ impl Chain {
             *substitute = Some(Substitute {
                 why: error.to_string(),
                 receives_copies: exit.receives_copies.load(Relaxed),
+                checks_every_attempt: exit.checks_every_attempt.load(Relaxed),
                 reached: Arc::clone(&start_failure),
             });
         }
@@ -64,6 +65,7 @@ impl Chain {
 struct Substitute {
     why: String,
     receives_copies: bool,
+    checks_every_attempt: bool,
     reached: Arc<OnceLock<String>>,
 }
 
@@ -71,6 +73,10 @@ struct Substitute {
 impl ReceiveExit for Substitute {
     fn receives_copies(&self) -> bool {
         self.receives_copies
+    }
+
+    fn checks_every_attempt(&self) -> bool {
+        self.checks_every_attempt
     }
 
     async fn receive(&self, _: &mut ExitContext, _: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
