@@ -187,7 +187,7 @@ impl Rule {
         let is_local = [QMgrName::BLANK, own_q_mgr].contains(&letter.header.dest_q_mgr_name);
         let needs_record = letter.trail().is_some_and(|trail| match self.action {
             Action::Retry => !is_local || trail.stage == Stage::UncheckedPut,
-            _ => trail.is_changed() || trail.has_emitted,
+            _ => trail.is_essential(),
         });
         let original = || if needs_record { letter.with_record() } else { letter.original() };
         let (queue, q_mgr, (md, data)) = match &self.action {

@@ -195,12 +195,15 @@ impl DeadLetterWriter {
         if !self.explains {
             letter.explanation = None;
         }
-        let has_record =
-            self.explains || letter.trail().is_some_and(|trail| trail.is_changed() || trail.has_emitted);
+        let has_record = self.explains || letter.needs_record();
         let (md, body) = dead_letter_message(&letter, has_record.then_some(&self.seal), clock::now().wall_ms);
         match self.put_with_handle(link, md.clone(), body.clone()).await? {
             // The definition has changed since the queue was opened, and a new handle sees the new one.
             Some((Reason::OBJECT_CHANGED | Reason::Q_DELETED, _)) => {
+                self.put_with_handle(link, md, body).await
+            }
+            Some((reason, _)) if letter.may_fit_without_record(reason) => {
+                let (md, body) = dead_letter_message(&letter, None, clock::now().wall_ms);
                 self.put_with_handle(link, md, body).await
             }
             outcome => Ok(outcome),

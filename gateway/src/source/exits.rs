@@ -9,6 +9,7 @@ use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage, Trail};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
+use super::returned::Resumed;
 use crate::clock;
 use crate::core::{
     Command, Core, CoreHandle, Delivery, ExitAttempt, Lane, MessageKey, OutboxCommand, StateUse, Transfer,
@@ -103,30 +104,24 @@ impl Exits {
             let transfers = &mut resolved.deliveries;
             let first = transfers.len();
             let (resumed, state) = match (fetched.routed.take(), self.stage_of(&mut fetched.message)) {
-                (Some(delivery), _) => (Ok(vec![delivery]), None),
+                (Some(delivery), _) => (Resumed::Resolved(vec![delivery]), None),
                 (None, Stage::Copy) => (Box::pin(self.resume_copy(&fetched, &addressing)).await, None),
                 (None, Stage::UncheckedPut) => Box::pin(self.resume_put(core, &fetched, attempt)).await,
                 (None, Stage::CheckedPut) => {
                     let message = &fetched.message;
-                    (
-                        Ok(vec![address::resolve_delivery(
-                            message.clone(),
-                            &addressing,
-                            message,
-                            fetched.expiry_ms,
-                        )]),
-                        None,
-                    )
+                    let delivery =
+                        address::resolve_delivery(message.clone(), &addressing, message, fetched.expiry_ms);
+                    (Resumed::Resolved(vec![delivery]), None)
                 }
                 (None, _) => {
                     let (outcome, state) = outcomes.next().unzip();
-                    (Err(outcome), state.flatten())
+                    (Resumed::Unresolved(outcome), state.flatten())
                 }
             };
 
             let mut outcome = match resumed {
-                Ok(deliveries) => add_resolved(core, &fetched, deliveries, transfers).await,
-                Err(outcome) => {
+                Resumed::Resolved(deliveries) => add_resolved(core, &fetched, deliveries, transfers).await,
+                Resumed::Unresolved(outcome) => {
                     self.add_transfers(core, &fetched, outcome, (&addressing, &mut queue_managers), transfers)
                         .await
                 }

@@ -20,8 +20,12 @@ use crate::source::listener::SourceMessage;
 /// The length of the start of a payload that is searched for a record.
 const SEARCHED_BYTES_MAX: usize = 64 << 10;
 
-/// The destinations of a resumed message and of those emitted for it, or the exits' outcome if they did not pass it.
-pub(super) type Resumed = Result<Vec<Delivery>, Option<ChainOutcome>>;
+pub(super) enum Resumed {
+    /// The destinations of the message, and of those emitted for it.
+    Resolved(Vec<Delivery>),
+    /// The outcome of the exits, if there is one.
+    Unresolved(Option<ChainOutcome>),
+}
 
 impl Exits {
     /// Moves the record of a message that a handler has put from its properties into its trail.
@@ -91,10 +95,10 @@ impl Exits {
                         };
                     }
                 }
-                outcome => return Err(outcome),
+                outcome => return Resumed::Unresolved(outcome),
             }
         }
-        Ok(vec![delivery])
+        Resumed::Resolved(vec![delivery])
     }
 
     /// Runs the letter of a device's put through the exits that had refused or held it.
@@ -107,7 +111,7 @@ impl Exits {
         let original = &fetched.message;
         let Some(device) = original.trail().and_then(|trail| DeviceName::new(trail.origin.as_ref()?).ok())
         else {
-            return (Err(None), None);
+            return (Resumed::Unresolved(None), None);
         };
         let (queue, q_mgr) = address::original_destination(original);
         let message = address::to_parkable(original, q_mgr).with_extracted_properties();
@@ -121,7 +125,7 @@ impl Exits {
             .next()
             .unzip();
         let Some(ChainOutcome::Passed { message, emitted }) = outcome else {
-            return (Err(outcome), state.flatten());
+            return (Resumed::Unresolved(outcome), state.flatten());
         };
         let to_delivery = |passed: ExitMessage| {
             let mut body = Box::new(DevicePutBody { may_emit: passed.may_emit(), ..body.clone() });
@@ -138,6 +142,7 @@ impl Exits {
             }
         };
         let own = message.map_or(Delivery::DiscardedByExit, to_delivery);
-        (Ok([own].into_iter().chain(emitted.into_iter().map(to_delivery)).collect()), state.flatten())
+        let deliveries = [own].into_iter().chain(emitted.into_iter().map(to_delivery)).collect();
+        (Resumed::Resolved(deliveries), state.flatten())
     }
 }

@@ -78,6 +78,7 @@ fn check_every_way_back(gateway: &Service) {
 
     // A record does not take its message past the checks for another address.
     return_stored(gateway, gateway);
+    fails(gateway, "dead-letters redirect --all --yes --to-device SAFE", "access-list");
     assert_shell(
         gateway,
         &handler("DESTQ(UPDATES%%OLD) ACTION(FWD) FWDQ(UPDATES%%SAFE) FWDQM(GATE1) HEADER(NO)"),
@@ -117,6 +118,10 @@ fn letter_returns_through_a_remote_source_after_a_restart() {
     gateway.kill();
     gateway.restart();
     succeeds(&hq, "re-drive", "");
+    expect_unpacked(&gateway, "OLD");
+
+    return_stored(&gateway, &hq);
+    succeeds(&hq, "dead-letters retry --all --yes", "");
     expect_unpacked(&gateway, "OLD");
 }
 

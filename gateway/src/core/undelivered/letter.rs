@@ -103,6 +103,22 @@ impl DeadLetter {
         self.trail.as_ref()
     }
 
+    pub(crate) fn needs_record(&self) -> bool {
+        self.trail().is_some_and(Trail::is_essential)
+    }
+
+    /// Returns whether a queue that has refused the letter may take it without its record.
+    pub(crate) fn may_fit_without_record(&self, refusal: Reason) -> bool {
+        let is_too_long = matches!(
+            refusal,
+            Reason::MSG_TOO_BIG_FOR_Q
+                | Reason::MSG_TOO_BIG_FOR_Q_MGR
+                | Reason::MSG_TOO_BIG_FOR_CHANNEL
+                | Reason::DATA_LENGTH_ERROR
+        );
+        is_too_long && self.trail.is_some() && !self.needs_record()
+    }
+
     /// Records that the message is a device's put.
     pub(in crate::core) fn set_sender(&mut self, device: DeviceName, stage: Stage) {
         self.trail = Some(Trail::of_put(device.as_str(), stage));

@@ -108,9 +108,16 @@ impl Unit<'_> {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
         share_data(&letter.md, &letter.body, &mut self.turn.batch);
-        let (md, body) = dead_letter_message(&letter, Some(&self.stores.seal), self.turn.now.wall_ms);
-        let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
-        self.put(&gateway_put_identity(Rights::Admin), put, letter.file).map(drop)
+        let seal = std::sync::Arc::clone(&self.stores.seal);
+        let mut put = |seal| {
+            let (md, body) = dead_letter_message(&letter, seal, self.turn.now.wall_ms);
+            let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
+            self.put(&gateway_put_identity(Rights::Admin), put, letter.file.clone()).map(drop)
+        };
+        match put(Some(&*seal)) {
+            Err(reason) if letter.may_fit_without_record(reason) => put(None),
+            outcome => outcome,
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Keeps the original of a message that the exits have changed, while it waits for its member or its time. A dead letter must
-//! hold the original, because its retry runs the exits again.
+//! Keeps the original of a message that the exits have changed, while it waits for its member or its time. Its dead letter then
+//! has what the sender put, and a retry starts from there.
 
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};

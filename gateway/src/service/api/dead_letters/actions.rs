@@ -230,7 +230,18 @@ impl<'a> Batch<'a> {
         let record = letter.as_ref().and_then(|letter| self.record_of(letter, &mut destination));
 
         let Destination { queue, q_mgr, route } = destination;
-        let (md, body) = letter.map_or((md, bytes), |letter| letter.original());
+        // Another gateway may drain that transmission queue, and have made the letter.
+        let is_passed_on = matches!(route, RetryRoute::QueueManager(RouteOutcome::Remote { .. }));
+        let (md, body) = match letter {
+            Some(letter)
+                if is_passed_on
+                    && letter.trail().is_some_and(|trail| record.is_none() || trail.is_essential()) =>
+            {
+                letter.with_record()
+            }
+            Some(letter) => letter.original(),
+            None => (md, bytes),
+        };
         let put = TransactionalPut { queue, q_mgr, md, body };
         let core = &self.selection.cursor.core;
         match route {
