@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mq_wire::{Mqmd, Mqxqh, PropertyValue, Reason};
-use mqe::area::{CopyDecision, PendingReport};
+use mqe::area::{CopyDecision, EnqueueError, PendingReport, Scheduled};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId, Stage};
 use store::{Id, Record, ShareableRecord};
@@ -136,12 +136,10 @@ impl Copies {
         // A reload may have removed the exits.
         page.take_if(|page| page.is_exhausted);
         let was_begun = stores.area.pending_report(id).is_some();
+        let due_ms = trail_of(&message, None).due_ms;
         mark_as_copy(&mut message, &[]);
         let mut problem = None;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
-            if let Some(reason) = placement.order.refusal_of_copy(member, copy) {
-                return CopyDecision::Refuse(reason);
-            }
             let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {
                 Some(ChainOutcome::Passed { message: Some(passed), .. }) => apply_copy_changes(passed, copy)
@@ -168,6 +166,13 @@ impl Copies {
             }
         };
 
+        let behind = due_ms
+            .map(|due_ms| decide_for_stalled(&message, address, due_ms, stores, turn))
+            .unwrap_or_default();
+        let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| match prepare(member, copy) {
+            CopyDecision::Store => behind.get(member).copied().unwrap_or(CopyDecision::Store),
+            decision => decision,
+        };
         stores.area.fan_out_with(
             turn.mqe_now(),
             (id, address),
@@ -274,6 +279,23 @@ fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
     let mut trail = trail_of(message, None);
     trail.copy_changed_by = changed_by.to_vec();
     trail.address = None;
+    trail.due_ms = None;
     trail.stage = Stage::Copy;
     set_trail(message, trail.is_changed().then_some(&trail));
+}
+
+/// Decides about the copies for the members that have a scheduled message which was due by `due_ms`.
+fn decide_for_stalled(
+    message: &DeviceMessage,
+    address: DeviceName,
+    due_ms: u64,
+    stores: &Stores,
+    turn: &Turn,
+) -> BTreeMap<DeviceName, CopyDecision> {
+    let decision = match stores.area.check_hold(turn.mqe_now(), address, message) {
+        Err(EnqueueError::BehindScheduled) => CopyDecision::Refuse(Reason::Q_SPACE_NOT_AVAILABLE),
+        _ => CopyDecision::Hold { due_ms },
+    };
+    let ahead = stores.area.schedule().take_while(|it| it.due_ms <= due_ms);
+    ahead.filter(|it| it.due_ms != Scheduled::RETURNED_MS).map(|it| (it.address, decision)).collect()
 }

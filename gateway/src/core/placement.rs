@@ -69,12 +69,14 @@ impl Placement {
     pub(super) fn new(
         addressing: Addressing,
         targets: OutboxTargets,
-        order: EntryOrder,
+        mut order: EntryOrder,
         departures: Departures,
         sharding: Option<Sharding>,
         published: Arc<watch::Sender<Arc<Topology>>>,
         audit: Audit,
     ) -> Self {
+        let starting = addressing.outboxes.iter().filter(|(_, source)| source.auto_start);
+        order.expect_sources(starting.map(|(name, _)| name.clone()));
         Self {
             targets: targets.retain_configured(&addressing.outboxes),
             addressing,

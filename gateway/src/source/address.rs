@@ -65,6 +65,7 @@ pub(crate) fn resolve_delivery(
 fn trail_to_store(passed: &ExitMessage) -> Option<Trail> {
     let mut trail = passed.trail()?.clone();
     trail.first_id = None;
+    trail.due_ms = None;
     if trail.destination() == passed.destination().ok() {
         trail.address = None;
     }

@@ -38,7 +38,7 @@ fn waiting_messages_keep_their_order_and_hold_up_no_other_device() {
 
     wait_for_output(&gateway, "messages list FREE", "waiting");
     gateway.wait_until_problem("is due, but");
-    assert_eq!(pull(&gateway, "FULL", 5), ["0", "1", "2", "3", "4"]);
+    assert_eq!(pull(&gateway, "FULL", 6), ["0", "1", "2", "3", "4", "news"]);
 }
 
 #[test]
@@ -60,6 +60,20 @@ fn due_message_takes_its_place_among_those_of_an_outage() {
 }
 
 #[test]
+fn messages_that_become_due_at_a_stopped_source_are_sorted() {
+    let gateway = start(&[LISTED]);
+    succeeds(&gateway, "devices add SHOP1 && gw sources stop local", "");
+    let due_ms = now_ms() + 5_000;
+    put(&gateway, "Q%SHOP1", "second", &at(due_ms + 100));
+    put(&gateway, "Q%SHOP1", "first", &at(due_ms));
+    wait::until("the due times", Duration::from_secs(60), || (now_ms() > due_ms + 200).then_some(()));
+    put(&gateway, "Q%SHOP1", "third", "");
+
+    succeeds(&gateway, "sources start local", "");
+    assert_eq!(pull(&gateway, "SHOP1", 3), ["first", "second", "third"]);
+}
+
+#[test]
 fn refused_message_follows_the_undelivered_rule() {
     let gateway = start(&["[gateway]\nundelivered = 'compat'\n", LISTED]);
     succeeds(
@@ -68,8 +82,10 @@ fn refused_message_follows_the_undelivered_rule() {
         "",
     );
     gateway.wait_until_problem("is due, but");
+    succeeds(&gateway, "devices add SHOP2 && gw send /all Q news", "");
+    assert_eq!(pull(&gateway, "SHOP2", 1), ["news"]);
     succeeds(&gateway, "devices enable SHOP1 && gw send SHOP1 Q later", "");
-    assert_eq!(pull(&gateway, "SHOP1", 2), ["due", "later"]);
+    assert_eq!(pull(&gateway, "SHOP1", 3), ["due", "news", "later"]);
 
     succeeds(&gateway, "devices disable SHOP1 --intake refuse && gw send SHOP1 Q hopeless --delay 3s", "");
     gateway.wait_until_problem("messages set-aside");

@@ -137,9 +137,10 @@ impl Placement {
     ) -> Result<(), EnqueueError> {
         unit.stores.area.check_hold(unit.turn.mqe_now(), to, message)?;
         self.hold(to, message, before_exits, Some(due_ms), unit)?;
-        // A scheduled message has no order among those that were put after it but before its time.
+        // A scheduled message has no order among those that were put after it but before its time. The followers of a
+        // group's message get later times, because its copies can join the schedule after them.
         if message.not_before_ms() != Some(due_ms) {
-            self.order.record_follower(due_ms, unit);
+            self.order.record_follower(due_ms + u64::from(to.is_class()), unit);
         }
         Ok(())
     }

@@ -10,18 +10,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use mq_wire::Reason;
+use mq_wire::MsgId;
 use mqe::area::{Area, Scheduled};
 use mqe::{DeviceMessage, DeviceName};
 use store::{Id, KeyedChange, Recovered, UnitId};
 
 use super::Placement;
+use crate::clock::ClockReading;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
 const KEY: &[u8] = b"gF";
-/// After a start, the schedule waits for the messages that were put during the outage: until none has arrived for the
+/// After an outage, overdue messages wait for those that were put during it: until none has arrived for the
 /// first of these times, and at most for the second.
 const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
 const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -34,6 +35,7 @@ pub(in crate::core) struct EntryOrder {
     /// The times and addresses of the scheduled messages in open and prepared units.
     uncommitted: BTreeSet<(u64, DeviceName, UnitId)>,
     stalls: BTreeMap<DeviceName, Stall>,
+    passing: Vec<MsgId>,
     /// The damaged messages, which hold up nothing.
     unreadable: BTreeSet<Id>,
     backlog: Option<Backlog>,
@@ -44,17 +46,29 @@ pub(in crate::core) struct EntryOrder {
 pub(in crate::core) struct Stall {
     pub(in crate::core) due_ms: u64,
     pub(in crate::core) retry_at: Instant,
-    /// The reason, if the destination itself has refused it and no fallback has taken it.
-    pub(in crate::core) refusal: Option<Reason>,
+    /// Whether an attempt has failed. Otherwise the message only waits for its turn or for the rule.
+    pub(in crate::core) has_failed: bool,
 }
 
-/// The wait for the messages from before the start.
+/// The wait for the messages that were put before `started_ms`.
 #[derive(Debug)]
 struct Backlog {
     started_ms: u64,
-    /// When the service began to serve, and when the last such message arrived.
+    /// When the wait began, and when the last such message arrived.
     began: Instant,
     last_arrival: Instant,
+    unconnected: BTreeSet<String>,
+}
+
+impl Backlog {
+    fn new(now: ClockReading) -> Self {
+        Self {
+            started_ms: now.wall_ms,
+            began: now.instant,
+            last_arrival: now.instant,
+            unconnected: BTreeSet::new(),
+        }
+    }
 }
 
 impl EntryOrder {
@@ -62,11 +76,7 @@ impl EntryOrder {
         let stored = recovered.keyed.iter().find(|(key, _)| key == KEY);
         let floor_ms = stored.and_then(|(_, value)| value[..].try_into().ok()).map_or(0, u64::from_be_bytes);
         let now = crate::clock::now();
-        let backlog = (!recovered.keyed.is_empty()).then_some(Backlog {
-            started_ms: now.wall_ms,
-            began: now.instant,
-            last_arrival: now.instant,
-        });
+        let backlog = (!recovered.keyed.is_empty()).then(|| Backlog::new(now));
         Self { floor_ms, backlog, ..Self::default() }
     }
 
@@ -83,16 +93,16 @@ impl EntryOrder {
         self.stalls.insert(address, stall);
     }
 
-    /// Stalls an address until a time, and leaves any refusal as it is.
+    /// Stalls an address until a time, without counting that as a failure.
     pub(in crate::core) fn wait(&mut self, address: DeviceName, due_ms: u64, retry_at: Instant) {
-        let stall = self.stalls.entry(address).or_insert(Stall { due_ms, retry_at, refusal: None });
+        let stall = self.stalls.entry(address).or_insert(Stall { due_ms, retry_at, has_failed: false });
         *stall = Stall { due_ms, retry_at, ..*stall };
     }
 
     /// Records that a message has entered. An address that has refused one stays stalled until it has taken all that are due,
     /// because a group's message may have passed them.
     pub(in crate::core) fn record_entry(&mut self, address: &DeviceName) {
-        if self.stalls.get(address).is_some_and(|stall| stall.refusal.is_none()) {
+        if self.stalls.get(address).is_some_and(|stall| !stall.has_failed) {
             self.stalls.remove(address);
         }
     }
@@ -101,15 +111,24 @@ impl EntryOrder {
         self.unreadable.insert(id);
     }
 
-    /// Returns why a member's copy is refused, if the member refuses a message that is ahead of it. Waiting would hold up
-    /// the whole group.
-    pub(in crate::core) fn refusal_of_copy(
-        &self,
-        member: &DeviceName,
-        copy: &DeviceMessage,
-    ) -> Option<Reason> {
-        let stall = self.stalls.get(member)?;
-        if copy.counts_as_put_ms().is_some_and(|put_ms| put_ms < stall.due_ms) { None } else { stall.refusal }
+    /// Records that a group's message enters while some devices are stalled. They stay so until its copies are made.
+    pub(in crate::core) fn record_passing(&mut self, msg_id: MsgId) {
+        self.passing.push(msg_id);
+    }
+
+    /// Records that a remote source has connected, so that its backlog is about to arrive.
+    pub(super) fn record_connection(&mut self, source: &str) {
+        if let Some(backlog) = &mut self.backlog
+            && backlog.unconnected.remove(source)
+        {
+            backlog.last_arrival = crate::clock::instant();
+        }
+    }
+
+    pub(super) fn expect_sources(&mut self, sources: impl Iterator<Item = String>) {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.unconnected.extend(sources);
+        }
     }
 
     /// Ends the wait for the backlog when its time has come.
@@ -117,8 +136,11 @@ impl EntryOrder {
         let Some(backlog) = &mut self.backlog else { return };
         let now = turn.now.instant;
         if !turn.is_serving {
-            *backlog = Backlog { started_ms: turn.now.wall_ms, began: now, last_arrival: now };
-        } else if now >= (backlog.last_arrival + BACKLOG_PAUSE).min(backlog.began + BACKLOG_WAIT_MAX) {
+            *backlog =
+                Backlog { unconnected: std::mem::take(&mut backlog.unconnected), ..Backlog::new(turn.now) };
+        } else if backlog.unconnected.is_empty() && now >= backlog.last_arrival + BACKLOG_PAUSE
+            || now >= backlog.began + BACKLOG_WAIT_MAX
+        {
             self.backlog = None;
         }
     }
@@ -126,6 +148,8 @@ impl EntryOrder {
     /// Forgets the stalls of the addresses that have nothing due. Returns the first message of each other one whose retry is due,
     /// the longest-waiting first.
     pub(in crate::core) fn retries(&mut self, area: &Area, turn: &Turn) -> Vec<Id> {
+        self.passing.retain(|msg_id| area.delivery(*msg_id).is_ok_and(|view| view.is_copying));
+
         let mut retries = Vec::new();
         self.stalls.retain(|address, stall| {
             let to_group = area
@@ -136,7 +160,8 @@ impl EntryOrder {
                 area.scheduled_for(*address).chain(to_group).find(|it| !self.unreadable.contains(&it.id));
             let Some(due) = first.filter(|first| first.due_ms <= turn.now.wall_ms) else { return false };
             // The message that was refused may have been cancelled.
-            if stall.retry_at <= turn.now.instant || stall.due_ms != due.due_ms {
+            let is_due = stall.retry_at <= turn.now.instant || stall.due_ms != due.due_ms;
+            if is_due && (self.passing.is_empty() || !stall.has_failed) {
                 retries.push((stall.retry_at, due.id));
             }
             true
@@ -161,17 +186,27 @@ impl EntryOrder {
     pub(super) fn on_unit_ended(&mut self, unit: UnitId) {
         self.uncommitted.retain(|(.., other)| *other != unit);
     }
+
+    fn awaits_backlog(&self, due_ms: u64) -> bool {
+        due_ms != Scheduled::RETURNED_MS
+            && self.backlog.as_ref().is_some_and(|backlog| due_ms <= backlog.started_ms)
+    }
 }
 
 impl Placement {
     /// Iterates over the due messages that are not behind a stalled one.
     pub(in crate::core) fn due_messages(&self, area: &Area, now_ms: u64) -> impl Iterator<Item = Scheduled> {
-        let due = area.schedule().take_while(move |it| it.due_ms <= now_ms && self.order.backlog.is_none());
+        let due = area
+            .schedule()
+            .take_while(move |it| it.due_ms <= now_ms)
+            .filter(|it| !self.order.awaits_backlog(it.due_ms));
         let is_stalled = |address| self.order.stalls.contains_key(&address);
         due.filter(move |it| {
             it.due_ms == Scheduled::RETURNED_MS
                 || !is_stalled(it.address)
-                    && !self.ahead_of(it.address, it.due_ms, it.id, area).any(is_stalled)
+                    && !self
+                        .ahead_of(it.address, it.due_ms, it.id, area)
+                        .any(|ahead| is_stalled(ahead) && !self.may_pass(it.address, ahead))
         })
     }
 
@@ -193,7 +228,10 @@ impl Placement {
         id: Id,
         area: &Area,
     ) -> bool {
-        self.ahead_of(to, due_ms, id, area).next().is_some()
+        self.order.awaits_backlog(due_ms)
+            || !self.order.passing.is_empty()
+                && self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed)
+            || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead))
             || self.routed_holds(due_ms - 1).any(|ahead| self.must_follow(to, ahead, area))
     }
 
@@ -206,20 +244,25 @@ impl Placement {
     ) -> Option<u64> {
         let now = unit.turn.now;
         let area = &unit.stores.area;
+        // A message that has become due on its way shows that its source has a backlog.
+        let is_overdue =
+            message.not_before_ms().is_some_and(|due_ms| Some(due_ms) == message.counts_as_put_ms());
+        if is_overdue {
+            self.order.backlog.get_or_insert_with(|| Backlog::new(now)).started_ms = now.wall_ms;
+        }
         let mut due_ms = now.wall_ms;
-        let mut was_due_in_outage = false;
+
         if let Some(backlog) = &mut self.order.backlog
             && let Some(put_ms) = message.counts_as_put_ms().filter(|put_ms| *put_ms < backlog.started_ms)
         {
             backlog.last_arrival = now.instant;
             due_ms = put_ms;
-            was_due_in_outage = message.is_scheduled();
         }
         let due_ms = due_ms.max(self.order.floor_ms).max(Scheduled::RETURNED_MS + 1);
 
         let uncommitted = self.order.uncommitted.iter().take_while(|(at_ms, ..)| *at_ms <= due_ms);
         let mut arriving = uncommitted.map(|(_, address, _)| *address).chain(self.routed_holds(due_ms));
-        let is_behind = was_due_in_outage
+        let is_behind = is_overdue
             || self.ahead_of(to, due_ms, Id::from_u64(u64::MAX), area).next().is_some()
             || arriving.any(|ahead| self.must_follow(to, ahead, area));
         let has_expired = message.expiry_ms.is_some_and(|at_ms| at_ms <= now.wall_ms);
@@ -246,6 +289,14 @@ impl Placement {
             })
     }
 
+    /// Returns whether a group's message may enter although a member's earlier one cannot. That member's copy is held instead.
+    fn may_pass(&self, to: DeviceName, ahead: DeviceName) -> bool {
+        self.sharding.is_none()
+            && to.is_class()
+            && !ahead.is_class()
+            && self.order.stalls.get(&ahead).is_some_and(|stall| stall.has_failed)
+    }
+
     /// Returns whether a message to one address must wait for an earlier one to another.
     fn must_follow(&self, to: DeviceName, ahead: DeviceName, area: &Area) -> bool {
         if to == ahead || !to.is_class() && !ahead.is_class() {
@@ -255,7 +306,6 @@ impl Placement {
             area.group(group).is_some_and(|group| area.is_member(&group, device))
         };
         match self.order.stalls.get(&ahead) {
-            Some(Stall { refusal: Some(_), .. }) => false,
             // Only the members of a sharded gateway know who is in a group.
             _ if self.sharding.is_some() => true,
             _ if !to.is_class() => has_member(&ahead, &to),

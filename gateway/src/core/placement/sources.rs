@@ -91,6 +91,7 @@ impl Placement {
         commit: &mut Commit,
         stores: &Stores,
     ) -> Result<(), NameClash> {
+        self.order.record_connection(&source);
         let mut namesakes =
             self.targets.0.iter().filter(|(other, name)| **other != source && **name == q_mgr);
         if let Some((other, _)) = namesakes.find(|(other, _)| is_other(other)) {

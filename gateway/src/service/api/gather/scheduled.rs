@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mqe::{DeviceId, DeviceName};
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use store::Id;
 
@@ -22,7 +23,7 @@ impl Members {
         let Some((_, backlog)) = self.scheduled_for(id).await? else { return self.of_device(id).await };
         let route = Vec::from_iter(self.path().split('/').skip(1));
         if let ["devices", _, "messages", uid] = route[..]
-            && self.is_scheduled(id, uid).await?
+            && self.is_scheduled(id, &percent_decode_str(uid).decode_utf8_lossy()).await?
         {
             return Ok(None);
         }

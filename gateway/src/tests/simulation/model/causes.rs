@@ -7,7 +7,7 @@ use super::blocked::{BACKLOG_BYTES_MAX, COPY_OVERHEAD_BYTES};
 use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Entry, Event, Location};
-use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, UNKNOWN_DEVICE};
+use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE};
 use crate::tests::simulation::workload::{EXIT_EXPIRY, ExitAction, Message};
 
 /// The time that an expiry may lose, because each hop rounds it to tenths of a second.
@@ -82,7 +82,13 @@ impl Model<'_> {
         // A hub passes a scheduled message through its own outbox.
         let in_outbox =
             timeline.periods_in(Location::Outbox).filter(|stay| Some(stay.start) < message.not_before);
-        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox);
+        // A removal also purges a message that its source has given up, once its prepared batch is committed.
+        let left_source = timeline.periods_in(Location::Queue).next().map(|stay| stay.end);
+        let in_doubt = left_source
+            .zip(timeline.periods_in(Location::DeviceStore).next())
+            .map(|(start, stay)| Period { start, end: stay.start });
+        let in_doubt = in_doubt.filter(|period| device == Some(REMOVED_DEVICE) && period.start < period.end);
+        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox).chain(in_doubt);
         stays.any(|stay| {
             self.applied_in(stay.widened(SYNC_TIME_MAX), &Event::Purge { device }, &Event::OperationEnded)
         })

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mq_wire::{QName, Reason};
+use mq_wire::{QName, Reason, ReportOptions};
 use store::{Batch, Id, UnitId};
 
 use super::Groups;
@@ -52,6 +52,8 @@ pub enum CopyDecision {
     NextStep,
     /// Like `NextStep`, after this delay. Later messages to groups wait too.
     Wait(Duration),
+    /// Adds the copy to the schedule with this time, behind the member's due messages.
+    Hold { due_ms: u64 },
 }
 
 /// One step of copying, which is one transaction.
@@ -69,8 +71,16 @@ pub(crate) struct CopyStep<'a> {
     pub(crate) messages: &'a mut Messages,
     pub(crate) notices: &'a mut Notices,
     pub(crate) batch: &'a mut Batch,
+    /// The copies that the caller must add to the schedule, in the step's unit.
+    pub(crate) held: &'a mut Vec<HeldCopy>,
     /// The number of bytes written after the first copy, or `None` before it.
     pub(crate) bytes: Option<usize>,
+}
+
+pub(crate) struct HeldCopy {
+    pub(crate) member: DeviceName,
+    pub(crate) copy: DeviceMessage,
+    pub(crate) due_ms: u64,
 }
 
 /// Why a member was not served.
@@ -264,6 +274,13 @@ impl CopyStep<'_> {
                     TraceEventKind::Discarded(None),
                 );
                 self.messages.skip_copy(member.number, self.original, Outcome::Cancelled, self.tx);
+                Ok(())
+            }
+            CopyDecision::Hold { .. } if self.messages.is_low_on_disk() => Err(Pause::ForSpace),
+            CopyDecision::Hold { due_ms } => {
+                // The original has reported the arrival.
+                copy.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
+                self.held.push(HeldCopy { member: member.name, copy, due_ms });
                 Ok(())
             }
             CopyDecision::NextStep => Err(self.short_pause()),

@@ -104,6 +104,20 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> EnqueueOutcome {
+        let mut tx = Transaction::default();
+        let outcome = self.apply_in(now, admission, unit, &mut tx, batch);
+        self.messages.commit(tx, batch);
+        outcome
+    }
+
+    pub(super) fn apply_in(
+        &mut self,
+        now: Now,
+        admission: Admission<'_>,
+        unit: UnitId,
+        tx: &mut Transaction,
+        batch: &mut Batch,
+    ) -> EnqueueOutcome {
         let Admission { number, new, plan } = admission;
         match new {
             Some(device) if device.is_device() => self.enrol_by_pattern(now.instant, device, batch),
@@ -114,9 +128,7 @@ impl Area {
         if to.is_group() {
             self.groups.on_message(number);
         }
-        let mut tx = Transaction::default();
-        let entry = self.messages.admit(now, (to, plan), unit, &mut tx, batch, &mut self.notices);
-        self.messages.commit(tx, batch);
+        let entry = self.messages.admit(now, (to, plan), unit, tx, batch, &mut self.notices);
         entry.map_or(EnqueueOutcome::Expired, |entry| EnqueueOutcome::Stored(self.messages.uid(entry.id)))
     }
 

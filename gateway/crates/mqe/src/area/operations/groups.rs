@@ -130,6 +130,7 @@ impl Area {
         let unit = batch.new_unit();
         let mut tx = Transaction::for_unit(unit);
         let shortened = self.messages.without_waves(id, message);
+        let mut held = Vec::new();
         let released = self.groups.copy(CopyStep {
             now,
             original: id,
@@ -143,8 +144,14 @@ impl Area {
             messages: &mut self.messages,
             notices: &mut self.notices,
             batch,
+            held: &mut held,
             bytes: None,
         });
+        for held in held {
+            let admission = self.plan_hold(now, (held.member, &held.copy), 0, Some(held.due_ms), batch);
+            self.apply_in(now, admission.expect("the step has checked the disk space"), unit, &mut tx, batch);
+        }
+
         // A step that has written no record needs no unit.
         if tx.changes.is_empty() && tx.kills.is_empty() && self.messages.uncommitted(unit).is_empty() {
             tx.unit = None;

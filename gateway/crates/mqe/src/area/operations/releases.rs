@@ -94,21 +94,30 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
-        let holder = DeviceName::of_class(HOLDER).map_err(|_| EnqueueError::UnknownDevice { device: to })?;
         let extended = (!trailer.is_empty()).then(|| {
             let payload = [&message.payload[..], trailer].concat().into();
             DeviceMessage { payload, file: None, ..message.clone() }
         });
-        let mut admission = self.plan_for_group(now, holder, extended.as_ref().unwrap_or(message))?;
-        self.messages.plan_hold(
-            now,
-            (&mut admission.plan, trailer.len() as u32),
-            to,
-            self.new_version(batch),
-            due_ms,
-        );
+        let stored = extended.as_ref().unwrap_or(message);
+        let admission = self.plan_hold(now, (to, stored), trailer.len() as u32, due_ms, batch)?;
         self.apply(now, admission, unit, batch);
         Ok(())
+    }
+
+    /// Plans the holding of a message, which only the disk space can refuse.
+    pub(super) fn plan_hold<'a>(
+        &self,
+        now: Now,
+        (to, message): (DeviceName, &'a DeviceMessage),
+        trailer_bytes: u32,
+        due_ms: Option<u64>,
+        batch: &mut Batch,
+    ) -> Result<Admission<'a>, EnqueueError> {
+        let holder = DeviceName::of_class(HOLDER).map_err(|_| EnqueueError::UnknownDevice { device: to })?;
+        let mut admission = self.plan_for_group(now, holder, message)?;
+        let version = self.new_version(batch);
+        self.messages.plan_hold(now, (&mut admission.plan, trailer_bytes), to, version, due_ms);
+        Ok(admission)
     }
 
     /// Accepts a release for the members of a group within `scope`, as part of `unit`. Returns whether it stores

@@ -41,6 +41,9 @@ impl Area {
 
     /// Checks the limits for holding a message behind a scheduled one.
     pub fn check_hold(&self, now: Now, to: DeviceName, message: &DeviceMessage) -> Result<(), EnqueueError> {
+        if self.messages.is_low_on_disk() {
+            return Err(EnqueueError::NoRoom { device: to });
+        }
         if self.messages.may_hold(now, to, message) { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
     }
 

@@ -322,10 +322,6 @@ impl Messages {
         }
         let is_returning =
             self.tracking.departed_copies(registry, to.number, message.descriptor.msg_id).next().is_some();
-        // The dead letter of a copy has its group's options.
-        if route == (Route::New { is_retry: false }) && !is_returning {
-            options.check_address(to.name)?;
-        }
         // A message that has waited behind a scheduled one has a record, which must count its copy.
         let was_held = self.tracking.has_kept()
             && self
@@ -333,6 +329,11 @@ impl Messages {
                 .records
                 .with_msg_id(message.descriptor.msg_id, FIRST_ID)
                 .any(|(_, record)| record.address == to.name && record.kept().is_some());
+        // A held copy, or the dead letter of one, has its group's options.
+        if route == (Route::New { is_retry: false }) && !is_returning && !was_held {
+            options.check_address(to.name)?;
+        }
+
         let is_needed = is_requested
             || was_held
             || is_returning
