@@ -3,12 +3,12 @@
 //! Exits may wait, so they run outside the core, for a page of members at a time. The results are only in memory
 //! until a step commits its copies. After a crash, the exits are called again for the remaining members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mq_wire::{Mqmd, Mqxqh, PropertyValue, Reason};
-use mqe::area::{CopyDecision, EnqueueError, PendingReport, Scheduled};
+use mqe::area::{CopyDecision, PendingReport, Scheduled};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId, Stage};
 use store::{Id, Record, ShareableRecord};
@@ -166,13 +166,14 @@ impl Copies {
             }
         };
 
-        let behind = due_ms
-            .map(|due_ms| decide_for_stalled(&message, address, due_ms, stores, turn))
-            .unwrap_or_default();
-        let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| match prepare(member, copy) {
-            CopyDecision::Store => behind.get(member).copied().unwrap_or(CopyDecision::Store),
-            decision => decision,
-        };
+        let stalled = stalled_members(due_ms, stores);
+        let mut prepare =
+            |member: &DeviceName, copy: &mut DeviceMessage| match (prepare(member, copy), due_ms) {
+                (CopyDecision::Store, Some(due_ms)) if stalled.contains(member) => {
+                    CopyDecision::Hold { due_ms }
+                }
+                (decision, _) => decision,
+            };
         stores.area.fan_out_with(
             turn.mqe_now(),
             (id, address),
@@ -284,18 +285,8 @@ fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
     set_trail(message, trail.is_changed().then_some(&trail));
 }
 
-/// Decides about the copies for the members that have a scheduled message which was due by `due_ms`.
-fn decide_for_stalled(
-    message: &DeviceMessage,
-    address: DeviceName,
-    due_ms: u64,
-    stores: &Stores,
-    turn: &Turn,
-) -> BTreeMap<DeviceName, CopyDecision> {
-    let decision = match stores.area.check_hold(turn.mqe_now(), address, message) {
-        Err(EnqueueError::BehindScheduled) => CopyDecision::Refuse(Reason::Q_SPACE_NOT_AVAILABLE),
-        _ => CopyDecision::Hold { due_ms },
-    };
-    let ahead = stores.area.schedule().take_while(|it| it.due_ms <= due_ms);
-    ahead.filter(|it| it.due_ms != Scheduled::RETURNED_MS).map(|it| (it.address, decision)).collect()
+/// Returns the addresses whose scheduled messages were due by the time of a group's message that has passed them.
+fn stalled_members(due_ms: Option<u64>, stores: &Stores) -> BTreeSet<DeviceName> {
+    let ahead = stores.area.schedule().take_while(|it| Some(it.due_ms) <= due_ms);
+    ahead.filter(|it| it.due_ms != Scheduled::RETURNED_MS).map(|it| it.address).collect()
 }

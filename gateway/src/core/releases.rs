@@ -242,6 +242,7 @@ impl Releases {
             Work::Rollout(RolloutStep::Report) => true,
             // A device that is between two members is in neither's share.
             Work::Rollout(_) if placement.is_moving_slots() => false,
+            Work::Rollout(_) if placement.is_wave_behind(kept, &stores.area) => false,
             _ => !placement.may_change_soon(kept, stores),
         }
     }
@@ -331,7 +332,7 @@ impl Releases {
                     }
                 }
                 (Err(Obstacle::NeedsRule), _) => {
-                    placement.order.wait(kept.address, due_ms.unwrap_or_default(), now)
+                    placement.order.wait(kept.address, due_ms.unwrap_or_default(), now);
                 }
                 (Err(Obstacle::Wait { reason, delay, .. }), Some(due_ms)) => {
                     self.refusal = Some((id, kept.msg_id, reason));
@@ -340,7 +341,7 @@ impl Releases {
                         .stall(kept.address, Stall { due_ms, retry_at: now + delay, has_failed: true });
                 }
                 (Err(Obstacle::Wait { .. }), None) if work == Work::Forward => {
-                    _ = self.delayed.insert(id, now + CHECK_INTERVAL)
+                    _ = self.delayed.insert(id, now + CHECK_INTERVAL);
                 }
                 (Err(Obstacle::Wait { reason, delay, .. }), None) => {
                     self.refusal = Some((id, kept.msg_id, reason));
@@ -380,7 +381,8 @@ impl Releases {
                 None
             }
             Work::Rollout(step @ RolloutStep::Release(release)) => {
-                placement.release(kept.address, message, None, release, unit)?;
+                let message = placement.mark_if_passing(kept.address, message, unit.turn.now.wall_ms);
+                placement.release(kept.address, &message, None, release, unit)?;
                 self.reviews.forget(kept.id);
                 Some(step)
             }

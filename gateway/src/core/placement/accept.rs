@@ -26,7 +26,7 @@ impl Placement {
         let now = unit.turn.mqe_now();
         let admission = unit.stores.area.plan(now, device, message, intake, Some(unit.id));
         let admission = admission.inspect_err(|error| {
-            unit.stores.area.record_refusal(now, &device, error, &mut unit.turn.batch)
+            unit.stores.area.record_refusal(now, &device, error, &mut unit.turn.batch);
         })?;
         Ok(match unit.stores.area.apply(now, admission, unit.id, &mut unit.turn.batch) {
             EnqueueOutcome::Expired => requested_report(ReportKind::Expiration, message, unit.turn),

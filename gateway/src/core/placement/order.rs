@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use mq_wire::MsgId;
-use mqe::area::{Area, Scheduled};
+use mqe::area::{Area, KeptMessage, Scheduled};
 use mqe::{DeviceMessage, DeviceName};
 use store::{Id, KeyedChange, Recovered, UnitId};
 
 use super::Placement;
 use crate::clock::ClockReading;
 use crate::core::turn::Turn;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -35,6 +36,7 @@ pub(in crate::core) struct EntryOrder {
     /// The times and addresses of the scheduled messages in open and prepared units.
     uncommitted: BTreeSet<(u64, DeviceName, UnitId)>,
     stalls: BTreeMap<DeviceName, Stall>,
+    /// The groups' messages that have passed stalled devices, which stay stalled until the copies are made.
     passing: Vec<MsgId>,
     /// The damaged messages, which hold up nothing.
     unreadable: BTreeSet<Id>,
@@ -109,11 +111,6 @@ impl EntryOrder {
 
     pub(in crate::core) fn record_unreadable(&mut self, id: Id) {
         self.unreadable.insert(id);
-    }
-
-    /// Records that a group's message enters while some devices are stalled. They stay so until its copies are made.
-    pub(in crate::core) fn record_passing(&mut self, msg_id: MsgId) {
-        self.passing.push(msg_id);
     }
 
     /// Records that a remote source has connected, so that its backlog is about to arrive.
@@ -191,6 +188,10 @@ impl EntryOrder {
         due_ms != Scheduled::RETURNED_MS
             && self.backlog.as_ref().is_some_and(|backlog| due_ms <= backlog.started_ms)
     }
+
+    fn can_enter(&self, scheduled: &Scheduled) -> bool {
+        scheduled.due_ms != Scheduled::RETURNED_MS && !self.unreadable.contains(&scheduled.id)
+    }
 }
 
 impl Placement {
@@ -213,11 +214,10 @@ impl Placement {
     /// Returns whether followers are about to enter. A source then waits, or its next messages would follow them in turn.
     pub(crate) fn is_releasing(&self, stores: &Stores) -> bool {
         let now_ms = crate::clock::now().wall_ms;
-        let can_enter =
-            |it: Scheduled| it.due_ms != Scheduled::RETURNED_MS && !self.order.unreadable.contains(&it.id);
+
         self.order.backlog.is_none()
             && (self.routed_holds(now_ms).next().is_some()
-                || self.due_messages(&stores.area, now_ms).any(can_enter))
+                || self.due_messages(&stores.area, now_ms).any(|it| self.order.can_enter(&it)))
     }
 
     /// Returns whether another message must enter before a scheduled one.
@@ -233,6 +233,33 @@ impl Placement {
                 && self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed)
             || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead))
             || self.routed_holds(due_ms - 1).any(|ahead| self.must_follow(to, ahead, area))
+    }
+
+    /// Returns whether a rollout's wave would overtake a due message that arrived, or was due, before the rollout.
+    pub(in crate::core) fn is_wave_behind(&self, rollout: &KeptMessage, area: &Area) -> bool {
+        let to = rollout.address;
+        let now_ms = crate::clock::now().wall_ms;
+        area.schedule()
+            .take_while(|it| it.due_ms <= now_ms)
+            .filter(|it| (it.id < rollout.id || Some(it.due_ms) < rollout.due_ms) && self.order.can_enter(it))
+            .any(|it| self.must_follow(to, it.address, area) && !self.may_pass(to, it.address))
+    }
+
+    /// Gives a group's message its time if it enters while devices are stalled, so that their copies are held.
+    pub(in crate::core) fn mark_if_passing(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        due_ms: u64,
+    ) -> DeviceMessage {
+        let mut message = message.clone();
+        if to.is_class() && self.sharding.is_none() && self.order.has_stalls() {
+            let mut trail = trail_of(&message, None);
+            trail.due_ms = Some(due_ms);
+            set_trail(&mut message, Some(&trail));
+            self.order.passing.push(message.descriptor.msg_id);
+        }
+        message
     }
 
     /// Returns the time for which a new message must be held, if it would overtake a due one.
@@ -281,12 +308,9 @@ impl Placement {
         let earlier = for_group.into_iter().flatten().chain(for_device.into_iter().flatten());
 
         let mut previous = None;
-        earlier
-            .filter(|it| it.due_ms != Scheduled::RETURNED_MS && !self.order.unreadable.contains(&it.id))
-            .map(|it| it.address)
-            .filter(move |ahead| {
-                previous.replace(*ahead) != Some(*ahead) && self.must_follow(to, *ahead, area)
-            })
+        earlier.filter(|it| self.order.can_enter(it)).map(|it| it.address).filter(move |ahead| {
+            previous.replace(*ahead) != Some(*ahead) && self.must_follow(to, *ahead, area)
+        })
     }
 
     /// Returns whether a group's message may enter although a member's earlier one cannot. That member's copy is held instead.

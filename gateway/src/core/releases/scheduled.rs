@@ -16,7 +16,7 @@ use crate::core::placement::Placement;
 use crate::core::placement::sharding::Sender;
 use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
 use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
-use crate::core::undelivered::trail::{set_trail, trail_of};
+
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, requested_report};
 use crate::refusal::RefusedBy;
@@ -93,13 +93,7 @@ impl Releases {
             (question.attempts.saturating_add(1), question.since)
         });
 
-        let mut message = content.message.clone();
-        if to.is_class() && placement.has_whole_fleet() && placement.order.has_stalls() {
-            let mut trail = trail_of(&message, None);
-            trail.due_ms = kept.due_ms;
-            set_trail(&mut message, Some(&trail));
-            placement.order.record_passing(kept.msg_id);
-        }
+        let message = placement.mark_if_passing(to, &content.message, kept.due_ms.unwrap_or_default());
         let error =
             match placement.accept(to, &message, content.before_exits.as_ref(), Sender::Schedule, unit) {
                 Ok(report) => {
