@@ -7,7 +7,7 @@ use super::blocked::{BACKLOG_BYTES_MAX, COPY_OVERHEAD_BYTES};
 use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Entry, Event, Location};
-use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE};
+use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, UNKNOWN_DEVICE};
 use crate::tests::simulation::workload::{EXIT_EXPIRY, ExitAction, Message};
 
 /// The time that an expiry may lose, because each hop rounds it to tenths of a second.
@@ -66,6 +66,14 @@ impl Model<'_> {
         requested < Duration::MAX && requested <= self.timeline(message).life.end
     }
 
+    /// Returns whether a message reached the gateway while a scheduled one was due but not finished.
+    pub(super) fn may_follow_due_message(&self, message: &Message) -> bool {
+        let stay = self.timeline(message).in_store;
+        self.scenario.messages.iter().any(|other| {
+            other.not_before.is_some_and(|due| due <= stay.end) && self.timeline(other).life.end >= stay.start
+        })
+    }
+
     pub(super) fn may_be_purged(&self, message: &Message) -> bool {
         // An operator can cancel a message that is parked under the gateway's name, which has no record.
         (self.may_be_cancelled(message) || self.meets_purge(message, None))
@@ -82,13 +90,7 @@ impl Model<'_> {
         // A hub passes a scheduled message through its own outbox.
         let in_outbox =
             timeline.periods_in(Location::Outbox).filter(|stay| Some(stay.start) < message.not_before);
-        // A removal also purges a message that its source has given up, once its prepared batch is committed.
-        let left_source = timeline.periods_in(Location::Queue).next().map(|stay| stay.end);
-        let in_doubt = left_source
-            .zip(timeline.periods_in(Location::DeviceStore).next())
-            .map(|(start, stay)| Period { start, end: stay.start });
-        let in_doubt = in_doubt.filter(|period| device == Some(REMOVED_DEVICE) && period.start < period.end);
-        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox).chain(in_doubt);
+        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox);
         stays.any(|stay| {
             self.applied_in(stay.widened(SYNC_TIME_MAX), &Event::Purge { device }, &Event::OperationEnded)
         })

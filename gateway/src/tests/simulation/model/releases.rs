@@ -57,7 +57,8 @@ impl Model<'_> {
     pub(super) fn is_owed(&self, message: &Message, device: usize) -> bool {
         let is_cancelled = self.may_be_cancelled(message);
         if message.route != Route::ToTills {
-            return !(is_cancelled && message.not_before.is_some());
+            // A message that is cancelled while it is held never gets a copy.
+            return !(is_cancelled && (message.not_before.is_some() || self.may_follow_due_message(message)));
         }
         if is_cancelled || self.scenario.may_roam(device) {
             return false;
