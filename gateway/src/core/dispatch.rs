@@ -42,7 +42,7 @@ impl Core {
             Command::Admin(command) => self.handle_admin_command(command, turn),
             Command::Jms(command) => self.handle_jms_command(command, turn),
             Command::MessageChannel(command) => {
-                self.channels.handle_channel_command(command, &mut self.stores, turn)
+                self.channels.handle_channel_command(command, &mut self.stores, turn);
             }
             Command::Session(command) => self.devices.handle_session_command(
                 command,
@@ -59,14 +59,26 @@ impl Core {
                 turn,
             ),
             Command::Outbox { command } => {
-                handle_outbox_command(command, &mut self.remotes, &mut self.placement, &mut self.stores, turn)
+                handle_outbox_command(
+                    command,
+                    &mut self.remotes,
+                    &mut self.placement,
+                    &mut self.stores,
+                    turn,
+                );
             }
             Command::LoadResult(done) => {
                 self.storage.on_load_result(done, &mut self.stores, turn);
                 self.run_pending_inspections(turn);
             }
             Command::Due(due) => {
-                self.releases.perform_all(due, &mut self.placement, &mut self.storage, &mut self.stores, turn)
+                self.releases.perform_all(
+                    due,
+                    &mut self.placement,
+                    &mut self.storage,
+                    &mut self.stores,
+                    turn,
+                );
             }
             Command::Damaged { id, description } => self.storage.record_damaged(id, description),
             Command::Inspect(inspection) => self.inspect(inspection, turn),

@@ -72,7 +72,7 @@ pub(super) fn handle_outbox_command(
     let after_durable = turn.batch.position();
     match command {
         OutboxCommand::RedriveSource { q_mgr, responder } => {
-            reply(responder, placement.redrive_source(q_mgr, stores))
+            reply(responder, placement.redrive_source(q_mgr, stores));
         }
         OutboxCommand::Connected { source, q_mgr, q_mgr_id, responder } => {
             let is_other = |other: &str| {

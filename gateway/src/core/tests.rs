@@ -370,7 +370,8 @@ fn dead_letter_keeps_original_destination() {
     assert_eq!(header.dest_q_name, QName(Chars::truncated("ORDERS%STRANGER")));
     assert_eq!(header.dest_q_mgr_name.to_string(), "GATE1");
     assert_eq!(header.reason, Reason::UNKNOWN_REMOTE_Q_MGR);
-    assert_eq!(&first.body[Mqdlh::length(1)..], b"for nobody");
+    let md = Mqmd::decode(&mut Reader::new(&first.envelope, Coding::NATIVE)).unwrap();
+    assert_eq!(super::application_data(&md, &first.body), "for nobody");
     let second = harness.get("DEV.DEAD.LETTER.QUEUE").unwrap();
     assert_eq!(dead_letter_header(&second).dest_q_name.to_string(), "NOSEPARATOR");
     assert_eq!(harness.waiting_count("DEV1"), 1);

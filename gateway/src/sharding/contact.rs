@@ -45,7 +45,7 @@ async fn poll(
         }
         last_error = error;
         core.update(move |core, turn| {
-            core.placement.record_contact(name, contact, &mut core.presence, &mut core.stores, turn)
+            core.placement.record_contact(name, contact, &mut core.presence, &mut core.stores, turn);
         })
         .await?;
         let is_awaited = topology.is_in_step(name) || member.is_draining && name != shard.hub;

@@ -119,7 +119,7 @@ async fn status(
 ) -> Result<MemberStatus, CallError> {
     let status = core.update_durably(|core, turn| {
         topology.into_iter().for_each(|topology| {
-            core.placement.offer_topology(topology, &mut core.presence, &mut core.stores, turn)
+            core.placement.offer_topology(topology, &mut core.presence, &mut core.stores, turn);
         });
         core.placement.member_status(&core.storage, &core.stores)
     });

@@ -20,6 +20,7 @@ use crate::source::listener::SourceMessage;
 /// The length of the start of a payload that is searched for a record.
 const SEARCHED_BYTES_MAX: usize = 64 << 10;
 
+#[expect(clippy::large_enum_variant, reason = "nearly every message has an outcome")]
 pub(super) enum Resumed {
     /// The destinations of the message, and of those emitted for it.
     Resolved(Vec<Delivery>),

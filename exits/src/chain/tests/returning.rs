@@ -50,7 +50,7 @@ async fn exit_sees_the_earlier_attempt() {
     let mut registry = Registry::new();
     registry.register_with("describe", |_| Ok(Describe));
     let chain =
-        Chain::builder(&registry, vec![ExitConfig::new("describe").into()]).as_tasks().start().await.unwrap();
+        Chain::builder(&registry, vec![ExitConfig::new("describe")]).as_tasks().start().await.unwrap();
     let first = message("x");
     let expected = format!("{:?}", Some((Some(StableId::of(&first)), Reason::Q_FULL)));
     assert_eq!(payload(&pass(&chain, retried("x", first.trail_for_letter())).await), expected);

@@ -109,13 +109,13 @@ impl Core {
                 self.stores.area.closed_because(conn, reason);
             }
             DeviceCommand::Puts { conn, puts } => {
-                self.devices.apply_device_puts(conn, puts, &mut self.placement, &mut self.stores, turn)
+                self.devices.apply_device_puts(conn, puts, &mut self.placement, &mut self.stores, turn);
             }
             DeviceCommand::Download(command) => {
-                handle_download_command(command, &self.storage, &mut self.stores, turn)
+                handle_download_command(command, &self.storage, &mut self.stores, turn);
             }
             DeviceCommand::Rejected { rejected } => {
-                dead_letter_rejected(*rejected, &mut self.placement, &mut self.stores, turn)
+                dead_letter_rejected(*rejected, &mut self.placement, &mut self.stores, turn);
             }
             DeviceCommand::PendingReport { pending } => self.reports.send_pending_report(
                 *pending,

@@ -68,7 +68,6 @@ pub(in crate::core) fn collect_incidents(
     incidents: &mut Incidents,
     stores: &mut Stores,
 ) {
-    let incidents = incidents;
     if let Some(AccessRefusal { user, asked, rule, remedy, .. }) = stores.queue_manager.take_replaced_user() {
         let grant = if remedy.is_empty() { remedy } else { format!("; to grant it: {remedy}") };
         let description = format!("user {:?} lacks the authority to {asked}, so {rule}{grant}", user.text());

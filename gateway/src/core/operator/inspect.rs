@@ -118,7 +118,7 @@ impl Core {
                 self.run_pending_inspections(turn);
             }
             InspectCommand::History { search, responder } => {
-                self.storage.search_history(search, responder, &mut self.stores)
+                self.storage.search_history(search, responder, &mut self.stores);
             }
             InspectCommand::Trace { search, responder } => {
                 let (since_ms, events_max) = self.stores.area.history_coverage();

@@ -360,7 +360,7 @@ fn units_that_are_open_at_the_fork_are_merged() {
     put_in_unit("never committed");
     current.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
     current.apply(|core, turn| {
-        core.remotes.resolve_remote_batch("hq", 1, false, &mut core.placement, &mut core.stores, turn)
+        core.remotes.resolve_remote_batch("hq", 1, false, &mut core.placement, &mut core.stores, turn);
     });
     current.check_merge(&lost.snapshot(), from, "1 for devices, 1 on queues", "none");
     assert_eq!(texts(&current.close()), ["DEV.QUEUE.1: committed later", "DEV1: prepared"]);

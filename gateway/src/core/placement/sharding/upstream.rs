@@ -341,7 +341,7 @@ impl Placement {
 
                 let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
                 merges.for_each(|merges| {
-                    merges.add_receipt(member, *stub, *is_stored, refusal, &mut unit.record)
+                    merges.add_receipt(member, *stub, *is_stored, refusal, &mut unit.record);
                 });
                 Ok(())
             }

@@ -217,7 +217,7 @@ impl Members {
                 return deliveries::cancel(&core, message_id).await;
             }
             core.update_durably(move |core, turn| {
-                core.placement.route_operators_cancellation(msg_id, &mut core.stores, turn)
+                core.placement.route_operators_cancellation(msg_id, &mut core.stores, turn);
             })
             .await?;
             let deadline = clock::instant() + QUEUE_WAIT_MAX;

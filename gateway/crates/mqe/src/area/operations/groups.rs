@@ -149,7 +149,9 @@ impl Area {
         });
         for held in held {
             let admission = self.plan_hold(now, (held.member, &held.copy), 0, Some(held.due_ms), batch);
-            self.apply_in(now, admission.expect("the step has checked the disk space"), unit, &mut tx, batch);
+            #[expect(clippy::expect_used, reason = "only a full disk refuses it")]
+            let admission = admission.expect("the step has checked the disk space");
+            self.apply_in(now, admission, unit, &mut tx, batch);
         }
 
         // A step that has written no record needs no unit.

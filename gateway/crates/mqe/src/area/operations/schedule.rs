@@ -2,8 +2,10 @@
 
 use store::{Batch, Id, UnitId};
 
-use crate::area::messages::Transaction;
-use crate::area::{Area, Counter, EnqueueError, MessageState, MessageView, Scheduled};
+use super::{MessageState, MessageView};
+use crate::area::Area;
+use crate::area::common::EnqueueError;
+use crate::area::messages::{Counter, Scheduled, Transaction};
 use crate::{DeviceMessage, DeviceName, Now};
 
 #[doc(hidden)]
