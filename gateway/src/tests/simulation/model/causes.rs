@@ -68,7 +68,9 @@ impl Model<'_> {
 
     /// Returns whether a message reached the gateway while a scheduled one was due but not finished.
     pub(super) fn may_follow_due_message(&self, message: &Message) -> bool {
-        let stay = self.timeline(message).in_store;
+        let Some(stay) = self.timeline(message).periods_in(Location::DeviceStore).next() else {
+            return false;
+        };
         self.scenario.messages.iter().any(|other| {
             other.not_before.is_some_and(|due| due <= stay.end) && self.timeline(other).life.end >= stay.start
         })

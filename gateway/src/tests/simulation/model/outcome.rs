@@ -181,8 +181,10 @@ impl Model<'_> {
     fn check_reports(&mut self, message: &Message, copies: &CopyCounts) -> usize {
         let CopyCounts { confirmed, unconfirmed, maybe_sent, dead_letters, missing } = *copies;
         // A kept message, or one to the tills, can have one outcome before it has any copy.
+        let may_be_held =
+            message.is_kept() || self.may_be_cancelled(message) && self.may_follow_due_message(message);
         let unknown = (missing + maybe_sent + unconfirmed)
-            .max(usize::from(message.route == Route::ToTills || message.is_kept()));
+            .max(usize::from(message.route == Route::ToTills || may_be_held));
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
         let may_fail = self.may_be_refused(message) || self.may_be_displaced(message);
