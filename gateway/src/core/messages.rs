@@ -39,7 +39,7 @@ pub(crate) struct DevicePutOptions {
     pub(crate) exits: ExitEffects,
 }
 
-/// What the exits did with a device's put, apart from changing it.
+/// The effects of the exits on a device's put, other than changes to the message.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExitEffects {
     /// Whether the exits did not see the put, because they held an earlier one.

@@ -34,7 +34,7 @@ pub(crate) struct Cause {
     pub(crate) is_recipients_fault: bool,
 }
 
-/// Who has a message until it gets an outcome. This determines what its waiting holds up.
+/// The holder of a message that has no outcome yet. It determines what a waiting message blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Custody {
     /// A transmission queue, on which it holds up all devices.
