@@ -79,12 +79,12 @@ fn check_every_way_back(gateway: &Service) {
     // A record does not take its message past the checks for another address.
     return_stored(gateway, gateway);
     fails(gateway, "dead-letters redirect --all --yes --to-device SAFE", "access-list");
-    assert_shell(
+    // The handler's exit status depends on whether it still sees the new letter, for which it has no rule.
+    let (_, output) = shell(
         gateway,
         &handler("DESTQ(UPDATES%%OLD) ACTION(FWD) FWDQ(UPDATES%%SAFE) FWDQM(GATE1) HEADER(NO)"),
-        true,
-        "",
     );
+    assert!(output.contains("1 put"), "{output}");
     wait_for_output(gateway, "dead-letters list", "NOT_AUTHORIZED");
     succeeds(gateway, "dead-letters redirect --all --yes --to-device NEW", "");
     expect_unpacked(gateway, "NEW");
