@@ -108,7 +108,9 @@ pub(crate) use storage::identity::Identity;
 pub(crate) use storage::uptime::Uptime;
 pub(crate) use summaries::scan::{CopyScan, scan_copies};
 pub(crate) use turn::{LockedBody, NextBatch, NextEntry, NextMessages};
-pub(crate) use undelivered::explanation::{EXPLANATION_PROPERTY, without_explanation};
+pub(crate) use undelivered::explanation::{
+    EVERY_RECORD_SIGNAL, EXPLANATION_PROPERTY, has_only_optional_record,
+};
 pub(crate) use undelivered::letter::{
     APPL_NAME, DeadLetter, FALLBACK_EXPIRY, application_data, data_for_file, dead_letter,
     dead_letter_message, dead_letter_message_with_appl_name, split_xqh, to_mq_even_if_expired,

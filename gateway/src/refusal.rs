@@ -72,6 +72,17 @@ fn is_outage(reason: Reason) -> bool {
         )
 }
 
+/// Returns whether a put was refused only for its length.
+pub(crate) fn is_too_long(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::MSG_TOO_BIG_FOR_Q
+            | Reason::MSG_TOO_BIG_FOR_Q_MGR
+            | Reason::MSG_TOO_BIG_FOR_CHANNEL
+            | Reason::DATA_LENGTH_ERROR
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -132,6 +132,11 @@ impl Mq {
         self.runtime.block_on(self.connection.get_whole(handle, Mqmd::default(), Mqgmo::default())).unwrap()
     }
 
+    /// Gets the next message into a buffer of a fixed length.
+    pub fn get_into(&mut self, handle: i32, buffer_length: u32) -> Result<Option<GetResult>, ClientError> {
+        self.runtime.block_on(self.connection.get(handle, Mqmd::default(), Mqgmo::default(), buffer_length))
+    }
+
     /// Gets the next message outside of a unit of work. Panics if none arrives within `wait`.
     #[track_caller]
     pub fn get_one(&mut self, handle: i32, wait: Duration) -> GetResult {

@@ -19,6 +19,8 @@ use super::forecast::PutPredictor;
 use super::rule::{Action, ParsedDeadLetter, Put};
 use super::table::{Table, Wait};
 use crate::clock;
+use crate::core::EVERY_RECORD_SIGNAL;
+use crate::refusal::is_too_long;
 use crate::remote::supports_properties;
 use crate::schema::human;
 
@@ -258,7 +260,8 @@ impl<W: Write> Handler<W> {
             | GetOptions::ACCEPT_TRUNCATED_MSG
             | self.properties_option();
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
-        let gmo = Mqgmo { version: 3, options, wait_interval, ..Mqgmo::default() };
+        let gmo =
+            Mqgmo { version: 3, options, wait_interval, signal_2: EVERY_RECORD_SIGNAL, ..Mqgmo::default() };
         self.connection.get(self.handle, match_any_descriptor(), gmo, super::rule::HEADER_BYTES_MAX).await
     }
 
@@ -300,7 +303,9 @@ impl<W: Write> Handler<W> {
                 Ok(None) => None,
                 Ok(Some(put)) => match self.loop_error(&put) {
                     None => {
-                        let (od, length) = (put.descriptor(rule.as_user), put.data.len() + unread);
+                        let od = put.descriptor(rule.as_user);
+                        let length = unread
+                            + put.without_optional_record().map_or(put.data.len(), |(_, data)| data.len());
                         self.predictor.predict_put(&mut self.connection, od, rule.as_user, length).await?
                     }
                     loop_error => loop_error,
@@ -424,7 +429,7 @@ impl<W: Write> Handler<W> {
             | GetOptions::SYNCPOINT
             | GetOptions::FAIL_IF_QUIESCING
             | self.properties_option();
-        let gmo = Mqgmo { options, ..Mqgmo::default() };
+        let gmo = Mqgmo { options, signal_2: EVERY_RECORD_SIGNAL, ..Mqgmo::default() };
         match self.connection.get_whole(self.handle, match_any_descriptor(), gmo).await {
             Err(ClientError::Call { reason: Reason::NO_MSG_UNDER_CURSOR, .. }) => Ok(None),
             message => message,
@@ -451,7 +456,14 @@ impl<W: Write> Handler<W> {
             PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | PutOptions::PASS_ALL_CONTEXT;
         options.set(PutOptions::ALTERNATE_USER_AUTHORITY, as_user);
         let pmo = Mqpmo { options, context: self.handle, ..Mqpmo::default() };
-        match self.connection.put1(od, put.md, pmo, put.data).await {
+        let mut outcome =
+            self.connection.put1(od.clone(), put.md.clone(), pmo.clone(), put.data.clone()).await;
+        if outcome.as_ref().is_err_and(|error| is_too_long(error.reason()))
+            && let Some((md, data)) = put.without_optional_record()
+        {
+            outcome = self.connection.put1(od, md, pmo, data).await;
+        }
+        match outcome {
             Ok(_) => {
                 self.resubmitted |= !self.is_local(put.q_mgr);
                 Ok(None)

@@ -4,12 +4,13 @@ use std::fmt;
 
 use bytes::Bytes;
 use mq_wire::{
-    Coding, DataDescription, FormatName, Mqdlh, Mqmd, Mqod, QMgrName, QName, Reader, parse_properties,
+    Coding, DataDescription, FormatName, GatewayHeader, Mqdlh, Mqmd, Mqod, QMgrName, QName, Reader,
+    parse_properties,
 };
 use mqe_exits::{Stage, Trail};
 
 use super::pattern::{Field, Pattern};
-use crate::core::{EXPLANATION_PROPERTY, LetterRecord, without_record};
+use crate::core::{EXPLANATION_PROPERTY, LetterRecord, has_only_optional_record, without_record};
 
 /// The number of bytes to read for a dead letter's header and its explanation.
 pub(super) const HEADER_BYTES_MAX: u32 = 4_096;
@@ -156,6 +157,16 @@ pub(super) struct Put {
 }
 
 impl Put {
+    /// Returns a shorter form of the message, if it has a record that it does not need.
+    pub(super) fn without_optional_record(&self) -> Option<(Mqmd, Bytes)> {
+        let description = DataDescription::from_md(&self.md);
+        if let Some(header) = GatewayHeader::find(description, &self.data) {
+            return has_only_optional_record(&header).then(|| (self.md.clone(), header.remove()));
+        }
+        let record = LetterRecord::read(description, &self.data)?;
+        record.is_optional().then(|| without_record(self.md.clone(), self.data.clone()))
+    }
+
     /// Returns the object descriptor to open. With `as_user`, the message's user is the alternate user.
     pub(super) fn descriptor(&self, as_user: bool) -> Mqod {
         let mut od =

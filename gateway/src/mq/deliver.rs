@@ -11,13 +11,16 @@ use bytes::{Bytes, BytesMut};
 use mq_channel::Reply;
 use mq_wire::{
     Ccsid, Coding, CompCode, ConvertOptions, DataDescription, EbcdicNewline, Encoding, FormatName,
-    GetOptions, Mqgmo, Mqmd, Mqmde, Reason, Writer,
+    GatewayHeader, GetOptions, Mqgmo, Mqmd, Mqmde, Reason, Writer,
 };
 use qmgr::{Context, GetResult};
 use store::{Id, Position};
 
 use super::convert::{self, ReplyContext};
-use crate::core::{BodyBudget, CoreHandle, MemoryPermit, MessageRecords, MqReply};
+use crate::core::{
+    BodyBudget, CoreHandle, EVERY_RECORD_SIGNAL, MemoryPermit, MessageRecords, MqReply,
+    has_only_optional_record,
+};
 use crate::system;
 
 /// The result of completing a response.
@@ -167,12 +170,10 @@ fn reply(
     if got.skip > 0 {
         (described, data) = mq_wire::without_properties(described, &data);
     }
-    // A dead-letter handler that does not ask for properties expects the original data after the MQDLH.
-    let asks_for_properties =
-        got.gmo.options.contains(GetOptions::PROPERTIES_FORCE_MQRFH2) || got.gmo.msg_handle != 0;
     let mut omitted = 0;
-    if !asks_for_properties && let Some(letter) = crate::core::without_explanation(described, &data) {
-        (omitted, data) = ((data.len() - letter.len()) as u32, letter);
+    if let Some(header) = GatewayHeader::find(described, &data).filter(|header| !is_requested(header, got)) {
+        omitted = header.length().saturating_sub(got.skip);
+        data = header.remove();
     }
     let mut reason = got.reason;
     if let Some(conversion) = &conversion {
@@ -197,11 +198,21 @@ fn reply(
     let is_as_stored = conversion.is_none() && got.skip == 0;
     let data_length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let total_length = if is_as_stored { got.body_length - omitted } else { data_length };
-    // The queue manager counts the explanation, so a truncated get must report the buffer size that it requires.
+    // The queue manager may have counted the omitted header, and a truncated get must report the buffer size that it requires.
     let total_length = total_length + if got.deliver_length < got.body_length { omitted } else { 0 };
     let data = data.slice(..data.len().min(buffer_length as usize));
     let returned_length = i32::try_from(data.len()).unwrap_or(i32::MAX);
     Reply::Get { cc, reason, md, gmo: Mqgmo { returned_length, ..got.gmo.clone() }, total_length, data }
+}
+
+/// Returns whether a get receives the gateway's header in a dead letter. Other handlers expect the data after the MQDLH.
+fn is_requested(header: &GatewayHeader<'_>, got: &GetResult) -> bool {
+    let gmo = &got.gmo;
+    let asks_for_properties =
+        gmo.options.contains(GetOptions::PROPERTIES_FORCE_MQRFH2) || gmo.msg_handle != 0;
+    got.skip == 0
+        && asks_for_properties
+        && (gmo.signal_2 == EVERY_RECORD_SIGNAL || !has_only_optional_record(header))
 }
 
 /// Prepends an MQMDE, which carries the fields that a version 1 descriptor lacks.

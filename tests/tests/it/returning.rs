@@ -183,6 +183,27 @@ fn record_is_valid_only_for_its_own_message() {
     expect_unpacked(&gateway, "OLD");
 }
 
+#[test]
+fn record_of_an_unchanged_message_needs_no_space() {
+    let gateway = start(&["[devices]\nonboarding = 'listed'\n"]);
+    succeeds(&gateway, "devices add OLD && gw devices disable OLD --intake refuse", "");
+    assert_shell(&gateway, "echo 'ALTER QLOCAL(GATE1) MAXMSGL(550)' | gw runmqsc", true, "");
+    let mut connection = integration_tests::linked::app(&gateway);
+    for text in ["read", "back"] {
+        connection.put_one("UPDATES%OLD", "GATE1", text).unwrap();
+    }
+    wait::until("both letters", Duration::from_secs(60), || (gateway.depth(LETTERS) == 2).then_some(()));
+
+    let handle = connection.open(LETTERS, "", mq_wire::OpenOptions::INPUT_SHARED).unwrap();
+    let letter = connection.get_into(handle, 176).unwrap().unwrap();
+    assert_eq!(&letter.data[172..], b"read");
+    assert_eq!(gateway.depth(LETTERS), 1);
+
+    succeeds(&gateway, "devices enable OLD && gw re-drive", "");
+    take(&gateway, "OLD");
+    assert_eq!(assert_shell(&gateway, "cat got", true, ""), "back");
+}
+
 #[suite::long]
 #[test]
 fn large_scheduled_message_is_changed_once() {

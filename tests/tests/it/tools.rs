@@ -165,19 +165,13 @@ fn amqsbcg_shows_dead_letter_header() {
         "    Reason           : 2085 (MQRC_UNKNOWN_OBJECT_NAME)",
         "    DestQName        : 'NOWHERE'",
         "    DestQMgrName     : 'GATE1'",
+        "  Data: 4 bytes at offset 172, format MQSTR, character set 819",
         "    00000000:  6C6F 7374                                'lost            '",
         "no more messages",
     ] {
         assert!(text.lines().any(|found| found == line), "{line:?} is not in\n{text}");
     }
-    assert!(text.contains("MQRFH2 at offset 172") && text.contains("signature"), "{text}");
     assert_eq!(service.depth(DEAD), 1);
-
-    // An application that does not ask for the properties finds the data directly after the header.
-    let mut app = app(&service);
-    let handle = app.open(DEAD, "", OpenOptions::INPUT_SHARED).unwrap();
-    let letter = app.get(handle, GetOptions::empty(), Duration::ZERO).unwrap().unwrap();
-    assert_eq!(&letter.data[172..], b"lost");
 }
 
 /// Returns a message in the form that a JMS client sends.

@@ -83,9 +83,9 @@ pub use pmo::Mqpmo;
 #[doc(hidden)]
 pub use released::*;
 pub use rfh2::{
-    Folder, FolderError, Mqrfh2, Properties, Property, PropertyControl, PropertyHeaders, PropertyNameError,
-    PropertyValue, check_folders, check_property_name, deliver, parse_properties, prepend_properties,
-    properties_length, skip_properties, without_properties,
+    Folder, FolderError, GatewayHeader, Mqrfh2, Properties, Property, PropertyControl, PropertyHeaders,
+    PropertyNameError, PropertyValue, check_folders, check_property_name, deliver, parse_properties,
+    prepend_properties, properties_length, skip_properties, without_properties,
 };
 pub use segment::{
     AsyncMessage, CapFlags1, CapFlags2, CapFlags3, ConnAuth, ControlFlags1, ControlFlags2, ErrFlags1,

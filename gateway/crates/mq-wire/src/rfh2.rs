@@ -8,11 +8,13 @@
 
 mod deliver;
 mod folder;
+mod letter;
 mod properties;
 mod value;
 
 pub use self::deliver::{PropertyControl, deliver};
 pub use self::folder::{Folder, FolderError, Property};
+pub use self::letter::GatewayHeader;
 pub use self::properties::edit::PropertyHeaders;
 pub use self::properties::{
     Properties, PropertyNameError, check_folders, check_property_name, parse_properties, prepend_properties,

@@ -65,7 +65,6 @@ impl Placement {
         };
 
         // Put the report last, because there is nothing to report if the entry has to stay.
-
         self.report_exception(source, failed, Feedback(letter.reason.0), unit)?;
         Ok(outcome)
     }
@@ -213,8 +212,17 @@ impl Placement {
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
             unit.add_outbox_entry(&source, None, &entry).map(drop)
         } else {
-            let put = TransactionalPut { queue, q_mgr, md, body };
-            unit.put(&gateway_put_identity(Rights::Admin), put, message.file.clone()).map(drop)
+            let identity = gateway_put_identity(Rights::Admin);
+            let mut put = |md, body| {
+                unit.put(&identity, TransactionalPut { queue, q_mgr, md, body }, message.file.clone())
+                    .map(drop)
+            };
+            match put(md, body) {
+                Err(reason) if letter.may_fit_without_record(reason) => {
+                    put(letter.md.clone(), letter.body.clone())
+                }
+                outcome => outcome,
+            }
         };
         let Err(reason) = outcome else { return Ok(()) };
         // A pending retry cannot be set aside, so a local queue that inhibits puts must not hold it.

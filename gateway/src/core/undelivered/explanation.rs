@@ -1,17 +1,17 @@
 //! An exit's explanation and the gateway's record in a dead letter. They are properties in an MQRFH2 that follows the MQDLH, because MQ
 //! recognises a dead letter by its first header, and would otherwise report its arrival and delivery.
 
-use bytes::{Bytes, BytesMut};
-use mq_wire::{
-    Coding, DataDescription, FormatName, Mqdlh, Mqrfh2, Properties, PropertyValue, Reader, Writer,
-    prepend_properties,
-};
+use bytes::Bytes;
+use mq_wire::{DataDescription, GatewayHeader, Properties, PropertyValue, prepend_properties};
 
 use crate::core::undelivered::letter::DeadLetter;
-use crate::core::undelivered::seal::Seal;
+use crate::core::undelivered::seal::{LetterRecord, Seal};
 
 /// The property's name. Its folder is not one that PROPCTL(COMPAT) delivers.
 pub(crate) const EXPLANATION_PROPERTY: &str = "gateway.explanation";
+
+/// The value of the MQGMO's Signal2, which IBM MQ ignores, with which the gateway's own handler requests every record.
+pub(crate) const EVERY_RECORD_SIGNAL: u32 = u32::from_be_bytes(*b"MQER");
 
 /// Returns the property's value: one line of limited length.
 pub(in crate::core) fn explanation_value(why: &str) -> PropertyValue {
@@ -32,23 +32,9 @@ pub(in crate::core) fn gateway_header(letter: &DeadLetter, seal: Option<&Seal>) 
     prepend_properties(&properties, DataDescription::from_md(&letter.md), &Bytes::new())
 }
 
-/// Returns a dead letter without the header from [`gateway_header`], or `None` if it has none.
-pub(crate) fn without_explanation(description: DataDescription, letter: &[u8]) -> Option<Bytes> {
-    if description.format != FormatName::DEAD_LETTER_HEADER {
-        return None;
-    }
-    let coding = Coding::detect(description.encoding, description.ccsid, letter);
-    let mut reader = Reader::new(letter, coding);
-    let header = Mqdlh::decode(&mut reader).ok().filter(|header| header.format == FormatName::RF_HEADER_2)?;
-    let rest = reader.rest();
-    let mut reader = Reader::new(rest, Coding::detect(header.encoding, header.ccsid, rest));
-    let Mqrfh2 { format, encoding, ccsid, folders, .. } = Mqrfh2::decode(&mut reader).ok()?;
-    if !matches!(&folders[..], [folder] if folder.starts_with("<gateway content='properties'>")) {
-        return None;
-    }
-    let mut bytes = BytesMut::with_capacity(letter.len());
-    Mqdlh { format, encoding, ccsid, ..header }.encode(&mut Writer::new(&mut bytes, coding));
-    bytes.extend_from_slice(reader.rest());
-    // A copy's explanation is in a header of its own.
-    without_explanation(description, &bytes).or(Some(bytes.freeze()))
+/// Returns whether a letter's header holds only a record that no retry depends on. Applications do not get such a header.
+pub(crate) fn has_only_optional_record(header: &GatewayHeader<'_>) -> bool {
+    let properties = header.properties();
+    properties.get(EXPLANATION_PROPERTY).is_none()
+        && LetterRecord::from_properties(&properties).is_some_and(|record| record.is_optional())
 }

@@ -14,6 +14,7 @@ use store::{Batch, BodyFile};
 use super::explanation::gateway_header;
 use crate::core::undelivered::seal::Seal;
 use crate::core::undelivered::trail::{set_trail, trail_of};
+use crate::refusal::is_too_long;
 
 /// The longest headers that stay in the journal when the data after them is in a file.
 const INLINE_HEADER_BYTES_MAX: usize = 64 << 10;
@@ -109,14 +110,7 @@ impl DeadLetter {
 
     /// Returns whether a queue that has refused the letter may take it without its record.
     pub(crate) fn may_fit_without_record(&self, refusal: Reason) -> bool {
-        let is_too_long = matches!(
-            refusal,
-            Reason::MSG_TOO_BIG_FOR_Q
-                | Reason::MSG_TOO_BIG_FOR_Q_MGR
-                | Reason::MSG_TOO_BIG_FOR_CHANNEL
-                | Reason::DATA_LENGTH_ERROR
-        );
-        is_too_long && self.trail.is_some() && !self.needs_record()
+        is_too_long(refusal) && self.trail.is_some() && !self.needs_record()
     }
 
     /// Records that the message is a device's put.

@@ -10,9 +10,10 @@ use std::sync::{PoisonError, RwLock};
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use mq_wire::{
-    DataDescription, Mqmd, PropertyHeaders, PropertyValue, QMgrName, parse_properties, without_properties,
+    DataDescription, Mqmd, Properties, PropertyHeaders, PropertyValue, QMgrName, parse_properties,
+    without_properties,
 };
-use mqe_exits::Trail;
+use mqe_exits::{Stage, Trail};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -48,7 +49,16 @@ pub(crate) struct Seal {
 impl LetterRecord {
     /// Reads a message's record without verifying it.
     pub(crate) fn read(description: DataDescription, body: &[u8]) -> Option<Self> {
-        serde_json::from_str(&parse_properties(description, body).get(RECORD_PROPERTY)?.to_string()).ok()
+        Self::from_properties(&parse_properties(description, body))
+    }
+
+    pub(super) fn from_properties(properties: &Properties) -> Option<Self> {
+        serde_json::from_str(&properties.get(RECORD_PROPERTY)?.to_string()).ok()
+    }
+
+    /// Returns whether the message would pass the same exits without it.
+    pub(crate) fn is_optional(&self) -> bool {
+        !self.trail.is_essential() && self.trail.stage != Stage::UncheckedPut
     }
 }
 
@@ -160,7 +170,7 @@ fn mac(key: &[u8], digest: &[u8]) -> Option<Hmac<Sha256>> {
 
 #[cfg(test)]
 mod tests {
-    use mq_wire::{MsgId, Properties, QName, Reason, prepend_properties};
+    use mq_wire::{MsgId, QName, Reason, prepend_properties};
     use mqe::DeviceMessage;
 
     use super::*;

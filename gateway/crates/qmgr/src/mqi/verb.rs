@@ -401,10 +401,11 @@ impl Properties {
     /// Describes the properties of a message with this descriptor and data.
     #[doc(hidden)]
     pub fn from_message(md: &Mqmd, data: &Bytes) -> Self {
-        if md.format != FormatName::RF_HEADER_2 {
-            return Self::default();
-        }
         let described = DataDescription::from_md(md);
+        if md.format != FormatName::RF_HEADER_2 {
+            let length = mq_wire::GatewayHeader::find(described, data).map_or(0, |header| header.length());
+            return Self { length, compatible: false };
+        }
         let (_, without) = mq_wire::without_properties(described, data);
         let length = u32::try_from(data.len() - without.len()).unwrap_or_default();
         let compatible = length > 0

@@ -291,7 +291,8 @@ impl<'a> Batch<'a> {
         }
 
         let trail = &mut record.trail;
-        if self.request.skip_exits || self.request.action == DeadLetterAction::Redirect {
+        let is_directed = self.request.skip_exits || self.request.action == DeadLetterAction::Redirect;
+        if is_directed {
             // The exits that have routed a changed message to its queue do not run again.
             let routed = trail.destination().and_then(|(queue, q_mgr)| {
                 self.selection.device_address(&Destination { queue, q_mgr, route: RetryRoute::Gateway })
@@ -307,9 +308,8 @@ impl<'a> Batch<'a> {
         }
 
         // A put that an operator redirects is no longer the device's.
-        let is_exempt = self.request.skip_exits || self.request.action == DeadLetterAction::Redirect;
         match trail.stage {
-            Stage::UncheckedPut if is_exempt => *trail = Trail::default(),
+            Stage::UncheckedPut if is_directed => *trail = Trail::default(),
             Stage::UncheckedPut => destination.route = RetryRoute::Gateway,
             _ => {}
         }
