@@ -79,6 +79,7 @@ pub(crate) struct CopyStep<'a> {
 
 pub(crate) struct HeldCopy {
     pub(crate) member: DeviceName,
+    pub(crate) number: DeviceNumber,
     pub(crate) copy: DeviceMessage,
     pub(crate) due_ms: u64,
 }
@@ -280,7 +281,7 @@ impl CopyStep<'_> {
             CopyDecision::Hold { due_ms } => {
                 // The original has reported the arrival.
                 copy.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
-                self.held.push(HeldCopy { member: member.name, copy, due_ms });
+                self.held.push(HeldCopy { member: member.name, number: member.number, copy, due_ms });
                 Ok(())
             }
             CopyDecision::NextStep => Err(self.short_pause()),

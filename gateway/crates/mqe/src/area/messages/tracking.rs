@@ -4,6 +4,7 @@
 mod credit;
 mod extras;
 mod handover;
+mod held_copies;
 mod intake;
 mod kept;
 mod moved;

@@ -147,10 +147,11 @@ impl Area {
             held: &mut held,
             bytes: None,
         });
-        for held in held {
+        for (index, held) in held.into_iter().enumerate() {
             let admission = self.plan_hold(now, (held.member, &held.copy), 0, Some(held.due_ms), batch);
             #[expect(clippy::expect_used, reason = "only a full disk refuses it")]
-            let admission = admission.expect("the step has checked the disk space");
+            let mut admission = admission.expect("the step has checked the disk space");
+            self.messages.link_held_copy(&mut admission.plan, id, held.number, index > 0);
             self.apply_in(now, admission, unit, &mut tx, batch);
         }
 

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::held_copies::CopyOf;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Rollout, Version};
 
@@ -28,6 +29,8 @@ pub(super) struct Extras {
     pub(super) rollout: Option<Rollout>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept: Option<Kept>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) copy_of: Option<CopyOf>,
     /// Whether its copies have moved here from a member that owed no summary for them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_summarized: bool,
@@ -72,6 +75,12 @@ pub(super) struct ResultTotals {
 }
 
 impl Extras {
+    /// Returns the bytes that count towards the limit for kept messages.
+    pub(super) fn limited_bytes(&self) -> u64 {
+        let shares_body = self.copy_of.is_some_and(|link| link.shares_body);
+        self.kept.as_ref().filter(|_| !shares_body).map_or(0, |kept| kept.bytes)
+    }
+
     /// Returns whether the message waits for its time or for a further wave.
     pub(super) fn is_held(&self) -> bool {
         self.kept.as_ref().is_some_and(|kept| !kept.is_current)

@@ -323,12 +323,8 @@ impl Messages {
         let is_returning =
             self.tracking.departed_copies(registry, to.number, message.descriptor.msg_id).next().is_some();
         // A message that has waited behind a scheduled one has a record, which must count its copy.
-        let was_held = self.tracking.has_kept()
-            && self
-                .tracking
-                .records
-                .with_msg_id(message.descriptor.msg_id, FIRST_ID)
-                .any(|(_, record)| record.address == to.name && record.kept().is_some());
+        let held = self.tracking.held_record(message.descriptor.msg_id, to.name);
+        let was_held = held.is_some();
         // A held copy, or the dead letter of one, has its group's options.
         if route == (Route::New { is_retry: false }) && !is_returning && !was_held {
             options.check_address(to.name)?;
@@ -342,7 +338,12 @@ impl Messages {
         Ok(is_needed.then(|| {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
-            let record = Record::new(to.name, message, options, origin, now.wall_ms);
+            let mut record = Record::new(to.name, message, options, origin, now.wall_ms);
+            if let Some(held) = held
+                && let Some(copy_of) = held.copy_of()
+            {
+                record.link(copy_of, held);
+            }
             let is_outdated = route == Route::New { is_retry: true }
                 && (self.has_later_version(to, &record)
                     || self

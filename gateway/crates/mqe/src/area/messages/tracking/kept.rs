@@ -8,7 +8,7 @@ use store::{Id, Location};
 
 use super::Tracking;
 use super::extras::{Extras, Kept};
-use super::record::{FIRST_ID, Record};
+use super::record::{CopyState, FIRST_ID, Record};
 use super::schedule::{Schedule, Scheduled};
 use crate::DeviceName;
 use crate::area::common::{
@@ -32,6 +32,8 @@ pub(super) struct KeptIndex {
     pub(super) rollouts: BTreeSet<Id>,
     pub(super) current: BTreeSet<Id>,
     bytes: u64,
+    /// The part of them that counts towards the limit.
+    limited_bytes: u64,
     /// The current messages whose groups may have members that lack them.
     pub(super) unchecked: BTreeSet<Id>,
 }
@@ -84,6 +86,7 @@ impl KeptIndex {
     pub(super) fn insert(&mut self, id: Id, address: DeviceName, extras: &Extras) {
         let Some(kept) = &extras.kept else { return };
         self.bytes += kept.bytes;
+        self.limited_bytes += extras.limited_bytes();
         if kept.is_current {
             self.current.insert(id);
             self.unchecked.insert(id);
@@ -96,6 +99,7 @@ impl KeptIndex {
 
     fn remove(&mut self, id: Id, extras: &Extras) {
         self.bytes -= extras.kept.as_ref().map_or(0, |kept| kept.bytes);
+        self.limited_bytes -= extras.limited_bytes();
         self.current.remove(&id);
         self.unchecked.remove(&id);
         self.rollouts.remove(&id);
@@ -204,7 +208,7 @@ impl Tracking {
         let rollouts = self.kept_stats().rollouts as usize + count(|extras| extras.rollout.is_some());
         let scheduled =
             self.kept.scheduled.len() + count(|extras| extras.is_held() && extras.rollout.is_none());
-        let bytes = self.kept.bytes
+        let bytes = self.kept.limited_bytes
             + staged.iter().flat_map(|extras| &extras.kept).map(|kept| kept.bytes).sum::<u64>();
         let is_retained =
             kept.is_current || extras.rollout.as_ref().is_some_and(|rollout| rollout.is_retained);
@@ -256,6 +260,7 @@ impl Messages {
     }
 
     pub(crate) fn cancel_scheduled(&mut self, id: Id, tx: &mut Transaction) {
+        self.tracking.end_held_copy(id, CopyState::Discarded);
         self.tracking.records.mark_cancelled(id);
         self.stop_keeping(id, tx);
     }
@@ -377,6 +382,10 @@ impl Tracking {
             self.versions.update(version, record.msg_id, now_ms, |head| head.is_current = false);
         }
         self.kept.remove(id, extras);
+        self.end_held_copy(
+            id,
+            if record.is_cancelled { CopyState::Cancelled } else { CopyState::DeadLettered },
+        );
         self.records.change_extras(id, |extras| extras.kept = None);
         true
     }

@@ -171,7 +171,7 @@ impl Messages {
     ) {
         let options = Options::read(plan.message).unwrap_or_default();
         // A message that only waits behind another has not arrived yet, and has no summary if it never does.
-        let has_arrived = due_ms.is_none() || options.not_before_ms.is_some();
+        let has_arrived = plan.message.asks_to_be_held();
         let reply =
             if options.wants_summary && has_arrived { reply_envelope(plan.message) } else { Bytes::new() };
         let mut record = kept_record(now, to, plan.message, options, true);
@@ -328,6 +328,12 @@ impl DeviceMessage {
     #[doc(hidden)]
     pub fn not_before_ms(&self) -> Option<u64> {
         Options::read(self).ok()?.not_before_ms
+    }
+
+    /// Returns whether the message has such a time, or waves.
+    #[doc(hidden)]
+    pub fn asks_to_be_held(&self) -> bool {
+        Options::read(self).is_ok_and(|options| options.not_before_ms.is_some() || options.rollout.is_some())
     }
 
     /// Returns the latest time at which the message may count as put, by its descriptor and its schedule.

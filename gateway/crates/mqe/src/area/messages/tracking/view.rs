@@ -6,11 +6,11 @@ use mq_wire::{MsgId, QName, UserId};
 use store::Id;
 
 use super::Tracking;
-use super::record::{CopyCounts, CopyRef, CopyState, FIRST_ID, LAST_ID, Origin, Record};
+use super::record::{CopyCounts, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record};
 use super::requests::DueSummary;
 use super::results::ResultState;
 use crate::DeviceName;
-use crate::area::common::{Rollout, TrackingError, Version, WaveCounts};
+use crate::area::common::{DeviceNumber, Rollout, TrackingError, Version, WaveCounts};
 use crate::area::messages::Messages;
 use crate::area::messages::order::UNKNOWN_PRIORITY;
 use crate::area::messages::queue::RankOf;
@@ -161,19 +161,32 @@ impl Tracking {
 
     pub(crate) fn group_deliveries(&self, before: Option<Id>) -> impl Iterator<Item = (Id, DeliveryView)> {
         let ids = self.records.to_groups.range(..before.unwrap_or(LAST_ID)).rev();
-        ids.filter_map(|id| {
-            let record = self.records.get(*id).filter(|record| !record.is_uncounted())?;
-            if !record.is_released_in_steps() {
-                return Some((*id, self.view([(*id, record)].into_iter())?));
-            }
-            // The first record stands for all releases.
-            let is_step = |(_, other): &(Id, &Record)| {
-                other.is_released_in_steps() && other.address == record.address && !other.is_uncounted()
-            };
-            let mut steps = self.records.with_msg_id(record.msg_id, FIRST_ID).filter(is_step).peekable();
-            steps.peek().filter(|(first, _)| first == id)?;
-            Some((*id, self.view(steps)?))
-        })
+        ids.filter_map(|id| Some((*id, self.listed_view(*id)?)))
+    }
+
+    /// Returns the view of a put, if this record is the one that stands for it in a list.
+    fn listed_view(&self, id: Id) -> Option<DeliveryView> {
+        let record =
+            self.records.get(id).filter(|record| !record.is_uncounted() && record.copy_of().is_none())?;
+        let mut later = self.records.with_msg_id(record.msg_id, id).skip(1);
+        if !record.is_released_in_steps() {
+            let copies = later
+                .take_while(|(_, other)| other.address != record.address)
+                .filter(|(_, other)| other.copy_of().is_some_and(|link| link.original() == id));
+            return self.view([(id, record)].into_iter().chain(copies));
+        }
+
+        // The first record stands for all releases.
+        let is_step = |(_, other): &(Id, &Record)| {
+            let put = self.record_of_put(other);
+            put.is_released_in_steps() && put.address == record.address && !put.is_uncounted()
+        };
+        let mut steps = self.records.with_msg_id(record.msg_id, FIRST_ID).filter(is_step).peekable();
+        steps.peek().filter(|(first, _)| *first == id)?;
+        // An ordinary message that has waited behind a due one gets another record when it enters.
+        let has_entered = record.finished_ms.is_some()
+            && later.find(|(_, other)| other.address == record.address).is_some_and(|next| !is_step(&next));
+        self.view(steps).filter(|view| !has_entered || view.counts != CopyCounts::default())
     }
 
     pub(crate) fn stats(&self) -> TrackingStats {
@@ -213,16 +226,17 @@ impl Tracking {
             rollout: None,
             waves: Vec::new(),
         };
-        records.for_each(|record| view.add(record));
+        records.for_each(|record| view.add(record, self.record_of_put(record)));
         Some(view)
     }
 }
 
 impl DeliveryView {
-    fn add(&mut self, record: &Record) {
-        let counts = record.totals.counts;
-        if self.addresses.len() < ADDRESSES_MAX && !self.addresses.contains(&(record.queue, record.address)) {
-            self.addresses.push((record.queue, record.address));
+    fn add(&mut self, record: &Record, put: &Record) {
+        let mut counts = record.totals.counts;
+        counts[CopyState::Waiting] += u64::from(record.held_copy().is_some());
+        if self.addresses.len() < ADDRESSES_MAX && !self.addresses.contains(&(put.queue, put.address)) {
+            self.addresses.push((put.queue, put.address));
         }
         self.finished_ms = self.finished_ms.zip(record.finished_ms).map(|(one, other)| one.max(other));
         self.is_copying |= record.is_copying;
@@ -231,8 +245,10 @@ impl DeliveryView {
         let Some(extras) = &record.extras else { return };
         let results = &extras.results;
         let has_begun = extras.rollout.as_ref().is_some_and(|it| it.released() > 0 || it.ending().is_some());
-        self.not_before_ms = self.not_before_ms.or(extras.not_before_ms);
-        self.is_scheduled |= extras.is_held() && extras.not_before_ms.is_some() && !has_begun;
+        if extras.copy_of.is_none() {
+            self.not_before_ms = self.not_before_ms.or(extras.not_before_ms);
+            self.is_scheduled |= extras.is_held() && extras.not_before_ms.is_some() && !has_begun;
+        }
         self.is_current |= record.kept().is_some_and(|kept| kept.is_current);
         self.rollout = extras.rollout.clone().or(self.rollout.take());
         if extras.result_s.is_some() {
@@ -270,7 +286,10 @@ impl Messages {
         let records = &self.tracking.records;
         let copies = records.with_msg_id(msg_id, from.record).flat_map(move |(id, record)| {
             let (first, last) = CopyRef::all_in(id).into_inner();
-            records.copies(first.max(from)..=last).map(move |copy| (copy, record))
+            let held = record.held_copy().filter(|_| first >= from).map(|link| {
+                (first, None, DeviceCopy { number: DeviceNumber(link.number), ..DeviceCopy::default() })
+            });
+            records.copies(first.max(from)..=last).chain(held).map(move |copy| (copy, record))
         });
         copies.map(|((at, id, copy), record)| {
             let is_in_flight =
