@@ -68,6 +68,9 @@ pub struct Trail {
     /// The time of a group's message that has entered ahead of due messages for some members. Their copies follow those.
     #[serde(skip_serializing_if = "is_default")]
     pub due_ms: Option<u64>,
+    /// Whether it is a retried letter that has had to wait behind a due message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_held_retry: bool,
 }
 
 impl Trail {

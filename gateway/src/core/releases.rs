@@ -25,7 +25,7 @@ use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
 use crate::core::placement::departures::is_away;
 use crate::core::placement::order::Stall;
-use crate::core::placement::sharding::{MemberName, empty_message, take_trailer};
+use crate::core::placement::sharding::{MemberName, Sender, empty_message, take_trailer};
 use crate::core::presence::Presence;
 use crate::core::storage::Storage;
 use crate::core::turn::Turn;
@@ -238,11 +238,16 @@ impl Releases {
     }
 
     fn may_perform(&self, kept: &KeptMessage, work: &Work, placement: &Placement, stores: &Stores) -> bool {
+        let is_behind = |due_ms| placement.is_behind_another(kept.address, due_ms, kept.id, &stores.area);
         match work {
             Work::Rollout(RolloutStep::Report) => true,
             // A device that is between two members is in neither's share.
             Work::Rollout(_) if placement.is_moving_slots() => false,
-            Work::Rollout(_) if placement.is_wave_behind(kept, &stores.area) => false,
+            Work::Rollout(RolloutStep::Release(release))
+                if !release.is_early_end() && kept.due_ms.is_some_and(is_behind) =>
+            {
+                false
+            }
             _ => !placement.may_change_soon(kept, stores),
         }
     }
@@ -381,8 +386,8 @@ impl Releases {
                 None
             }
             Work::Rollout(step @ RolloutStep::Release(release)) => {
-                let message = placement.mark_if_passing(kept.address, message, unit.turn.now.wall_ms);
-                placement.release(kept.address, &message, None, release, unit)?;
+                let message = placement.mark_if_passing(kept, message);
+                placement.release(kept.address, &message, None, release, Sender::Application, unit)?;
                 self.reviews.forget(kept.id);
                 Some(step)
             }

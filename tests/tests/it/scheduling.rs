@@ -94,6 +94,62 @@ fn refused_message_follows_the_undelivered_rule() {
     assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 1);
 }
 
+#[test]
+fn held_copies_count_in_their_delivery_and_wave() {
+    let mut gateway = start(&["[gateway]\nundelivered = 'compat'\n", LISTED]);
+    succeeds(
+        &gateway,
+        "devices add SHOP1 SHOP2 SHOP3 && gw devices disable SHOP1 --intake refuse && gw send SHOP1 Q due --delay 3s",
+        "",
+    );
+    gateway.wait_until_problem("is due, but");
+    let rollout = put(&gateway, "Q%/all", "wave", "--property mqe_waves=100%");
+    put(&gateway, "Q%/all", "news", "");
+    let cancelled = put(&gateway, "Q%/all", "slip", "");
+    for shop in ["SHOP2", "SHOP3"] {
+        assert_eq!(pull(&gateway, shop, 3), ["wave", "news", "slip"]);
+    }
+    let rows =
+        |gateway: &Service, text| assert_shell(gateway, "gw deliveries list", true, "").matches(text).count();
+    assert_eq!(
+        [rows(&gateway, "Q%/all"), rows(&gateway, "1 pending"), rows(&gateway, "finished")],
+        [3, 3, 0]
+    );
+    succeeds(&gateway, &format!("deliveries show {rollout} | grep ^SHOP1"), "waiting");
+
+    gateway.kill();
+    gateway.restart();
+    succeeds(&gateway, &format!("deliveries cancel {cancelled} --yes && gw devices enable SHOP1"), "");
+    assert_eq!(pull(&gateway, "SHOP1", 3), ["due", "wave", "news"]);
+    assert_eq!(
+        [rows(&gateway, "Q%/all"), rows(&gateway, "3 delivered"), rows(&gateway, "1 cancelled")],
+        [3, 2, 1]
+    );
+}
+
+#[suite::long]
+#[test]
+fn due_message_of_a_stopped_member_holds_up_no_other_member() {
+    let mut shards = Shards::start(
+        GATEWAY,
+        Layout { members: 1, config: "sharding.queue_messages_max = 1", ..Layout::default() },
+    );
+    shards.add(1);
+    succeeds(&shards[0], "devices add $(seq -f SHOP%g 0 9)", "");
+    let [near, far] = [0, 1].map(|owner| {
+        (0..10).map(|number| format!("SHOP{number}")).find(|name| shards.owner(name) == owner).unwrap()
+    });
+    shards.gateways[1].kill();
+    let due_ms = now_ms() + 5_000;
+    for (offset, address) in (0..).zip([&far, &far, "/all"]) {
+        put(&shards[0], &format!("Q%{address}"), &offset.to_string(), &at(due_ms + offset));
+    }
+
+    assert_eq!(pull(&shards[0], &near, 1), ["2"]);
+    shards.restart(1);
+    assert_eq!(pull(&shards[1], &far, 3), ["0", "1", "2"]);
+}
+
 fn check_backlog(gateway: &Service) {
     succeeds(
         gateway,

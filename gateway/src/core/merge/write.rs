@@ -78,7 +78,9 @@ fn merge_message(
         Owner::Kept(KeptMessage { address: to, trailer_bytes, .. }) => {
             let mut message = DeviceMessage::from_envelope(&envelope, body)?.with_file(file);
             let original = take_trailer(&mut message, trailer_bytes)?;
-            let Err(error) = placement.accept(to, &message, original.as_ref(), Sender::Schedule, unit) else {
+            let Err(error) =
+                placement.accept(to, &message, original.as_ref(), Sender::of_held(&message), unit)
+            else {
                 return Ok(Outcome::Device);
             };
             DeadLetter::for_device(&original.unwrap_or(message), &to, error.reason(), wall_ms)

@@ -9,6 +9,7 @@ use super::Placement;
 use super::sharding::route::check_route;
 use super::sharding::{Sender, to_trailer};
 use crate::core::turn::Turn;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, requested_report};
 use crate::core::unit::stores::Stores;
@@ -71,28 +72,32 @@ impl Placement {
             check_route(sharding, to, message, sender, unit.stores)?;
         }
 
-        let is_new = matches!(sender, Sender::Application | Sender::Device(_));
-        if is_new
-            && !matches!(treatment, Treatment::Held { .. })
-            && let Some(due_ms) = self.time_as_follower(to, message, unit)
+        let is_early = treatment != Treatment::Ordinary && message.not_before_ms() > Some(now.wall_ms);
+        let follower_ms = match sender {
+            Sender::Schedule { .. } => None,
+            _ if is_early => None,
+            Sender::DeadLetterQueue => self.time_behind_due(to, message, now.wall_ms, unit),
+            _ => self.time_as_follower(to, message, unit),
+        };
+        if let Some(due_ms) = follower_ms
+            && self.may_follow(to, message, treatment, sender, unit)
         {
-            // A message that would be refused anyway is refused now, while its sender can still be told.
-            let is_acceptable = match &self.sharding {
-                Some(sharding) => check_route(sharding, to, message, sender, unit.stores).is_ok(),
-                None => {
-                    treatment == Treatment::Retained
-                        || unit.stores.area.plan(now, to, message, Intake::Deliver, Some(unit.id)).is_ok()
-                }
-            };
-            if is_acceptable {
-                return self.follow(to, message, before_exits, due_ms, unit).map(|()| None);
+            let mut message = message.clone();
+            if sender == Sender::DeadLetterQueue {
+                let mut trail = trail_of(&message, None);
+                trail.is_held_retry = true;
+                set_trail(&mut message, Some(&trail));
             }
+            return self.follow(to, &message, before_exits, due_ms, unit).map(|()| None);
         }
 
         match treatment {
             Treatment::Held { has_waves: true } => {
-                // Nothing refuses a wave, so its original is not needed.
-                self.hold(to, message, None, None, unit)?;
+                // All its waves have the place of a follower. Nothing refuses a wave, so its original is not needed.
+                self.hold(to, message, None, follower_ms, unit)?;
+                if let Some(due_ms) = follower_ms {
+                    self.order.record_follower(to, message, due_ms, unit);
+                }
                 Ok(requested_report(ReportKind::Arrival, message, unit.turn))
             }
             // A message that is only scheduled arrives when it is released.
@@ -101,13 +106,32 @@ impl Placement {
             }
             Treatment::Retained => {
                 let release = Release::retained(unit.stores.area.new_version(&mut unit.turn.batch));
-                self.release(to, message, before_exits, release, unit)?;
+                self.release(to, message, before_exits, release, sender, unit)?;
                 Ok(requested_report(ReportKind::Arrival, message, unit.turn))
             }
             _ if self.sharding.is_some() => self.route(to, message, before_exits, sender, unit),
+            _ => self.store_here(to, message, sender.intake(), unit),
+        }
+    }
+
+    /// Returns whether a message can become a follower. One that would be refused or withdrawn anyway has that outcome now,
+    /// while its sender can still be told.
+    fn may_follow(
+        &self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        treatment: Treatment,
+        sender: Sender,
+        unit: &Unit<'_>,
+    ) -> bool {
+        match (treatment, &self.sharding) {
+            (Treatment::Held { .. }, _) => false,
+            (_, Some(sharding)) => check_route(sharding, to, message, sender, unit.stores).is_ok(),
+            (Treatment::Retained, None) => true,
             _ => {
-                let intake = if sender == Sender::DeadLetterQueue { Intake::Retry } else { Intake::Deliver };
-                self.store_here(to, message, intake, unit)
+                let plan =
+                    unit.stores.area.plan(unit.turn.mqe_now(), to, message, sender.intake(), Some(unit.id));
+                plan.is_ok_and(|plan| !plan.is_withdrawn())
             }
         }
     }
@@ -137,15 +161,11 @@ impl Placement {
     ) -> Result<(), EnqueueError> {
         unit.stores.area.check_hold(unit.turn.mqe_now(), to, message)?;
         self.hold(to, message, before_exits, Some(due_ms), unit)?;
-        // A scheduled message has no order among those that were put after it but before its time. The followers of a
-        // group's message get later times, because its copies can join the schedule after them.
-        if message.not_before_ms() != Some(due_ms) {
-            self.order.record_follower(due_ms + u64::from(to.is_class()), unit);
-        }
+        self.order.record_follower(to, message, due_ms, unit);
         Ok(())
     }
 
-    /// Holds a message until a time, or else for its waves.
+    /// Holds a message until a time, and for any waves.
     fn hold(
         &mut self,
         to: DeviceName,
@@ -180,10 +200,11 @@ impl Placement {
         message: &DeviceMessage,
         before_exits: Option<&DeviceMessage>,
         release: Release,
+        sender: Sender,
         unit: &mut Unit<'_>,
     ) -> Result<(), EnqueueError> {
         if self.sharding.is_some() {
-            return self.route_release(to, message, before_exits, release, unit);
+            return self.route_release(to, message, before_exits, release, sender, unit);
         }
         unit.stores
             .area

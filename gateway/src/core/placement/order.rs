@@ -171,7 +171,19 @@ impl EntryOrder {
         self.uncommitted.insert((due_ms, address, unit));
     }
 
-    pub(super) fn record_follower(&mut self, due_ms: u64, unit: &mut Unit<'_>) {
+    pub(super) fn record_follower(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        due_ms: u64,
+        unit: &mut Unit<'_>,
+    ) {
+        // A scheduled message has no order among those that were put after it but before its time.
+        if message.not_before_ms() == Some(due_ms) {
+            return;
+        }
+        // The followers of a group's message get later times, because its copies can join the schedule after them.
+        let due_ms = due_ms + u64::from(to.is_class());
         self.followers += 1;
         if due_ms > self.floor_ms {
             self.floor_ms = due_ms;
@@ -182,6 +194,10 @@ impl EntryOrder {
 
     pub(super) fn on_unit_ended(&mut self, unit: UnitId) {
         self.uncommitted.retain(|(.., other)| *other != unit);
+    }
+
+    fn earliest_time(&self, put_ms: u64) -> u64 {
+        put_ms.max(self.floor_ms).max(Scheduled::RETURNED_MS + 1)
     }
 
     fn awaits_backlog(&self, due_ms: u64) -> bool {
@@ -232,30 +248,23 @@ impl Placement {
             || !self.order.passing.is_empty()
                 && self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed)
             || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead))
-            || self.routed_holds(due_ms - 1).any(|ahead| self.must_follow(to, ahead, area))
-    }
-
-    /// Returns whether a rollout's wave would overtake a due message that arrived, or was due, before the rollout.
-    pub(in crate::core) fn is_wave_behind(&self, rollout: &KeptMessage, area: &Area) -> bool {
-        let to = rollout.address;
-        let now_ms = crate::clock::now().wall_ms;
-        area.schedule()
-            .take_while(|it| it.due_ms <= now_ms)
-            .filter(|it| (it.id < rollout.id || Some(it.due_ms) < rollout.due_ms) && self.order.can_enter(it))
-            .any(|it| self.must_follow(to, it.address, area) && !self.may_pass(to, it.address))
+            || self.routed_holds(due_ms.saturating_sub(1)).any(|ahead| self.must_follow(to, ahead, area))
     }
 
     /// Gives a group's message its time if it enters while devices are stalled, so that their copies are held.
     pub(in crate::core) fn mark_if_passing(
         &mut self,
-        to: DeviceName,
+        kept: &KeptMessage,
         message: &DeviceMessage,
-        due_ms: u64,
     ) -> DeviceMessage {
         let mut message = message.clone();
-        if to.is_class() && self.sharding.is_none() && self.order.has_stalls() {
+        if kept.address.is_class()
+            && kept.due_ms.is_some()
+            && self.sharding.is_none()
+            && self.order.has_stalls()
+        {
             let mut trail = trail_of(&message, None);
-            trail.due_ms = Some(due_ms);
+            trail.due_ms = kept.due_ms;
             set_trail(&mut message, Some(&trail));
             self.order.passing.push(message.descriptor.msg_id);
         }
@@ -285,15 +294,32 @@ impl Placement {
             backlog.last_arrival = now.instant;
             due_ms = put_ms;
         }
-        let due_ms = due_ms.max(self.order.floor_ms).max(Scheduled::RETURNED_MS + 1);
 
+        // An overdue message waits for the rest of the backlog, if it can be held.
+        if is_overdue
+            && !has_expired(message, unit)
+            && area.check_hold(unit.turn.mqe_now(), to, message).is_ok()
+        {
+            return Some(self.order.earliest_time(due_ms));
+        }
+        self.time_behind_due(to, message, due_ms, unit)
+    }
+
+    /// Like [`Self::time_as_follower`], for a message that counts as put at the given time.
+    pub(super) fn time_behind_due(
+        &self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        put_ms: u64,
+        unit: &Unit<'_>,
+    ) -> Option<u64> {
+        let area = &unit.stores.area;
+        let due_ms = self.order.earliest_time(put_ms);
         let uncommitted = self.order.uncommitted.iter().take_while(|(at_ms, ..)| *at_ms <= due_ms);
         let mut arriving = uncommitted.map(|(_, address, _)| *address).chain(self.routed_holds(due_ms));
-        let is_behind = is_overdue
-            || self.ahead_of(to, due_ms, Id::from_u64(u64::MAX), area).next().is_some()
+        let is_behind = self.ahead_of(to, due_ms, Id::from_u64(u64::MAX), area).next().is_some()
             || arriving.any(|ahead| self.must_follow(to, ahead, area));
-        let has_expired = message.expiry_ms.is_some_and(|at_ms| at_ms <= now.wall_ms);
-        (is_behind && !has_expired).then_some(due_ms)
+        (is_behind && !has_expired(message, unit)).then_some(due_ms)
     }
 
     /// Iterates over the addresses of the scheduled messages that must enter before one with this time and id.
@@ -341,4 +367,8 @@ impl Placement {
                 .any(|device| has_member(&to, &device.name) && has_member(&ahead, &device.name)),
         }
     }
+}
+
+fn has_expired(message: &DeviceMessage, unit: &Unit<'_>) -> bool {
+    message.expiry_ms.is_some_and(|at_ms| at_ms <= unit.turn.now.wall_ms)
 }

@@ -93,15 +93,20 @@ impl Releases {
             (question.attempts.saturating_add(1), question.since)
         });
 
-        let message = placement.mark_if_passing(to, &content.message, kept.due_ms.unwrap_or_default());
-        let error =
-            match placement.accept(to, &message, content.before_exits.as_ref(), Sender::Schedule, unit) {
-                Ok(report) => {
-                    put_arrival_report(report, to, origin, placement, unit);
-                    return Ok(());
-                }
-                Err(error) => error,
-            };
+        let message = placement.mark_if_passing(kept, &content.message);
+        let error = match placement.accept(
+            to,
+            &message,
+            content.before_exits.as_ref(),
+            Sender::of_held(&message),
+            unit,
+        ) {
+            Ok(report) => {
+                put_arrival_report(report, to, origin, placement, unit);
+                return Ok(());
+            }
+            Err(error) => error,
+        };
         if Custody::Schedule.decide(RefusedBy::DeviceStore(&error)) != Verdict::AskRule {
             return Err(error.into());
         }

@@ -3,6 +3,7 @@
 use mqe::DeviceMessage;
 use mqe::outbox::OutboxEntry;
 
+use super::Sender;
 use super::member::{lane_of, send_to_hub};
 use super::merge::Ticket;
 use super::note::{Routed, Upstream, parse_note};
@@ -69,7 +70,7 @@ impl Placement {
             Routed::Release { release, .. } if release.wave.is_none() => {
                 let Some(to) = entry.device else { return Ok(Some(false)) };
                 let (message, before_exits) = detach(entry, original)?;
-                self.route_release(to, &message, before_exits.as_ref(), *release, unit)?;
+                self.route_release(to, &message, before_exits.as_ref(), *release, Sender::Application, unit)?;
             }
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),

@@ -53,7 +53,7 @@ impl Placement {
         let mut entry = to_entry(Some(to), message);
         let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
         // A follower requests its summary when it enters.
-        let is_summarized = due_ms.is_none() || message.is_scheduled();
+        let is_summarized = message.asks_to_be_held();
         let mut ticket = ticket_for(to, message, is_summarized, true, unit.stores);
         ticket.scheduled = due_ms.map(|due_ms| (due_ms, to.to_string()));
         let note = |stub| Routed::Hold { stub, due_ms }.with_original(original.as_ref());
@@ -68,11 +68,12 @@ impl Placement {
         message: &DeviceMessage,
         before_exits: Option<&DeviceMessage>,
         release: Release,
+        sender: Sender,
         unit: &mut Unit<'_>,
     ) -> Result<(), EnqueueError> {
         let sharding = self.sharding.as_ref().ok_or(EnqueueError::NotRouting)?;
         // Permanent refusals were checked when the message was accepted.
-        if let Err(error) = check_route(sharding, to, message, Sender::Application, unit.stores)
+        if let Err(error) = check_route(sharding, to, message, sender, unit.stores)
             && error.is_temporary()
         {
             return Err(error);

@@ -1,7 +1,7 @@
 //! The hub's routing: writes a message to the queues of the members that it concerns.
 
 use mq_wire::{MsgId, QMgrName};
-use mqe::area::{Counter, EnqueueError, TraceEventKind, TrackingError};
+use mqe::area::{Counter, EnqueueError, Intake, TraceEventKind, TrackingError};
 use mqe::outbox::{Capacity, EntryKind, OutboxEntry};
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
@@ -17,6 +17,7 @@ use super::releases::ticket_for;
 use super::topology::{Destination, Phase};
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, requested_report};
 use crate::core::unit::stores::Stores;
@@ -25,10 +26,25 @@ use crate::core::unit::stores::Stores;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::core) enum Sender {
     Application,
-    /// An application whose message has been held, and has its turn now.
-    Schedule,
+    /// The message has been held, and has its turn now.
+    Schedule {
+        is_retry: bool,
+    },
     DeadLetterQueue,
     Device(DeviceName),
+}
+
+impl Sender {
+    pub(in crate::core) fn of_held(message: &DeviceMessage) -> Self {
+        Self::Schedule { is_retry: trail_of(message, None).is_held_retry }
+    }
+
+    pub(in crate::core) fn intake(self) -> Intake {
+        match self {
+            Self::DeadLetterQueue | Self::Schedule { is_retry: true } => Intake::Retry,
+            _ => Intake::Deliver,
+        }
+    }
 }
 
 impl Placement {
@@ -78,7 +94,7 @@ impl Placement {
     ) -> Result<(), EnqueueError> {
         let msg_id = entry.message.descriptor.msg_id;
         let destination = self.topology().destination(Slot::of(&to)).ok_or(EnqueueError::NotRouting)?;
-        let is_retry = sender == Sender::DeadLetterQueue;
+        let is_retry = sender.intake() == Intake::Retry;
         let is_from_device = matches!(sender, Sender::Device(_));
         let note = |stub| Routed::Direct { is_retry, is_from_device, stub };
         if answer.is_some() {
@@ -231,7 +247,14 @@ pub(in crate::core::placement) fn check_route(
     sender: Sender,
     stores: &Stores,
 ) -> Result<bool, EnqueueError> {
-    let wants_summary = stores.area.check_routing(to, message)?;
+    // The hub does not know who is in a group, so a due message that waited here would hold up other devices. Its
+    // member refuses it instead, and it needs no space in that member's queue because it is stored already.
+    let is_due = matches!(sender, Sender::Schedule { .. });
+    let wants_summary = if is_due && !to.is_class() {
+        stores.area.wants_summary(message)
+    } else {
+        stores.area.check_routing(to, message)?
+    };
     let topology = &sharding.topology;
     if !sharding.is_routing() {
         return Err(EnqueueError::NotRouting);
@@ -242,7 +265,7 @@ pub(in crate::core::placement) fn check_route(
         return Err(EnqueueError::BehindCancellation);
     }
     // A moving device's puts must leave its member, and only the end of the move empties the held lane.
-    if matches!(sender, Sender::Device(device) if topology.step_of(Slot::of(&device)).is_some()) {
+    if is_due || matches!(sender, Sender::Device(device) if topology.step_of(Slot::of(&device)).is_some()) {
         return Ok(wants_summary);
     }
 
