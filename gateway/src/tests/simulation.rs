@@ -53,7 +53,7 @@ use run::Run;
 use scenario::Scenario;
 use world::World;
 
-const SHORT_SEEDS: u64 = 20;
+const SHORT_SEEDS: u64 = 24;
 const FULL_SEEDS: u64 = 5_000;
 /// The real-time limit for one seed, which normally takes about a second.
 const SEED_DEADLINE: Duration = Duration::from_secs(300);
@@ -232,6 +232,17 @@ fn all_seeds_satisfy_model() {
     }
     if count >= FULL_SEEDS {
         assert!(coverage.rarest_pair().0 >= 100, "{:?}", coverage.rarest_pair());
+    }
+}
+
+/// An overdue message that is too large to hold, a later version behind a held wave, and a retry behind a due message.
+#[suite::long]
+#[test]
+fn seeds_with_rare_orders_satisfy_model() {
+    for seed in [345, 366, 946] {
+        let run = simulate_with_deadline(seed, false).unwrap();
+        let first = violations(&run, &mut Excuses::default()).into_iter().next();
+        assert_eq!(first.map(|violation| violation.text), None, "seed {seed}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Decides whether a limit, a restart or an operator's command concerned a message while it was in the system.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Model;
@@ -66,14 +67,39 @@ impl Model<'_> {
         requested < Duration::MAX && requested <= self.timeline(message).life.end
     }
 
-    /// Returns whether a message reached the gateway while a scheduled one was due but not finished.
+    /// Returns whether a message arrived behind a due one for its devices, or behind another that was waiting for one.
     pub(super) fn may_follow_due_message(&self, message: &Message) -> bool {
-        let Some(stay) = self.timeline(message).periods_in(Location::DeviceStore).next() else {
-            return false;
-        };
-        self.scenario.messages.iter().any(|other| {
-            other.not_before.is_some_and(|due| due <= stay.end) && self.timeline(other).life.end >= stay.start
-        })
+        let mut seen = BTreeSet::from([message.number]);
+        let mut followers = vec![message];
+        while let Some(follower) = followers.pop() {
+            let timeline = self.timeline(follower);
+            let Some(stay) = timeline.periods_in(Location::DeviceStore).next() else { continue };
+            let arrival = Period { start: timeline.admitted, end: stay.start };
+            for other in self.scenario.messages.iter().filter(|other| self.share_an_order(follower, other)) {
+                let timeline = self.timeline(other);
+                // A held message is written again when it enters, unless it ends before that.
+                let may_be_held = timeline.stays.iter().any(|stay| stay.period.start >= arrival.start)
+                    || !self.has_event(other, |event| matches!(event, Event::Read { .. }));
+                if !may_be_held || !timeline.life.overlaps(arrival) {
+                    continue;
+                }
+                if other.not_before.is_some_and(|due| due <= arrival.end) {
+                    return true;
+                }
+                if seen.insert(other.number) {
+                    followers.push(other);
+                }
+            }
+        }
+        false
+    }
+
+    /// Returns whether one message may wait for another. Two groups count as overlapping, and a hub knows no group's members.
+    fn share_an_order(&self, one: &Message, other: &Message) -> bool {
+        let groups = [one, other].iter().filter(|message| message.recipients().len() != 1).count();
+        let has_common_device = one.recipients().any(|device| other.recipients().contains(&device));
+        other.sender().is_none()
+            && (has_common_device || groups == 2 || groups == 1 && self.scenario.has(Sharding))
     }
 
     pub(super) fn may_be_purged(&self, message: &Message) -> bool {

@@ -105,10 +105,12 @@ impl Model<'_> {
             && message.is_setting()
             && self.scenario.devices[device].mqtt().is_some();
 
+        // A redirected message takes its place when it is redirected.
+        let is_redirected = message.is_misspelt && !later.is_misspelt;
+
         priority(later) > priority(message) && !self.scenario.has(Feature::Fifo)
-// A redirected message takes its place when it is redirected.
-|| message.is_misspelt && !later.is_misspelt
-|| may_be_unmatched && !later.is_setting()
-|| self.may_be_released_after(message, later, device)
+            || is_redirected
+            || may_be_unmatched && !later.is_setting()
+            || self.may_be_released_after(message, later, device)
     }
 }

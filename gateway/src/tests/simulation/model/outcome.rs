@@ -305,6 +305,10 @@ impl Model<'_> {
             }),
             Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || is_removed,
             Reason::Q_DELETED => is_removed,
+            // A parked letter is put again with the descriptor that its exit has left.
+            Reason::MSG_TYPE_ERROR => {
+                message.exit == ExitAction::Invalidate && self.park_releases(message) > 0
+            }
             Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
             // Resets do not count as deliveries, so a run whose devices crash has the limit as a last resort.
             Reason::OUTCOME_PENDING => {

@@ -99,8 +99,15 @@ impl Model<'_> {
                 && other.recipients().contains(&message.recipients().start)
         };
         let mut ahead = self.scenario.messages.iter().filter(is_ahead);
-        // A hub routes nothing to a slot that is moving, or to a member whose queue is full.
+        // A hub first applies what it has routed to itself, which may be a cancellation or an earlier message.
+        let due = self.put_time(message);
+        let is_routed = |stay: Period| {
+            stay.start <= due + DELAY_MAX
+                && stay.end >= due + DELAY_MAX - SYNC_TIME_MAX
+                && stay.end - stay.start > SYNC_TIME_MAX
+        };
         self.scenario.has(Sharding)
+            && self.timelines.iter().any(|other| other.periods_in(Location::Outbox).any(is_routed))
             || ahead.any(|other| {
                 other.recipients().len() > 1
                     || self.may_be_refused_at_source(other)

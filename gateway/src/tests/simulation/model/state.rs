@@ -7,7 +7,7 @@ use mqe_exits::STOPPED_BY_MSG_EXIT;
 
 use super::super::exits::TALLY_SUMS;
 use super::super::feature::Feature;
-use super::super::history::Event;
+use super::super::history::{Event, Location};
 use super::super::workload::{ExitAction, Route};
 use super::{Guarantee, Model, Violation};
 
@@ -56,18 +56,26 @@ impl Model<'_> {
             if may_repeat {
                 continue;
             }
+            let may_be_overdue = self.scenario.has(Feature::PutWait)
+                && (matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. })
+                    || self.scenario.has(Feature::Sharding) && self.exceeds_outbox(message))
+                && self.follows_slow_put(message.number);
+            // An MQTT device that has missed a refusal sends its put again.
+            let attempts = if may_be_overdue {
+                self.timeline(message).periods_in(Location::Outbox).count().max(1)
+            } else {
+                1
+            };
             self.require(
                 message,
-                tally <= 1 + returns,
+                tally <= attempts + returns,
                 format!("its exit's state was committed {tally} times"),
             );
             let is_direct = matches!(message.route, Route::ToDevice(_) | Route::FromDevice { .. });
             let is_refused_by_exit = is_direct
                 && !matches!(message.exit, ExitAction::Split(_))
                 && has(|event| matches!(event, Event::DeadLetter { reason: STOPPED_BY_MSG_EXIT, .. }));
-            let may_be_overdue = self.scenario.has(Feature::PutWait)
-                && matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. })
-                && self.follows_slow_put(message.number);
+
             let is_refused = is_refused_by_exit || has(|event| *event == Event::Refused) && !may_be_overdue;
             self.require(
                 message,
