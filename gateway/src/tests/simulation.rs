@@ -235,11 +235,12 @@ fn all_seeds_satisfy_model() {
     }
 }
 
-/// An overdue message that is too large to hold, a later version behind a held wave, and a retry behind a due message.
+/// An overdue message that is too large to hold, a later version behind a held wave, a retry behind a due message, and a
+/// discarded due message whose report has no place.
 #[suite::long]
 #[test]
-fn seeds_with_rare_orders_satisfy_model() {
-    for seed in [345, 366, 946] {
+fn seeds_with_rare_cases_satisfy_model() {
+    for seed in [345, 366, 946, 1496] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();
         assert_eq!(first.map(|violation| violation.text), None, "seed {seed}");

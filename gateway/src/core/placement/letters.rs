@@ -171,6 +171,22 @@ impl Placement {
         unit.add_outbox_entry(&source, device, &entry).map(|_| None)
     }
 
+    /// Puts the exception report of a stored message that the undelivered rule discards. Fails if the report has no place.
+    pub(in crate::core) fn report_discard(
+        &self,
+        device: &DeviceName,
+        origin: QMgrName,
+        letter: &DeadLetter,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
+        match self.source_for(&origin, unit.stores) {
+            Some(_) => {
+                self.put_report(Some(device), origin, &RequestedReport::exception(letter), unit).map(drop)
+            }
+            None => unit.report_before_discard(letter, reporter(device)),
+        }
+    }
+
     /// Retries a message that matched no device, by putting it to its original destination.
     ///
     /// The put goes to the queue manager that the message came from or was addressed to, so the message

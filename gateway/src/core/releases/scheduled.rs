@@ -154,13 +154,17 @@ fn obey(
     let origin = content.message.origin_qmgr;
     let wall_ms = unit.turn.now.wall_ms;
     let wait = |reason, delay| Obstacle::Wait { reason, delay, refusal: Some(question.reason) };
-    let mut letter = DeadLetter::for_device(content.original(), &to, question.reason, wall_ms)
+    let letter = DeadLetter::for_device(content.original(), &to, question.reason, wall_ms)
         .explained(Some(question.why.clone()));
 
     match action {
         UndeliveredAction::Retry(delay) => return Err(wait(question.reason, delay.max(RETRY_DELAY))),
         UndeliveredAction::StopSource => return Err(wait(question.reason, RETRY_DELAY)),
-        UndeliveredAction::Discard => letter.md.report.insert(ReportOptions::DISCARD_MSG),
+        UndeliveredAction::Discard => {
+            return placement
+                .report_discard(&to, origin, &letter, unit)
+                .map_err(|refused| wait(refused, RETRY_DELAY));
+        }
         UndeliveredAction::Park => {
             let parked = if question.reason == Reason::UNKNOWN_REMOTE_Q_MGR {
                 let stored = placement.store_here(to, &content.message, Intake::Park, unit);
