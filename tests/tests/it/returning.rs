@@ -187,7 +187,8 @@ fn record_is_valid_only_for_its_own_message() {
 fn record_of_an_unchanged_message_needs_no_space() {
     let gateway = start(&["[devices]\nonboarding = 'listed'\n"]);
     succeeds(&gateway, "devices add OLD && gw devices disable OLD --intake refuse", "");
-    assert_shell(&gateway, "echo 'ALTER QLOCAL(GATE1) MAXMSGL(550)' | gw runmqsc", true, "");
+    // A transmission queue reserves 4,000 bytes for headers.
+    assert_shell(&gateway, "echo 'ALTER QLOCAL(GATE1) MAXMSGL(4004)' | gw runmqsc", true, "");
     let mut connection = integration_tests::linked::app(&gateway);
     for text in ["read", "back"] {
         connection.put_one("UPDATES%OLD", "GATE1", text).unwrap();

@@ -13,6 +13,7 @@ use crate::groups::{fails, start, succeeds};
 use crate::inputs::assert_shell;
 use crate::returning::wait_for_output;
 use crate::rollouts::LISTED;
+use crate::sharding::{add_devices, one_of_each};
 use crate::written_bytes::pull;
 
 fn now_ms() -> u128 {
@@ -135,10 +136,7 @@ fn due_message_of_a_stopped_member_holds_up_no_other_member() {
         Layout { members: 1, config: "sharding.queue_messages_max = 1", ..Layout::default() },
     );
     shards.add(1);
-    succeeds(&shards[0], "devices add $(seq -f SHOP%g 0 9)", "");
-    let [near, far] = [0, 1].map(|owner| {
-        (0..10).map(|number| format!("SHOP{number}")).find(|name| shards.owner(name) == owner).unwrap()
-    });
+    let [near, far] = one_of_each(&shards, &add_devices(&shards, 24));
     shards.gateways[1].kill();
     let due_ms = now_ms() + 5_000;
     for (offset, address) in (0..).zip([&far, &far, "/all"]) {

@@ -31,7 +31,7 @@ fn start(members: usize, config: &str) -> Shards {
 }
 
 /// Creates devices at the hub, and returns their names.
-fn add_devices(shards: &Shards, count: usize) -> Vec<String> {
+pub(crate) fn add_devices(shards: &Shards, count: usize) -> Vec<String> {
     let devices = Vec::from_iter((0..count).map(|number| format!("TILL{}", 3 * number)));
     std::fs::write(shards[0].folder().join("devices"), devices.join("\n")).unwrap();
     run_tool(&shards[0], &["devices", "add", "--file", "devices"]);
@@ -39,7 +39,7 @@ fn add_devices(shards: &Shards, count: usize) -> Vec<String> {
 }
 
 /// Returns one of the devices of each gateway.
-fn one_of_each<const COUNT: usize>(shards: &Shards, devices: &[String]) -> [String; COUNT] {
+pub(crate) fn one_of_each<const COUNT: usize>(shards: &Shards, devices: &[String]) -> [String; COUNT] {
     std::array::from_fn(|index| devices.iter().find(|device| shards.owner(device) == index).unwrap().clone())
 }
 
