@@ -23,7 +23,7 @@ use self::rollouts::{Reviews, report_pause};
 use crate::core::bodies::{MemoryPermit, read_shareable};
 use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
-use crate::core::placement::departures::is_away;
+use crate::core::placement::departures::is_departing;
 use crate::core::placement::order::Stall;
 use crate::core::placement::sharding::{MemberName, Sender, empty_message, take_trailer};
 use crate::core::presence::Presence;
@@ -73,7 +73,7 @@ pub(crate) struct Releases {
 enum Work {
     /// Its scheduled time has come.
     Send,
-    /// It is scheduled for a device that has moved.
+    /// It is scheduled for a device that is moving or has moved.
     Forward,
     Rollout(RolloutStep),
     /// A member lacks this current message.
@@ -158,7 +158,7 @@ impl Releases {
         placement.order.check_backlog(turn);
         if !stores.area.has_kept()
             && !placement.order.has_stalls()
-            && placement.departures.is_empty()
+            && placement.departures.is_idle()
             && placement.member_to_supply().is_none()
         {
             self.is_active = false;
@@ -183,11 +183,11 @@ impl Releases {
         self.questions.retain(|id, _| stores.area.is_kept(*id));
         self.review_rollouts(placement, stores, turn);
         placement.finish_supply(presence, stores, turn);
-        placement.departures.remove_finished(&stores.area, &mut turn.batch);
+        placement.departures.remove_finished(&mut stores.area, turn);
         let due = self.due_work(placement, stores, turn);
         let soon = mqe::Now { wall_ms: turn.now.wall_ms + WAKE_INTERVAL_MS, ..turn.mqe_now() };
         self.is_active = !due.is_empty()
-            || !placement.departures.is_empty()
+            || !placement.departures.is_idle()
             || stores.area.rollouts().any(|(id, rollout)| {
                 rollout.deadline_ms().is_some() || stores.area.rollout_step(soon, id).is_some()
             })
@@ -427,7 +427,7 @@ fn check_content(
 
 fn is_next_to_forward(id: Id, area: &Area) -> bool {
     area.kept_message(id).is_some_and(|kept| {
-        is_away(&kept.address, area)
+        is_departing(&kept.address, area)
             && area.scheduled_for(kept.address).next().is_some_and(|first| first.id == id)
     })
 }

@@ -198,7 +198,8 @@ fn scheduled_messages_move_with_their_device() {
     );
     peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
 
-    assert_eq!(pull(new, "SHOP1", 1), ["soon"]);
-    wait_for_output(new, "devices show SHOP1", "1 message is scheduled");
     succeeds(old, "deliveries list --scheduled --json", "[]");
+    succeeds(new, "messages list SHOP1", "scheduled");
+    assert_eq!(pull(new, "SHOP1", 1), ["soon"]);
+    succeeds(new, "devices show SHOP1", "1 message is scheduled");
 }

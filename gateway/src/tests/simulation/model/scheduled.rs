@@ -58,7 +58,7 @@ impl Model<'_> {
         });
         self.require(
             message,
-            !(has_left && is_at_gateway) || self.may_fill_gateway(message),
+            !(has_left && is_at_gateway),
             "it was scheduled, and did not move with its device",
         );
     }

@@ -60,7 +60,9 @@ impl Messages {
         let mailbox = &mut self.mailboxes[owner.number];
         self.expiry.reschedule(owner.number, mailbox, mailbox.queue.next_expiry_ms());
         for id in Vec::from_iter(mailbox.queue.iter().map(|entry| entry.id)) {
-            self.withdraw_if_obsolete(owner, id, tx);
+            if !self.withdraw_if_obsolete(owner, id, tx) {
+                self.hold_again_if_early(owner, id, tx);
+            }
         }
     }
 

@@ -81,6 +81,13 @@ impl Messages {
         to: &Recipient,
         plan: &Plan<'_>,
     ) -> Result<Option<Room>, EnqueueError> {
+        // A scheduled message that follows its device is stored already.
+        if to.is_held()
+            && matches!(plan.route, Route::New { .. })
+            && plan.message.not_before_ms() > Some(now.wall_ms)
+        {
+            return Ok(None);
+        }
         // If a disabled device refused the messages that move with it, the move could never finish and the device could not
         // be enabled.
         if plan.route != Route::Moved && !to.access_state().access.takes_messages() {

@@ -37,6 +37,8 @@ pub(crate) enum Outcome {
     Rerouted,
     /// The device's new gateway has it.
     Moved,
+    /// It was on its way to that gateway ahead of its time, and returns to the schedule.
+    HeldAgain,
     /// It was not persistent at a restart.
     Lost,
     /// It is a message to a group, whose copying begins. Each copy has an outcome of its own.
@@ -56,7 +58,7 @@ impl Outcome {
             Self::Purged | Self::Replaced | Self::Cancelled => Counter::Purged,
             Self::Forced(_) => Counter::Forced,
             Self::Returned | Self::PutAgain | Self::Redirected => Counter::Returned,
-            Self::Moved | Self::Rerouted => Counter::Moved,
+            Self::Moved | Self::Rerouted | Self::HeldAgain => Counter::Moved,
             Self::Lost => Counter::LostNonPersistent,
             Self::Copying | Self::RolledBack => return None,
         })
@@ -70,7 +72,7 @@ impl Outcome {
             // The entry does not show whether the message requests an exception report.
             Self::Displaced => Some(PendingReport::Displaced),
             Self::PutAgain | Self::Rerouted => Some(PendingReport::Again),
-            Self::Copying => Some(PendingReport::Copies),
+            Self::Copying | Self::HeldAgain => Some(PendingReport::Copies),
             Self::Rejected(_) => None,
             _ => self.dead_letter_reason().map(PendingReport::DeadLetter),
         }
@@ -82,7 +84,7 @@ impl Outcome {
             Self::Replaced => Some(TraceEventKind::REPLACED),
             Self::Cancelled => Some(TraceEventKind::CANCELLED),
             Self::Redirected => Some(TraceEventKind::REDIRECTED),
-            Self::RolledBack => Some(TraceEventKind::Withdrawn),
+            Self::RolledBack | Self::HeldAgain => Some(TraceEventKind::Withdrawn),
             _ => Some(TraceEventKind::Ended(self.counter()?, reason)),
         }
     }

@@ -78,6 +78,16 @@ impl Moves {
         self.state_mut(number).id.ordered_ms = now.wall_ms;
     }
 
+    /// Makes END wait for all messages that the device has now.
+    pub(crate) fn extend(&mut self, now: Now, device: &Recipient, messages: &Messages) {
+        if let Some(state) = self.states.get_mut(&device.number)
+            && let Some(newest) = &mut state.progress.newest_id_at_begin
+        {
+            *newest = messages.mailbox(device.number).newest_id();
+            self.reschedule(now, device, messages);
+        }
+    }
+
     /// Returns a due device's next request. The caller adds the device's state to an END.
     pub(crate) fn next_request(
         &mut self,

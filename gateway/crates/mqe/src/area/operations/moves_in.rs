@@ -112,15 +112,12 @@ impl Area {
         let name = self.registry[number].name;
         let is_early = |(delivery, message): &&(DeliveryState, DeviceMessage)| {
             let record = records.get(&delivery.uid);
-            route == Route::Forwarded
-                && record.is_some_and(|record| record.is_early && !record.is_cancelled)
+            record.is_some_and(|record| record.is_early && !record.is_cancelled)
                 && message.not_before_ms() > Some(now.wall_ms)
         };
         let (early, ordinary): (Vec<_>, Vec<_>) = received.iter().partition(is_early);
-        if route == Route::Forwarded {
-            self.check_forwarded(now, name, early.first().map(|(_, message)| message))
-                .map_err(RequestError::Undelivered)?;
-        }
+        self.check_peer_batch(now, name, route, early.first().map(|(_, message)| message))
+            .map_err(RequestError::Undelivered)?;
 
         let checked = ordinary.first().map(|(_, first)| {
             let checked = match self.messages.check_message(name, first) {

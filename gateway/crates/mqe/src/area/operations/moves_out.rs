@@ -155,6 +155,14 @@ impl Area {
         requests
     }
 
+    /// Continues a move whose END the caller has not sent, with the messages that have arrived since its BEGIN.
+    #[doc(hidden)]
+    pub fn extend_move(&mut self, now: Now, device: &DeviceName) {
+        if let Some(device) = self.registry.find(device) {
+            self.moves.extend(now, device, &self.messages);
+        }
+    }
+
     /// Returns what the next gateway needs for the delivery record of a stored message, if it has one.
     #[doc(hidden)]
     pub fn moved_record(&self, id: Id) -> Option<MovedRecord> {

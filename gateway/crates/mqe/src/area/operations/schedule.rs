@@ -4,8 +4,8 @@ use store::{Batch, Id, UnitId};
 
 use super::{MessageState, MessageView};
 use crate::area::Area;
-use crate::area::common::EnqueueError;
-use crate::area::messages::{Counter, Scheduled, Transaction};
+use crate::area::common::{EnqueueError, TrackingError};
+use crate::area::messages::{Counter, Route, Scheduled, Transaction};
 use crate::{DeviceMessage, DeviceName, Now};
 
 #[doc(hidden)]
@@ -64,17 +64,28 @@ impl Area {
         self.messages.commit(Transaction::default(), batch);
     }
 
-    /// Checks that a peer's batch overtakes no due message, and that one which comes ahead of its time can be held.
-    pub(super) fn check_forwarded(
+    /// Checks that a forwarded batch overtakes no due message, and that one which comes ahead of its time can be held.
+    pub(super) fn check_peer_batch(
         &self,
         now: Now,
         to: DeviceName,
+        route: Route,
         early: Option<&DeviceMessage>,
     ) -> Result<(), EnqueueError> {
-        if self.scheduled_for(to).next().is_some_and(|first| first.due_ms <= now.wall_ms) {
+        if route == Route::Forwarded
+            && self.scheduled_for(to).next().is_some_and(|first| first.due_ms <= now.wall_ms)
+        {
             return Err(EnqueueError::BehindScheduled);
         }
-        early.map_or(Ok(()), |message| self.check_hold(now, to, message))
+        match early {
+            None => Ok(()),
+            Some(_) if !self.messages.tracking().is_enabled() => {
+                Err(EnqueueError::Tracking(TrackingError::StoreNotUpgraded))
+            }
+            // The sender's limit bounds them, and the device would have no gateway until they were due.
+            Some(_) if route == Route::Moved => Ok(()),
+            Some(message) => self.check_hold(now, to, message),
+        }
     }
 
     /// Holds a message that has followed its device. The peer has sent its summary, as for any moved copy.

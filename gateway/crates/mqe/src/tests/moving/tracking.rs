@@ -3,6 +3,7 @@
 use super::ENDED;
 use super::world::{A, B, World};
 use crate::area::{CopyState, Role};
+use crate::fields::Value;
 use crate::tests::pair::{Pair, device_name};
 use crate::tests::tracking::{all, version};
 
@@ -49,6 +50,25 @@ fn abandoned_move_applies_what_it_held_back() {
         } else {
             assert!(steps > super::SENT);
         }
+    }
+}
+
+#[test]
+fn abandoned_move_holds_a_scheduled_message_again() {
+    const DUE_MS: u64 = 200_000_000_000;
+    let mut world = move_after_steps(super::SENT);
+    let mut scheduled = version(3, "a");
+    scheduled.properties.set("mqe_not_before", Value::Unicode(DUE_MS.to_string())).unwrap();
+    world.gateways[A].send(device_name(0), &[scheduled]);
+    world.abandon(A).unwrap();
+    world.finish();
+
+    for _ in 0..2 {
+        let home = &mut world.gateways[A];
+        assert_eq!(home.loaded_queue(0), [1, 2]);
+        assert_eq!(home.states(3), []);
+        assert_eq!(Vec::from_iter(home.area.scheduled_for(device_name(0)).map(|it| it.due_ms)), [DUE_MS]);
+        world.crash(A);
     }
 }
 
