@@ -244,7 +244,8 @@ impl Releases {
             // A device that is between two members is in neither's share.
             Work::Rollout(_) if placement.is_moving_slots() => false,
             Work::Rollout(RolloutStep::Release(release))
-                if !release.is_early_end() && kept.due_ms.is_some_and(is_behind) =>
+                if !release.is_early_end()
+                    && (kept.due_ms.is_some_and(is_behind) || stores.area.has_prepared_version(kept)) =>
             {
                 false
             }

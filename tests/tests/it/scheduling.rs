@@ -16,6 +16,9 @@ use crate::rollouts::LISTED;
 use crate::sharding::{add_devices, one_of_each};
 use crate::written_bytes::pull;
 
+/// A rule under which a refused message waits.
+const STALLING: &str = "[gateway]\nundelivered = 'compat'\n";
+
 fn now_ms() -> u128 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()
 }
@@ -76,7 +79,7 @@ fn messages_that_become_due_at_a_stopped_source_are_sorted() {
 
 #[test]
 fn refused_message_follows_the_undelivered_rule() {
-    let gateway = start(&["[gateway]\nundelivered = 'compat'\n", LISTED]);
+    let gateway = start(&[STALLING, LISTED]);
     succeeds(
         &gateway,
         "devices add SHOP1 && gw devices disable SHOP1 --intake refuse && gw send SHOP1 Q due --delay 3s",
@@ -95,15 +98,39 @@ fn refused_message_follows_the_undelivered_rule() {
     assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 1);
 }
 
-#[test]
-fn held_copies_count_in_their_delivery_and_wave() {
-    let mut gateway = start(&["[gateway]\nundelivered = 'compat'\n", LISTED]);
+/// Returns a gateway at which SHOP1 refuses a message that is due.
+fn start_with_stalled_shop() -> Service {
+    let gateway = start(&[STALLING, LISTED]);
     succeeds(
         &gateway,
         "devices add SHOP1 SHOP2 SHOP3 && gw devices disable SHOP1 --intake refuse && gw send SHOP1 Q due --delay 3s",
         "",
     );
     gateway.wait_until_problem("is due, but");
+    gateway
+}
+
+#[test]
+fn current_message_follows_the_due_one_of_a_device_that_joins_also_after_a_restore() {
+    let gateway = start_with_stalled_shop();
+    succeeds(&gateway, "groups add north SHOP2", "");
+    put(&gateway, "Q%/north", "prices", "--property mqe_replace=list --property mqe_retain=true");
+    assert_eq!(pull(&gateway, "SHOP2", 1), ["prices"]);
+    succeeds(&gateway, "groups add north SHOP1", "");
+    wait_for_output(&gateway, "devices show SHOP1", "2 messages are scheduled");
+    succeeds(&gateway, "store backup backup", "");
+
+    let mut restored = Service::prepare(GATEWAY).with_protocols().with_config(STALLING).with_config(LISTED);
+    succeeds(&restored, &format!("store restore {}/backup", gateway.folder().display()), "");
+    restored.restart();
+    succeeds(&restored, "devices enable SHOP1", "");
+    assert_eq!(pull(&restored, "SHOP1", 2), ["due", "prices"]);
+    succeeds(&restored, "deliveries list", "2 delivered");
+}
+
+#[test]
+fn held_copies_count_in_their_delivery_and_wave() {
+    let mut gateway = start_with_stalled_shop();
     let rollout = put(&gateway, "Q%/all", "wave", "--property mqe_waves=100%");
     put(&gateway, "Q%/all", "news", "");
     let cancelled = put(&gateway, "Q%/all", "slip", "");

@@ -359,7 +359,8 @@ impl Placement {
             // Only the members of a sharded gateway know who is in a group.
             _ if self.sharding.is_some() => true,
             _ if !to.is_class() => has_member(&ahead, &to),
-            _ if !ahead.is_class() => has_member(&to, &ahead),
+            // The device may join the group before the copies are made, or while the message is current.
+            _ if !ahead.is_class() => true,
             // Comparing two groups takes longer than a release.
             None => true,
             Some(_) => area

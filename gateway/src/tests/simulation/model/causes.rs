@@ -94,12 +94,12 @@ impl Model<'_> {
         false
     }
 
-    /// Returns whether one message may wait for another. Two groups count as overlapping, and a hub knows no group's members.
+    /// Returns whether one message may wait for another. Any device may join a group, and a hub knows no group's members.
     fn share_an_order(&self, one: &Message, other: &Message) -> bool {
-        let groups = [one, other].iter().filter(|message| message.recipients().len() != 1).count();
+        let is_for_group = |message: &Message| message.recipients().len() != 1;
         let has_common_device = one.recipients().any(|device| other.recipients().contains(&device));
         other.sender().is_none()
-            && (has_common_device || groups == 2 || groups == 1 && self.scenario.has(Sharding))
+            && (has_common_device || is_for_group(one) || is_for_group(other) && self.scenario.has(Sharding))
     }
 
     pub(super) fn may_be_purged(&self, message: &Message) -> bool {

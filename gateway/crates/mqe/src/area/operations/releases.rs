@@ -154,6 +154,12 @@ impl Area {
         self.messages.tracking().is_kept(id)
     }
 
+    /// Returns whether a prepared unit holds another version of a group's message.
+    #[doc(hidden)]
+    pub fn has_prepared_version(&self, message: &KeptMessage) -> bool {
+        message.subject.is_some_and(|subject| self.messages.tracking().has_staged_subject(subject))
+    }
+
     /// Returns whether a message is kept, and has no copying in progress.
     #[doc(hidden)]
     pub fn is_only_kept(&self, id: Id) -> bool {

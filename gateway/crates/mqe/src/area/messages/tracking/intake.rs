@@ -165,6 +165,11 @@ impl Tracking {
         records.filter_map(|(.., record)| record.extras.as_deref())
     }
 
+    pub(crate) fn has_staged_subject(&self, subject: u64) -> bool {
+        let mut records = self.staged.keys().flat_map(|unit| self.staged_messages(Some(*unit)));
+        records.any(|(.., record)| record.is_copying && record.subject() == Some(subject))
+    }
+
     pub(crate) fn has_staged_rollout(&self, msg_id: MsgId, unit: Option<UnitId>) -> bool {
         let mut records = self.staged_messages(unit).map(|(.., record)| record);
         records.any(|record| {
