@@ -48,7 +48,6 @@ mod unit;
 pub(crate) mod watch;
 mod wiring;
 
-pub(crate) use admission::redrive::redrive_queue;
 pub(crate) use admission::remote::{RemoteBatch, RemoteState};
 pub(crate) use admission::transfer::needed_capacity;
 pub(crate) use application::Application;
@@ -119,6 +118,7 @@ pub(crate) use undelivered::policy::{Custody, Fallbacks, RefusalSource, Verdict}
 pub(crate) use undelivered::seal::{LetterRecord, Seal, without_record};
 pub(crate) use undelivered::trail::{set_trail, trail_of};
 pub(crate) use unit::readers::OutboxShared;
+pub(crate) use unit::redrive_queue::redrive_queue;
 pub(crate) use unit::reports::{entry_reporter, reporter};
 pub(crate) use unit::tokens::reply_token;
 pub(crate) use wiring::CoreContext;

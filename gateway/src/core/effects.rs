@@ -8,11 +8,11 @@ use qmgr::{AccessRefusal, CallId, ChannelRequest, ConnId, Effect, QueueManager, 
 use store::Batch;
 
 use crate::audit::{Actor, Audit, Entry};
-use crate::core::admission::redrive::redrive_queue;
 use crate::core::bodies::MessageRecords;
 use crate::core::channels::ChannelStarterRequest;
 use crate::core::clients::{MqReply, MqResponse};
 use crate::core::event_loop::Core;
+use crate::core::unit::redrive_queue::redrive_queue;
 
 impl Core {
     pub(super) fn try_send_immediately(&self, effect: &Effect, batch: &Batch, moved: bool) -> bool {

@@ -3,6 +3,7 @@
 pub(super) mod dropped_reports;
 pub(super) mod puts;
 pub(super) mod readers;
+pub(super) mod redrive_queue;
 pub(super) mod reports;
 pub(super) mod stores;
 pub(super) mod tokens;

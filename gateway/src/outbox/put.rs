@@ -2,15 +2,16 @@
 //! or skips it if it has expired.
 
 use bytes::Bytes;
-use mq_wire::{Chars, Feedback, Mqmd, Mqod, ObjectName, PutOptions, Reason, ReportOptions};
+use mq_wire::{Chars, DataDescription, Feedback, Mqmd, Mqod, ObjectName, PutOptions, Reason, ReportOptions};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::OpenConnection;
 use crate::clock;
-use crate::core::{Custody, Verdict};
-use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome, entry_reporter};
-use crate::refusal::RefusedBy;
+use crate::core::{
+    Custody, DeadLetter, FALLBACK_EXPIRY, LetterRecord, LocalOutcome, Verdict, entry_reporter, without_record,
+};
+use crate::refusal::{RefusedBy, is_too_long};
 use crate::remote::{LinkError, Put, Refusal, RemoteSettings, qmgr_now};
 use crate::schema::SourceReport;
 use crate::settings::MessageContext;
@@ -160,7 +161,23 @@ impl OpenConnection {
         entry.kind == EntryKind::Put && entry.device.is_none() && entry.message.origin_qmgr == self.link.q_mgr
     }
 
+    /// Puts a message. One from the park area goes without its record, if that is optional and does not fit.
     async fn put_message(&mut self, entry: &OutboxEntry, put: Put) -> Result<(), LinkError> {
+        let has_optional_record = || {
+            entry.device.is_none()
+                && LetterRecord::read(DataDescription::from_md(&put.md), &put.body)
+                    .is_some_and(|record| record.is_optional())
+        };
+        match self.put_with_context(entry, put.clone()).await {
+            Err(LinkError::Refused(reason, _)) if is_too_long(reason) && has_optional_record() => {
+                let (md, body) = without_record(put.md, put.body);
+                self.put_with_context(entry, Put { md, body, ..put }).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn put_with_context(&mut self, entry: &OutboxEntry, put: Put) -> Result<(), LinkError> {
         if self.is_returning(entry) {
             match self
                 .link

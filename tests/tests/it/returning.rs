@@ -164,6 +164,39 @@ fn record_survives_the_park_area() {
 }
 
 #[test]
+fn parked_message_with_a_devices_own_address_is_released() {
+    let gateway = start(&[EXITS, DEVICES]);
+    succeeds(&gateway, "devices add OLD NEW && gw devices disable NEW --intake refuse", "");
+    return_stored(&gateway, &gateway);
+    assert_shell(&gateway, &format!("echo 'ALTER QLOCAL({LETTERS}) PUT(DISABLED)' | gw runmqsc"), true, "");
+    let handler = "unset MQSERVER; printf 'WAIT(NO)\\nACTION(FWD) FWDQ(UPDATES) FWDQM(NEW) HEADER(NO)\\n' | gw runmqdlq";
+    assert_shell(&gateway, handler, true, "");
+    wait_for_output(&gateway, "park list", "GATE1");
+
+    succeeds(&gateway, "devices enable NEW && gw park release GATE1", "");
+    expect_unpacked(&gateway, "NEW");
+}
+
+#[test]
+fn parked_message_returns_to_a_remote_queue_that_has_no_space_for_its_record() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", DEVICES);
+    gateway.restart();
+    succeeds(&gateway, "devices add OLD && gw devices disable OLD --intake refuse", "");
+    let limits = format!(
+        "printf 'ALTER QLOCAL(GATE1) MAXMSGL(4004)\\nALTER QLOCAL({LETTERS}) PUT(DISABLED)\\n' | gw runmqsc"
+    );
+    assert_shell(&hq, &limits, true, "");
+    crate::delivery::put(&hq, "UPDATES%OLD", "back", "");
+    wait_for_output(&gateway, "park list", "GATE1");
+
+    succeeds(&gateway, "devices enable OLD && gw park release GATE1", "");
+    take(&gateway, "OLD");
+    assert_eq!(assert_shell(&gateway, "cat got", true, ""), "back");
+}
+
+#[test]
 fn record_is_valid_only_for_its_own_message() {
     let gateway = start(&[EXITS, DEVICES]);
     succeeds(&gateway, "devices add OLD", "");

@@ -339,7 +339,9 @@ impl QueueManager {
     ) -> Result<PutOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let od = Mqod { object_name: put.queue.into(), object_q_mgr_name: put.q_mgr, ..Mqod::default() };
-        let route = self.route(&od, OpenOptions::OUTPUT, putter.rights)?;
+        let mut options = OpenOptions::OUTPUT;
+        options.set(OpenOptions::PASS_ALL_CONTEXT, self.xmitq_override.is_some());
+        let route = self.route(&od, options, putter.rights)?;
         self.check_not_model(&route)?;
         // A command runs as the user in its descriptor, so the right to put one must not allow impersonating
         // any user.

@@ -6,17 +6,15 @@
 //! transmission queue. A dedicated source drains that queue in every configuration, which keeps the retry
 //! exactly-once and the same for `re-drive` and `runmqdlq`.
 
-use mq_wire::{Chars, DataDescription, OpenOptions, PutOptions, QMgrName, QName, Reason};
+use mq_wire::{DataDescription, OpenOptions, PutOptions};
 use mqe_exits::Stage;
-use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
+use qmgr::{CallExtras, CallId, ConnId, Verb};
 
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::share_data;
 use crate::core::undelivered::seal::LetterRecord;
 use crate::core::unit::stores::Stores;
-
-const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
 
 /// Applies an MQI call from a client.
 pub(in crate::core) fn handle_mq_call(
@@ -64,30 +62,19 @@ pub(in crate::core) fn handle_mq_call(
             || stores.queue_manager.has_all_rights(conn)
                 && placement.should_divert(od.object_name.into(), od.object_q_mgr_name, stores)
     });
-    let (now, manager) = (turn.qmgr_now(), &mut stores.queue_manager);
-    if !diverted {
-        return manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
+    if diverted {
+        stores.divert_to_redrive_queue(turn);
     }
-    if manager.explain_route(redrive_queue(), QMgrName::BLANK).outcome
-        == RouteOutcome::Refused(Reason::UNKNOWN_OBJECT_NAME)
-    {
-        let define = format!(
-            "DEFINE QLOCAL({QUEUE}) USAGE(XMITQ) PUT(ENABLED) GET(ENABLED) MAXDEPTH(999999999) MAXMSGL(104857600) \
-                 DESCR('Retried dead letters for devices and sources')"
-        );
-        if let Ok(define) = mqsc::read_command(&define) {
-            // If the definition fails, the put fails with a reason code.
-            manager.run(now, &define, &mut turn.batch, &mut turn.mq_effects);
-        }
-    }
-    manager.divert(Some(redrive_queue()));
-    manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
-    manager.divert(None);
-}
-
-/// Returns the name of the transmission queue for retried dead letters. The queue is defined on first use.
-pub(crate) fn redrive_queue() -> QName {
-    QName(Chars::truncated(QUEUE))
+    stores.queue_manager.apply_with(
+        turn.qmgr_now(),
+        conn,
+        call,
+        verb,
+        extras,
+        &mut turn.batch,
+        &mut turn.mq_effects,
+    );
+    stores.queue_manager.divert(None);
 }
 
 /// Returns whether the call is an asynchronous put.

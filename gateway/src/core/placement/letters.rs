@@ -228,17 +228,7 @@ impl Placement {
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
             unit.add_outbox_entry(&source, None, &entry).map(drop)
         } else {
-            let identity = gateway_put_identity(Rights::Admin);
-            let mut put = |md, body| {
-                unit.put(&identity, TransactionalPut { queue, q_mgr, md, body }, message.file.clone())
-                    .map(drop)
-            };
-            match put(md, body) {
-                Err(reason) if letter.may_fit_without_record(reason) => {
-                    put(letter.md.clone(), letter.body.clone())
-                }
-                outcome => outcome,
-            }
+            self.put_again_locally(&letter, TransactionalPut { queue, q_mgr, md, body }, unit)
         };
         let Err(reason) = outcome else { return Ok(()) };
         // A pending retry cannot be set aside, so a local queue that inhibits puts must not hold it.
@@ -248,6 +238,28 @@ impl Placement {
         }
         letter.reason = reason;
         self.put_dead_letter(letter, None, unit)
+    }
+
+    fn put_again_locally(
+        &self,
+        letter: &DeadLetter,
+        with_record: TransactionalPut,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
+        let DeadLetter { queue, q_mgr, .. } = *letter;
+        if self.is_device(q_mgr, unit.stores) && self.should_divert(queue, q_mgr, unit.stores) {
+            unit.stores.divert_to_redrive_queue(unit.turn);
+        }
+        let identity = gateway_put_identity(Rights::Admin);
+        let mut put = |put| unit.put(&identity, put, letter.file.clone()).map(drop);
+        let outcome = match put(with_record) {
+            Err(reason) if letter.may_fit_without_record(reason) => {
+                put(TransactionalPut { queue, q_mgr, md: letter.md.clone(), body: letter.body.clone() })
+            }
+            outcome => outcome,
+        };
+        unit.stores.queue_manager.divert(None);
+        outcome
     }
 
     /// Puts a dead letter for an already stored message to the queue manager that the message came from.

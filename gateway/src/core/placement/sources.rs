@@ -219,7 +219,7 @@ impl Placement {
             && (is_gateway || self.is_device(q_mgr, stores) || self.addressing.default_source.is_some())
     }
 
-    fn is_device(&self, q_mgr: QMgrName, stores: &Stores) -> bool {
+    pub(super) fn is_device(&self, q_mgr: QMgrName, stores: &Stores) -> bool {
         DeviceName::try_from(q_mgr)
             .is_ok_and(|name| stores.area.device(&name).is_some() || self.may_enrol_anywhere(&name, stores))
     }
