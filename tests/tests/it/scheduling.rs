@@ -120,7 +120,7 @@ fn current_message_follows_the_due_one_of_a_device_that_joins_also_after_a_resto
     wait_for_output(&gateway, "devices show SHOP1", "2 messages are scheduled");
     succeeds(&gateway, "store backup backup", "");
 
-    let mut restored = Service::prepare(GATEWAY).with_protocols().with_config(STALLING).with_config(LISTED);
+    let mut restored = Service::prepare(GATEWAY).with_protocols().with_config(&[STALLING, LISTED].concat());
     succeeds(&restored, &format!("store restore {}/backup", gateway.folder().display()), "");
     restored.restart();
     succeeds(&restored, "devices enable SHOP1", "");
@@ -173,6 +173,29 @@ fn due_message_of_a_stopped_member_holds_up_no_other_member() {
     assert_eq!(pull(&shards[0], &near, 1), ["2"]);
     shards.restart(1);
     assert_eq!(pull(&shards[1], &far, 3), ["0", "1", "2"]);
+}
+
+#[suite::long]
+#[test]
+fn due_message_that_a_hub_refuses_holds_up_no_device() {
+    let config = "[[group]]\nname = 'north'\npattern = 'N*'\nsenders = ['*']\n";
+    let shards = Shards::start(GATEWAY, Layout { members: 0, config, ..Layout::default() });
+    let hub = &shards[0];
+    assert_shell(
+        hub,
+        "gw devices add N1 S1 && echo 'ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)' | gw runmqsc",
+        true,
+        "",
+    );
+    put(hub, "Q%/north", "due", &at(now_ms() + 8_000));
+    wait_for_output(hub, "deliveries list --scheduled", "/north");
+    let revoke =
+        format!("sed -i \"s/^senders.*/senders = ['other']/\" {} && gw reload", hub.config_file().display());
+    assert_shell(hub, &revoke, true, "");
+
+    wait_for_output(hub, "park list", "GATE1");
+    put(hub, "Q%S1", "later", "");
+    assert_eq!(pull(hub, "S1", 1), ["later"]);
 }
 
 fn check_backlog(gateway: &Service) {

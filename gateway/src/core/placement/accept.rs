@@ -159,7 +159,15 @@ impl Placement {
         due_ms: u64,
         unit: &mut Unit<'_>,
     ) -> Result<(), EnqueueError> {
-        unit.stores.area.check_hold(unit.turn.mqe_now(), to, message)?;
+        let area = &unit.stores.area;
+        match area.check_hold(unit.turn.mqe_now(), to, message) {
+            Ok(()) | Err(EnqueueError::BehindScheduled)
+                if !area.has_room_for_followers() && self.is_behind_refused(to, area) =>
+            {
+                return Err(EnqueueError::TooManyFollowers);
+            }
+            checked => checked?,
+        }
         self.hold(to, message, before_exits, Some(due_ms), unit)?;
         self.order.record_follower(to, message, due_ms, unit);
         Ok(())

@@ -290,6 +290,24 @@ impl Placement {
         unit.add_outbox_entry(&source, device, &entry).map(drop)
     }
 
+    /// Like [`Self::dead_letter_to_origin`], for a due message. At a hub it would hold up every device by waiting, so it is
+    /// parked if its letter is refused.
+    pub(in crate::core) fn dead_letter_due_message(
+        &self,
+        to: &DeviceName,
+        origin: QMgrName,
+        letter: &DeadLetter,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
+        match self.dead_letter_to_origin(Some(to), origin, letter.clone(), unit) {
+            Err(refused) if self.sharding.is_some() => {
+                let message = letter.to_message(letter.queue, origin, unit.turn.now.wall_ms);
+                self.fall_back(letter, message, refused, unit).map(drop)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Puts a dead letter in a unit, with the exception report if one is requested (MQRO_EXCEPTION). With
     /// MQRO_DISCARD_MSG, only the report is put.
     pub(in crate::core) fn put_dead_letter(

@@ -251,6 +251,13 @@ impl Placement {
             || self.routed_holds(due_ms.saturating_sub(1)).any(|ahead| self.must_follow(to, ahead, area))
     }
 
+    /// Returns whether a new message would wait for one that has been refused.
+    pub(super) fn is_behind_refused(&self, to: DeviceName, area: &Area) -> bool {
+        self.order.stalls.iter().any(|(ahead, stall)| {
+            stall.has_failed && !self.may_pass(to, *ahead) && self.must_follow(to, *ahead, area)
+        })
+    }
+
     /// Gives a group's message its time if it enters while devices are stalled, so that their copies are held.
     pub(in crate::core) fn mark_if_passing(
         &mut self,

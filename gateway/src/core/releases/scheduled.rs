@@ -87,7 +87,7 @@ impl Releases {
             .get_mut(&kept.id)
             .map(|question| (std::mem::replace(&mut question.state, QuestionState::Closed), &*question));
         if let Some((QuestionState::Answered(action), question)) = earlier {
-            return obey(action, question, to, content, placement, unit);
+            return obey(action, question, kept, content, placement, unit);
         }
         let (attempts, since) = earlier.map_or((1, unit.turn.now.instant), |(_, question)| {
             (question.attempts.saturating_add(1), question.since)
@@ -146,11 +146,12 @@ pub(super) fn forward(
 fn obey(
     action: UndeliveredAction,
     question: &Question,
-    to: DeviceName,
+    kept: &KeptMessage,
     content: &Content,
     placement: &Placement,
     unit: &mut Unit<'_>,
 ) -> Result<(), Obstacle> {
+    let to = kept.address;
     let origin = content.message.origin_qmgr;
     let wall_ms = unit.turn.now.wall_ms;
     let wait = |reason, delay| Obstacle::Wait { reason, delay, refusal: Some(question.reason) };
@@ -161,9 +162,11 @@ fn obey(
         UndeliveredAction::Retry(delay) => return Err(wait(question.reason, delay.max(RETRY_DELAY))),
         UndeliveredAction::StopSource => return Err(wait(question.reason, RETRY_DELAY)),
         UndeliveredAction::Discard => {
-            return placement
+            placement
                 .report_discard(&to, origin, &letter, unit)
-                .map_err(|refused| wait(refused, RETRY_DELAY));
+                .map_err(|refused| wait(refused, RETRY_DELAY))?;
+            unit.stores.area.discard_held_copy(kept.id);
+            return Ok(());
         }
         UndeliveredAction::Park => {
             let parked = if question.reason == Reason::UNKNOWN_REMOTE_Q_MGR {
@@ -186,7 +189,7 @@ fn obey(
         _ => {}
     }
     placement
-        .dead_letter_to_origin(Some(&to), origin, letter, unit)
+        .dead_letter_due_message(&to, origin, &letter, unit)
         .map_err(|refused| wait(refused, RETRY_DELAY))
 }
 

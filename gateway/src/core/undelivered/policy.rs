@@ -3,7 +3,7 @@
 //! | Custody | Temporary refusal | Permanent refusal | If the dead-letter queue refuses too |
 //! |---|---|---|---|
 //! | A source | its rule | its rule | parked, or else waits |
-//! | The schedule | waits | its rule | waits |
+//! | The schedule | waits | its rule | waits, but is parked at a hub |
 //! | Its sender | waits | refused, or a dead letter if its recipient is at fault | waits or is refused |
 //! | The gateway | waits if it can, or else a dead letter | a dead letter | parked, or else waits |
 
@@ -74,7 +74,10 @@ impl Cause {
         let is_recipients_fault = matches!(
             refusal,
             RefusedBy::DeviceStore(
-                EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } | EnqueueError::Disabled { .. }
+                EnqueueError::Full { .. }
+                    | EnqueueError::ClassFull { .. }
+                    | EnqueueError::Disabled { .. }
+                    | EnqueueError::TooManyFollowers
             )
         );
         Self { reason, is_temporary: refusal.is_temporary(), refused_by, is_recipients_fault }

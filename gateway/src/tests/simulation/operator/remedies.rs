@@ -34,6 +34,12 @@ const RELEASES_MAX: usize = 10;
 impl Operator<'_> {
     pub(super) async fn fix_reported_problems(&self, status: &Status) {
         self.record_stalls(&status.report.blocking);
+        let lacks_space =
+            status.report.problems.iter().any(|problem| problem.contains("waits for space: raise [devices]"));
+        if lacks_space && self.is_filled_by_crowd(status) {
+            self.reload(None).await;
+            return self.record_remedy("reload with higher limits");
+        }
         for message in &status.report.blocking {
             // As for a source that the rule has stopped, the operator first removes the causes that it can.
             if message.blocks == Blocked::Schedule
@@ -159,7 +165,7 @@ impl Operator<'_> {
     }
 
     /// Returns whether waiting longer cannot help a message.
-    fn is_hopeless(&self, message: &BlockingMessage, Status { report, .. }: &Status) -> bool {
+    fn is_hopeless(&self, message: &BlockingMessage, status: &Status) -> bool {
         if Duration::from_millis(message.last_attempt_ms) < EPOCH + CAUSES_END {
             return false;
         }
@@ -170,11 +176,14 @@ impl Operator<'_> {
             Reason::Q_FULL | Reason::Q_SPACE_NOT_AVAILABLE | Reason::UNKNOWN_REMOTE_Q_MGR => true,
             reason => reason == Reason::PUT_INHIBITED && is_for_devices,
         };
-        let is_held_by_crowd = is_for_devices
-            && report.area.messages > 0
+        !has_other_remedy || is_for_devices && self.is_filled_by_crowd(status)
+    }
+
+    /// Returns whether no space has been freed for a while, and only the crowd has messages.
+    fn is_filled_by_crowd(&self, Status { report, .. }: &Status) -> bool {
+        report.area.messages > 0
             && report.area.messages + report.area.parked == crowd_copies(report)
-            && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15);
-        !has_other_remedy || is_held_by_crowd
+            && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15)
     }
 
     /// Returns whether everything that a blocked message does not concern has finished without a remedy.

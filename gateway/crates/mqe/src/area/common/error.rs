@@ -165,6 +165,12 @@ pub enum EnqueueError {
         "a scheduled message for its destination must enter first, or the limit for held messages is reached"
     )]
     BehindScheduled,
+    /// The destination refuses a due message, and no more can wait behind it.
+    #[doc(hidden)]
+    #[error(
+        "an earlier message for its destination is due but refused, and too many wait behind it; see `status`"
+    )]
+    TooManyFollowers,
 }
 
 impl EnqueueError {
@@ -173,7 +179,7 @@ impl EnqueueError {
         match self {
             Self::UnknownDevice { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,
             Self::BadQueueName { .. } => Reason::UNKNOWN_OBJECT_NAME,
-            Self::Full { .. } | Self::ClassFull { .. } => Reason::Q_FULL,
+            Self::Full { .. } | Self::ClassFull { .. } | Self::TooManyFollowers => Reason::Q_FULL,
             Self::UnknownClass { .. } => Reason::UNKNOWN_OBJECT_Q_MGR,
             Self::SenderNotAllowed { .. } => Reason::NOT_AUTHORIZED,
             Self::Tracking(error) => error.reason(),

@@ -49,6 +49,16 @@ impl Area {
         if self.messages.may_hold(now, to, message) { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
     }
 
+    /// Returns whether a further message may wait behind one that its destination refuses.
+    pub fn has_room_for_followers(&self) -> bool {
+        self.messages.tracking().has_room_for_followers()
+    }
+
+    /// Records that the undelivered rule discards a held message, if that is a member's copy. Call it before [`Self::complete_step`].
+    pub fn discard_held_copy(&mut self, id: Id) {
+        self.messages.discard_held_copy(id);
+    }
+
     /// Deletes a scheduled message, and counts it as purged.
     pub fn cancel_scheduled(&mut self, id: Id, batch: &mut Batch) {
         let mut tx = Transaction::default();

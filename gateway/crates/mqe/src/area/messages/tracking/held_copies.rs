@@ -63,6 +63,10 @@ impl Messages {
             new.record.link(CopyOf { original: original.as_u64(), number: number.0, shares_body }, record);
         }
     }
+
+    pub(crate) fn discard_held_copy(&mut self, id: Id) {
+        self.tracking.end_held_copy(id, CopyState::Discarded);
+    }
 }
 
 impl Tracking {

@@ -24,6 +24,8 @@ const CURRENT_MAX: usize = 1_000;
 const ROLLOUTS_MAX: usize = 100;
 /// The maximum size of all kept messages.
 const BYTES_MAX: u64 = 1 << 30;
+/// The share of the limits up to which messages may wait behind a refused one. The rest stays free for other devices.
+const FOLLOWERS_PERCENT_MAX: usize = 80;
 
 /// The ids of the records whose messages are kept.
 #[derive(Debug, Default)]
@@ -114,6 +116,11 @@ impl Tracking {
 
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.kept.bytes
+    }
+
+    pub(crate) fn has_room_for_followers(&self) -> bool {
+        self.kept.scheduled.len() < SCHEDULED_MAX / 100 * FOLLOWERS_PERCENT_MAX
+            && self.kept.limited_bytes < BYTES_MAX / 100 * FOLLOWERS_PERCENT_MAX as u64
     }
 
     pub(crate) fn is_kept(&self, id: Id) -> bool {
@@ -260,7 +267,7 @@ impl Messages {
     }
 
     pub(crate) fn cancel_scheduled(&mut self, id: Id, tx: &mut Transaction) {
-        self.tracking.end_held_copy(id, CopyState::Discarded);
+        self.discard_held_copy(id);
         self.tracking.records.mark_cancelled(id);
         self.stop_keeping(id, tx);
     }
