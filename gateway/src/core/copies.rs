@@ -167,10 +167,15 @@ impl Copies {
         };
 
         let stalled = stalled_members(due_ms, stores);
+        let has_room = stalled.is_empty() || stores.area.has_room_for_follower(&message);
         let mut prepare =
             |member: &DeviceName, copy: &mut DeviceMessage| match (prepare(member, copy), due_ms) {
                 (CopyDecision::Store, Some(due_ms)) if stalled.contains(member) => {
-                    CopyDecision::Hold { due_ms }
+                    if has_room || !placement.order.is_refusing(member) {
+                        CopyDecision::Hold { due_ms }
+                    } else {
+                        CopyDecision::Refuse(Reason::Q_FULL)
+                    }
                 }
                 (decision, _) => decision,
             };

@@ -340,11 +340,15 @@ impl Releases {
                 (Err(Obstacle::NeedsRule), _) => {
                     placement.order.wait(kept.address, due_ms.unwrap_or_default(), now);
                 }
-                (Err(Obstacle::Wait { reason, delay, .. }), Some(due_ms)) => {
+                (Err(Obstacle::Wait { reason, delay, refusal }), Some(due_ms)) => {
                     self.refusal = Some((id, kept.msg_id, reason));
-                    placement
-                        .order
-                        .stall(kept.address, Stall { due_ms, retry_at: now + delay, has_failed: true });
+                    let stall = Stall {
+                        due_ms,
+                        retry_at: now + delay,
+                        has_failed: true,
+                        is_refused: refusal.is_some(),
+                    };
+                    placement.order.stall(kept.address, stall);
                 }
                 (Err(Obstacle::Wait { .. }), None) if work == Work::Forward => {
                     _ = self.delayed.insert(id, now + CHECK_INTERVAL);

@@ -111,6 +111,27 @@ fn start_with_stalled_shop() -> Service {
 }
 
 #[test]
+fn messages_behind_a_refused_one_leave_space_for_other_devices() {
+    let gateway = start(&[LISTED, "bytes_max = 8000\ntotal_bytes_max = 30000\n"]);
+    assert_shell(
+        &gateway,
+        "gw devices add FULL FREE && echo 'ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)' | gw runmqsc",
+        true,
+        "",
+    );
+    let long = "x".repeat(5_000);
+    succeeds(&gateway, &format!("send FULL Q {long} && gw send FULL Q {long} --delay 3s"), "");
+    gateway.wait_until_problem("is due, but");
+
+    // Each would fit in the device's queue, but together they exceed the limit for held messages.
+    assert_shell(&gateway, "seq -f %01500g 16 | gw amqsput Q%FULL GATE1", true, "");
+    put(&gateway, "Q%FREE", "direct", "");
+    put(&gateway, "Q%FREE", "scheduled", &at(now_ms() + 1_000));
+    assert_eq!(pull(&gateway, "FREE", 2), ["direct", "scheduled"]);
+    succeeds(&gateway, "park list", "GATE1");
+}
+
+#[test]
 fn current_message_follows_the_due_one_of_a_device_that_joins_also_after_a_restore() {
     let gateway = start_with_stalled_shop();
     succeeds(&gateway, "groups add north SHOP2", "");

@@ -160,14 +160,10 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> Result<(), EnqueueError> {
         let area = &unit.stores.area;
-        match area.check_hold(unit.turn.mqe_now(), to, message) {
-            Ok(()) | Err(EnqueueError::BehindScheduled)
-                if !area.has_room_for_followers() && self.is_behind_refused(to, area) =>
-            {
-                return Err(EnqueueError::TooManyFollowers);
-            }
-            checked => checked?,
+        if !area.has_room_for_follower(message) && self.is_behind_refused(to, area) {
+            return Err(EnqueueError::TooManyFollowers);
         }
+        area.check_hold(unit.turn.mqe_now(), to, message)?;
         self.hold(to, message, before_exits, Some(due_ms), unit)?;
         self.order.record_follower(to, message, due_ms, unit);
         Ok(())

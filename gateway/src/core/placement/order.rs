@@ -50,6 +50,8 @@ pub(in crate::core) struct Stall {
     pub(in crate::core) retry_at: Instant,
     /// Whether an attempt has failed. Otherwise the message only waits for its turn or for the rule.
     pub(in crate::core) has_failed: bool,
+    /// Whether the destination itself has refused it. A limit of the whole gateway stops the sources anyway.
+    pub(in crate::core) is_refused: bool,
 }
 
 /// The wait for the messages that were put before `started_ms`.
@@ -91,13 +93,22 @@ impl EntryOrder {
         !self.stalls.is_empty()
     }
 
+    pub(in crate::core) fn is_refusing(&self, address: &DeviceName) -> bool {
+        self.stalls.get(address).is_some_and(|stall| stall.is_refused)
+    }
+
     pub(in crate::core) fn stall(&mut self, address: DeviceName, stall: Stall) {
         self.stalls.insert(address, stall);
     }
 
     /// Stalls an address until a time, without counting that as a failure.
     pub(in crate::core) fn wait(&mut self, address: DeviceName, due_ms: u64, retry_at: Instant) {
-        let stall = self.stalls.entry(address).or_insert(Stall { due_ms, retry_at, has_failed: false });
+        let stall = self.stalls.entry(address).or_insert(Stall {
+            due_ms,
+            retry_at,
+            has_failed: false,
+            is_refused: false,
+        });
         *stall = Stall { due_ms, retry_at, ..*stall };
     }
 
@@ -254,7 +265,7 @@ impl Placement {
     /// Returns whether a new message would wait for one that has been refused.
     pub(super) fn is_behind_refused(&self, to: DeviceName, area: &Area) -> bool {
         self.order.stalls.iter().any(|(ahead, stall)| {
-            stall.has_failed && !self.may_pass(to, *ahead) && self.must_follow(to, *ahead, area)
+            stall.is_refused && !self.may_pass(to, *ahead) && self.must_follow(to, *ahead, area)
         })
     }
 

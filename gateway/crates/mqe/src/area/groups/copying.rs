@@ -278,9 +278,6 @@ impl CopyStep<'_> {
                 Ok(())
             }
             CopyDecision::Hold { .. } if self.messages.is_low_on_disk() => Err(Pause::ForSpace),
-            CopyDecision::Hold { .. } if !self.messages.tracking().has_room_for_followers() => {
-                self.write(member, &copy, route, Some(Reason::Q_FULL))
-            }
             CopyDecision::Hold { due_ms } => {
                 // The original has reported the arrival.
                 copy.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);

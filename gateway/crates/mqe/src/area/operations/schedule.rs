@@ -49,9 +49,10 @@ impl Area {
         if self.messages.may_hold(now, to, message) { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
     }
 
-    /// Returns whether a further message may wait behind one that its destination refuses.
-    pub fn has_room_for_followers(&self) -> bool {
-        self.messages.tracking().has_room_for_followers()
+    /// Returns whether a message may wait behind one that its destination refuses.
+    pub fn has_room_for_follower(&self, message: &DeviceMessage) -> bool {
+        let bytes = (message.envelope().len() + message.payload.len()) as u64;
+        self.messages.tracking().has_room_for_follower(bytes, self.settings.total_bytes_max)
     }
 
     /// Records that the undelivered rule discards a held message, if that is a member's copy. Call it before [`Self::complete_step`].

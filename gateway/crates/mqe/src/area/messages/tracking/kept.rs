@@ -25,7 +25,7 @@ const ROLLOUTS_MAX: usize = 100;
 /// The maximum size of all kept messages.
 const BYTES_MAX: u64 = 1 << 30;
 /// The share of the limits up to which messages may wait behind a refused one. The rest stays free for other devices.
-const FOLLOWERS_PERCENT_MAX: usize = 80;
+const FOLLOWERS_PERCENT_MAX: u64 = 80;
 
 /// The ids of the records whose messages are kept.
 #[derive(Debug, Default)]
@@ -118,9 +118,11 @@ impl Tracking {
         self.kept.bytes
     }
 
-    pub(crate) fn has_room_for_followers(&self) -> bool {
-        self.kept.scheduled.len() < SCHEDULED_MAX / 100 * FOLLOWERS_PERCENT_MAX
-            && self.kept.limited_bytes < BYTES_MAX / 100 * FOLLOWERS_PERCENT_MAX as u64
+    pub(crate) fn has_room_for_follower(&self, bytes: u64, total_bytes_max: u64) -> bool {
+        let share = |max: u64| max * FOLLOWERS_PERCENT_MAX / 100;
+        let staged = self.staged_extras().filter(|extras| extras.is_held()).map(Extras::limited_bytes);
+        (self.kept.scheduled.len() as u64) < share(SCHEDULED_MAX as u64)
+            && self.kept.limited_bytes + staged.sum::<u64>() + bytes <= share(BYTES_MAX.min(total_bytes_max))
     }
 
     pub(crate) fn is_kept(&self, id: Id) -> bool {
