@@ -23,7 +23,7 @@ use self::rollouts::{Reviews, report_pause};
 use crate::core::bodies::{MemoryPermit, read_shareable};
 use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
-use crate::core::placement::departures::is_departing;
+use crate::core::placement::departures::is_away;
 use crate::core::placement::order::Stall;
 use crate::core::placement::sharding::{MemberName, Sender, empty_message, take_trailer};
 use crate::core::presence::Presence;
@@ -73,7 +73,7 @@ pub(crate) struct Releases {
 enum Work {
     /// Its scheduled time has come.
     Send,
-    /// It is scheduled for a device that is moving or has moved.
+    /// It is scheduled for a device that has moved.
     Forward,
     Rollout(RolloutStep),
     /// A member lacks this current message.
@@ -432,7 +432,7 @@ fn check_content(
 
 fn is_next_to_forward(id: Id, area: &Area) -> bool {
     area.kept_message(id).is_some_and(|kept| {
-        is_departing(&kept.address, area)
+        is_away(&kept.address, area)
             && area.scheduled_for(kept.address).next().is_some_and(|first| first.id == id)
     })
 }

@@ -269,8 +269,24 @@ fn scheduled_messages_move_with_their_device() {
     );
     peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
 
-    succeeds(old, "deliveries list --scheduled --json", "[]");
-    succeeds(new, "messages list SHOP1", "scheduled");
     assert_eq!(pull(new, "SHOP1", 1), ["soon"]);
-    succeeds(new, "devices show SHOP1", "1 message is scheduled");
+    wait_for_output(new, "devices show SHOP1", "1 message is scheduled");
+    succeeds(old, "deliveries list --scheduled --json", "[]");
+}
+
+#[test]
+fn scheduled_messages_return_to_their_places() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    let tomorrow = at(now_ms() + 86_400_000);
+    succeeds(old, &format!("devices add SHOP1 && gw send SHOP1 FIRST data {tomorrow}"), "");
+    peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
+    wait_for_output(new, "devices show SHOP1", "1 message is scheduled");
+    succeeds(old, &format!("send SHOP1 SECOND data {tomorrow}"), "");
+    peers.move_device(1, &format!("SHOP1 --to {}", old.names().1)).assert_success();
+    wait_for_output(old, "devices show SHOP1", "2 messages are scheduled");
+
+    succeeds(old, "messages list SHOP1 | grep -oE 'FIRST|SECOND' | xargs", "FIRST SECOND");
+    let listed = assert_shell(old, "gw deliveries list --scheduled", true, "FIRST");
+    assert!(!listed.contains("moved"), "{listed}");
 }

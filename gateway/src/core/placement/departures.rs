@@ -1,7 +1,7 @@
 //! The devices that move to a peer, and whose scheduled messages have yet to follow them.
 //!
-//! A move ends only when they have, so that nothing at the new gateway overtakes one. Those that cannot leave in time
-//! follow afterwards.
+//! They follow when the move has ended, so that one gateway orders the device's messages until then, however long that
+//! takes. Those that become due before the end, or just after it, go with the move.
 //!
 //! | key | value |
 //! |---|---|
@@ -17,8 +17,10 @@ use store::{Batch, KeyedChange, Recovered};
 use crate::core::turn::Turn;
 
 const PREFIX: &[u8] = b"gZ";
-/// The longest time for which the scheduled messages delay the end of a move. The device has no gateway meanwhile.
-const DELAY_MAX: Duration = Duration::from_secs(10);
+/// A message that is due this soon may not reach the peer in time by following its device.
+const NEARLY_DUE_MS: u64 = 1_000;
+/// The longest time for which such messages delay the end of a move. The device has no gateway meanwhile.
+const DELAY_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Departures {
@@ -61,21 +63,22 @@ impl Departures {
         }
     }
 
-    /// Forgets the devices that have no scheduled messages left here, or have returned, and lets their moves continue.
+    /// Lets the moves end whose wait is over. Forgets the devices that have no scheduled messages left here, or have returned.
     pub(in crate::core) fn remove_finished(&mut self, area: &mut Area, turn: &mut Turn) {
         self.begun.retain(|device| has_role(device, Role::Frozen, area));
         self.ending.retain(|device, deadline| {
-            let waits = *deadline > turn.now.instant
-                && has_scheduled(*device, area)
-                && has_role(device, Role::Frozen, area);
+            let is_nearly_due = area
+                .scheduled_for(*device)
+                .next()
+                .is_some_and(|first| first.due_ms <= turn.now.wall_ms + NEARLY_DUE_MS);
+            let waits = *deadline > turn.now.instant && is_nearly_due && has_role(device, Role::Frozen, area);
             if !waits {
                 area.extend_move(turn.mqe_now(), device);
             }
             waits
         });
 
-        let is_finished =
-            |device: &DeviceName| !has_scheduled(*device, area) || !has_role(device, Role::Away, area);
+        let is_finished = |device: &DeviceName| !has_scheduled(*device, area) || !is_away(device, area);
         for device in self.ended.extract_if(.., is_finished) {
             turn.batch.keyed(None, KeyedChange { key: key(&device), value: None });
         }
@@ -85,14 +88,12 @@ impl Departures {
     /// has taken the earlier ones, so that they seldom become due there.
     pub(in crate::core) fn next_messages(&self, area: &Area) -> impl Iterator<Item = Scheduled> {
         let is_idle = |device: &&DeviceName| area.device(device).is_some_and(|view| view.waiting == 0);
-        let devices = self.ending.keys().chain(self.ended.iter().filter(is_idle));
-        devices.flat_map(|device| area.scheduled_for(*device))
+        self.ended.iter().filter(is_idle).flat_map(|device| area.scheduled_for(*device))
     }
 }
 
-/// Returns whether the messages in a device's queue go to a peer.
-pub(in crate::core) fn is_departing(device: &DeviceName, area: &Area) -> bool {
-    has_role(device, Role::Frozen, area) || has_role(device, Role::Away, area)
+pub(in crate::core) fn is_away(device: &DeviceName, area: &Area) -> bool {
+    has_role(device, Role::Away, area)
 }
 
 fn has_role(device: &DeviceName, role: Role, area: &Area) -> bool {

@@ -342,7 +342,7 @@ impl Placement {
 
     /// Iterates over the addresses of the scheduled messages that must enter before one with this time and id.
     fn ahead_of(&self, to: DeviceName, due_ms: u64, id: Id, area: &Area) -> impl Iterator<Item = DeviceName> {
-        let is_earlier = move |it: &Scheduled| (it.due_ms, it.id) < (due_ms, id);
+        let is_earlier = area.scheduled_before(due_ms, id);
         let for_group = to.is_class().then(|| area.schedule().take_while(is_earlier));
         let for_device = (!to.is_class()).then(|| {
             area.scheduled_for_groups()

@@ -61,7 +61,7 @@ impl Messages {
         self.expiry.reschedule(owner.number, mailbox, mailbox.queue.next_expiry_ms());
         for id in Vec::from_iter(mailbox.queue.iter().map(|entry| entry.id)) {
             if !self.withdraw_if_obsolete(owner, id, tx) {
-                self.hold_again_if_early(owner, id, tx);
+                self.recall_if_early(owner, id, tx);
             }
         }
     }

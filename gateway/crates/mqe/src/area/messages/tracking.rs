@@ -17,6 +17,7 @@ mod requests;
 mod results;
 mod retention;
 mod schedule;
+mod travelling;
 mod versions;
 mod view;
 mod withdraw;

@@ -116,8 +116,9 @@ impl Area {
                 && message.not_before_ms() > Some(now.wall_ms)
         };
         let (early, ordinary): (Vec<_>, Vec<_>) = received.iter().partition(is_early);
-        self.check_peer_batch(now, name, route, early.first().map(|(_, message)| message))
-            .map_err(RequestError::Undelivered)?;
+        if route == Route::Forwarded {
+            self.check_forwarded(now, name, !early.is_empty()).map_err(RequestError::Undelivered)?;
+        }
 
         let checked = ordinary.first().map(|(_, first)| {
             let checked = match self.messages.check_message(name, first) {

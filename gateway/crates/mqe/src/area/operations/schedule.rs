@@ -5,7 +5,7 @@ use store::{Batch, Id, UnitId};
 use super::{MessageState, MessageView};
 use crate::area::Area;
 use crate::area::common::{EnqueueError, TrackingError};
-use crate::area::messages::{Counter, Route, Scheduled, Transaction};
+use crate::area::messages::{Counter, Scheduled, Transaction};
 use crate::{DeviceMessage, DeviceName, Now};
 
 #[doc(hidden)]
@@ -23,6 +23,13 @@ impl Area {
     /// Like [`Self::schedule`], for the messages that are addressed to one device.
     pub fn scheduled_for(&self, device: DeviceName) -> impl Iterator<Item = Scheduled> {
         self.messages.tracking().schedule().for_device(device)
+    }
+
+    /// Returns a test for the scheduled messages that come before one with this time and id.
+    pub fn scheduled_before(&self, due_ms: u64, id: Id) -> impl Fn(&Scheduled) -> bool + Copy {
+        let schedule = self.messages.tracking().schedule();
+        let position = schedule.position(due_ms, id);
+        move |other| schedule.position(other.due_ms, other.id) < position
     }
 
     /// Describes a scheduled message as if it were waiting. Only its stored record has its priority and expiry.
@@ -75,28 +82,21 @@ impl Area {
         self.messages.commit(Transaction::default(), batch);
     }
 
-    /// Checks that a forwarded batch overtakes no due message, and that one which comes ahead of its time can be held.
-    pub(super) fn check_peer_batch(
+    /// Checks that a peer's batch overtakes no due message, and that those which come ahead of their time can be held. Only the
+    /// peer's limit applies to them, because a refusal would hold up the device's later messages until they were due.
+    pub(super) fn check_forwarded(
         &self,
         now: Now,
         to: DeviceName,
-        route: Route,
-        early: Option<&DeviceMessage>,
+        has_early: bool,
     ) -> Result<(), EnqueueError> {
-        if route == Route::Forwarded
-            && self.scheduled_for(to).next().is_some_and(|first| first.due_ms <= now.wall_ms)
-        {
+        if self.scheduled_for(to).next().is_some_and(|first| first.due_ms <= now.wall_ms) {
             return Err(EnqueueError::BehindScheduled);
         }
-        match early {
-            None => Ok(()),
-            Some(_) if !self.messages.tracking().is_enabled() => {
-                Err(EnqueueError::Tracking(TrackingError::StoreNotUpgraded))
-            }
-            // The sender's limit bounds them, and the device would have no gateway until they were due.
-            Some(_) if route == Route::Moved => Ok(()),
-            Some(message) => self.check_hold(now, to, message),
+        if has_early && !self.messages.tracking().is_enabled() {
+            return Err(EnqueueError::Tracking(TrackingError::StoreNotUpgraded));
         }
+        Ok(())
     }
 
     /// Holds a message that has followed its device. The peer has sent its summary, as for any moved copy.
@@ -114,6 +114,9 @@ impl Area {
             properties.retain(|(name, _)| !name.ends_with("mqe_summary"));
             _ = message.set_flat_properties(&properties);
         }
-        self.hold(now, (to, &message), &[], unit, batch)
+        let mut admission = self.plan_hold(now, (to, &message), 0, None, batch)?;
+        self.messages.restore_rank(&mut admission.plan);
+        self.apply(now, admission, unit, batch);
+        Ok(())
     }
 }

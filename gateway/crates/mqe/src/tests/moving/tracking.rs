@@ -1,5 +1,7 @@
 //! Tests of replacement and cancellation at every step of a move.
 
+use mq_wire::Chars;
+
 use super::ENDED;
 use super::world::{A, B, World};
 use crate::area::{CopyState, Role};
@@ -53,23 +55,47 @@ fn abandoned_move_applies_what_it_held_back() {
     }
 }
 
-#[test]
-fn abandoned_move_holds_a_scheduled_message_again() {
-    const DUE_MS: u64 = 200_000_000_000;
-    let mut world = move_after_steps(super::SENT);
+const DUE_MS: u64 = 200_000_000_000;
+
+/// Returns a world in which B is lost, while A still has to forward the scheduled version 3 and the later put 4.
+fn lose_peer_while_forwarding() -> World {
+    let mut world = move_after_steps(ENDED);
     let mut scheduled = version(3, "a");
     scheduled.properties.set("mqe_not_before", Value::Unicode(DUE_MS.to_string())).unwrap();
-    world.gateways[A].send(device_name(0), &[scheduled]);
-    world.abandon(A).unwrap();
-    world.finish();
+    let mut messages = [scheduled, version(4, "a")];
+    for message in &mut messages {
+        message.descriptor.put_date = Chars::truncated("19700101");
+        message.descriptor.put_time = Chars::truncated("00164000");
+    }
+    world.gateways[A].send(device_name(0), &messages);
+    world.remove_peer(A, B);
+    world
+}
 
+fn adopt(gateway: &mut Pair) {
+    gateway.turn(|area, now, batch, _| area.adopt(now, &device_name(0), batch)).unwrap();
+    gateway.sync_all();
+}
+
+#[test]
+fn scheduled_message_that_has_not_left_is_held_again() {
+    let mut world = lose_peer_while_forwarding();
+    adopt(&mut world.gateways[A]);
     for _ in 0..2 {
         let home = &mut world.gateways[A];
-        assert_eq!(home.loaded_queue(0), [1, 2]);
+        assert_eq!(home.loaded_queue(0), [4]);
         assert_eq!(home.states(3), []);
         assert_eq!(Vec::from_iter(home.area.scheduled_for(device_name(0)).map(|it| it.due_ms)), [DUE_MS]);
         world.crash(A);
     }
+}
+
+#[test]
+fn scheduled_message_that_became_due_on_its_way_replaces_earlier_puts() {
+    let home = &mut lose_peer_while_forwarding().gateways[A];
+    home.wall_ms = DUE_MS;
+    adopt(home);
+    assert_eq!(home.loaded_queue(0), [3]);
 }
 
 #[test]

@@ -18,6 +18,9 @@ pub(super) struct Extras {
     pub(super) failures: Vec<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) not_before_ms: Option<u64>,
+    /// For a scheduled message that has returned with its device: its first id here, which orders it among those with its time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rank: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) version: Option<Version>,
     /// The index of the wave in which the copies count.

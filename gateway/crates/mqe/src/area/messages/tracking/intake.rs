@@ -243,7 +243,7 @@ impl Tracking {
     }
 
     /// Returns the dead-lettered or moved copy that a new message is.
-    fn departed_copy(
+    pub(super) fn departed_copy(
         &self,
         registry: &Registry,
         number: DeviceNumber,
@@ -376,6 +376,7 @@ impl Messages {
                         continue;
                     };
                     self.finish(held, Outcome::Copying, tx);
+                    self.tracking.count_as_returned(registry, &new.record);
                     self.tracking.insert_record(id, *new, tx);
                     self.keep(id);
                 }

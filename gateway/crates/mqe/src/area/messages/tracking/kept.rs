@@ -95,7 +95,8 @@ impl KeptIndex {
         } else if extras.rollout.is_some() {
             self.rollouts.insert(id);
         } else {
-            self.scheduled.insert((extras.not_before_ms.unwrap_or(0), id), address);
+            let due_ms = extras.not_before_ms.unwrap_or(0);
+            self.scheduled.insert(Scheduled { due_ms, id, address }, extras.rank.map(Id::from_u64));
         }
     }
 
@@ -105,7 +106,7 @@ impl KeptIndex {
         self.current.remove(&id);
         self.unchecked.remove(&id);
         self.rollouts.remove(&id);
-        self.scheduled.remove((extras.not_before_ms.unwrap_or(0), id));
+        self.scheduled.remove(extras.not_before_ms.unwrap_or(0), id);
     }
 }
 
@@ -275,8 +276,8 @@ impl Messages {
     }
 
     pub(crate) fn return_scheduled(&mut self, Scheduled { due_ms, id, address }: Scheduled) {
-        self.tracking.kept.scheduled.remove((due_ms, id));
-        self.tracking.kept.scheduled.insert((Scheduled::RETURNED_MS, id), address);
+        self.tracking.kept.scheduled.remove(due_ms, id);
+        self.tracking.kept.scheduled.insert(Scheduled { due_ms: Scheduled::RETURNED_MS, id, address }, None);
         self.tracking.records.change_extras(id, |extras| extras.not_before_ms = Some(Scheduled::RETURNED_MS));
     }
 

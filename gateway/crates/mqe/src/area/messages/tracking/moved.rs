@@ -4,18 +4,14 @@ use bytes::Bytes;
 use store::Id;
 
 use super::Tracking;
-use super::extras::Kept;
 use super::intake::NewRecord;
 use super::options::Options;
-use super::record::{FIRST_ID, Origin, Record, Totals};
+use super::record::{FIRST_ID, Origin, Record};
 use super::requests::reply_envelope;
 use super::results::ResultState;
 use crate::area::common::{TrackingError, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::admission::{Plan, Route};
-use crate::area::messages::outcome::Outcome;
-use crate::area::messages::transaction::Transaction;
-use crate::area::registry::Recipient;
 use crate::peer::MovedRecord;
 use crate::result::DeviceResult;
 use crate::slots::SlotSet;
@@ -27,17 +23,6 @@ const SEARCHED_MAX: usize = 16;
 impl NewRecord {
     pub(crate) fn set_scope(&mut self, scope: SlotSet) {
         self.record.scope = Some(Box::new(scope));
-    }
-}
-
-impl Record {
-    /// Returns whether the message has entered its device's queue ahead of its time, to follow the device.
-    pub(super) fn is_early(&self) -> bool {
-        !self.address.is_class() && self.is_due_after(self.arrived_ms)
-    }
-
-    fn is_due_after(&self, wall_ms: u64) -> bool {
-        self.extras.as_ref().is_some_and(|extras| extras.not_before_ms > Some(wall_ms))
     }
 }
 
@@ -135,32 +120,5 @@ impl Messages {
         let early_result = moved.result.clone();
         let reply = if moved.awaits_summary { reply_envelope(message) } else { Bytes::new() };
         plan.record = Some(Box::new(NewRecord { early_result, ..NewRecord::new(record, reply) }));
-    }
-
-    /// Returns a message to the schedule if it was about to follow its device, which stays here after all.
-    pub(crate) fn hold_again_if_early(&mut self, owner: &Recipient, id: Id, tx: &mut Transaction) {
-        let Some(at) = self.tracking.records.find(id) else { return };
-        let record = self
-            .tracking
-            .records
-            .get(at.record)
-            .filter(|record| record.is_early() && record.is_due_after(self.now.wall_ms));
-        let Some(record) = record.cloned() else { return };
-        let Some(message) = self.take_waiting(owner, id) else { return };
-        let bytes = message.entry.length().into();
-        self.finish(message, Outcome::HeldAgain, tx);
-
-        let Tracking { records, kept, .. } = &mut self.tracking;
-        records.update(at, |copy| copy.has_returned = true);
-        // A message that has been here before continues its earlier record, but a held one needs its own.
-        if at.record != id {
-            records.insert(id, Record { totals: Totals::default(), ..record });
-        }
-        records.change_extras(id, |extras| {
-            extras.kept =
-                Some(Kept { is_current: false, bytes, expiry_ms: None, deferral: None, trailer_bytes: 0 });
-            kept.insert(id, owner.name, extras);
-        });
-        self.keep(id);
     }
 }

@@ -44,6 +44,8 @@ pub(super) fn is_newer((id, record): Ranked<'_>, (other_id, other): Ranked<'_>) 
     let has_times = record.put_at > 0 && other.put_at > 0;
     match if has_times { record.put_at.cmp(&other.put_at) } else { Ordering::Equal } {
         Ordering::Less => false,
+        // A scheduled message that has followed its device got its id before its time.
+        Ordering::Greater if record.is_early() && record.is_due_after(other.arrived_ms) => true,
         // A message that came by way of another store may arrive after newer ones.
         Ordering::Greater => id > other_id || other.origin != Origin::Local,
         Ordering::Equal => match record.origin {

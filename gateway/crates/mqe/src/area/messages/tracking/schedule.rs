@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store::Id;
 
+use super::record::FIRST_ID;
 use crate::DeviceName;
 
-/// A message's place in the schedule: its time, and then its id.
-type Position = (u64, Id);
+/// A message's place in the schedule: its time, its rank and its id.
+type Position = (u64, Id, Id);
 
 /// A message that waits only for its time.
 #[doc(hidden)]
@@ -27,6 +28,8 @@ pub(crate) struct Schedule {
     all: BTreeMap<Position, DeviceName>,
     for_devices: BTreeSet<(DeviceName, Position)>,
     for_groups: BTreeMap<Position, DeviceName>,
+    /// The ranks that differ from their messages' ids.
+    ranks: BTreeMap<Id, Id>,
 }
 
 impl Scheduled {
@@ -34,7 +37,7 @@ impl Scheduled {
     pub const RETURNED_MS: u64 = 0;
 
     fn new(entry: (&Position, &DeviceName)) -> Self {
-        let (&(due_ms, id), &address) = entry;
+        let (&(due_ms, _, id), &address) = entry;
         Self { due_ms, id, address }
     }
 }
@@ -58,13 +61,19 @@ impl Schedule {
 
     /// Iterates over a device's own messages, without those of an earlier device with its name.
     pub(crate) fn for_device(&self, device: DeviceName) -> impl Iterator<Item = Scheduled> {
-        let from_first = self.for_devices.range((device, (Scheduled::RETURNED_MS + 1, Id::from_u64(0)))..);
+        let from_first = self.for_devices.range((device, (Scheduled::RETURNED_MS + 1, FIRST_ID, FIRST_ID))..);
         from_first
             .take_while(move |(other, _)| *other == device)
             .map(|(device, position)| Scheduled::new((position, device)))
     }
 
-    pub(super) fn insert(&mut self, position: Position, address: DeviceName) {
+    pub(crate) fn position(&self, due_ms: u64, id: Id) -> Position {
+        (due_ms, *self.ranks.get(&id).unwrap_or(&id), id)
+    }
+
+    pub(super) fn insert(&mut self, Scheduled { due_ms, id, address }: Scheduled, rank: Option<Id>) {
+        self.ranks.extend(rank.map(|rank| (id, rank)));
+        let position = self.position(due_ms, id);
         self.all.insert(position, address);
         if address.is_class() {
             self.for_groups.insert(position, address);
@@ -73,7 +82,9 @@ impl Schedule {
         }
     }
 
-    pub(super) fn remove(&mut self, position: Position) {
+    pub(super) fn remove(&mut self, due_ms: u64, id: Id) {
+        let position = self.position(due_ms, id);
+        self.ranks.remove(&id);
         if let Some(address) = self.all.remove(&position) {
             self.for_groups.remove(&position);
             self.for_devices.remove(&(address, position));

@@ -176,17 +176,17 @@ impl Tracking {
             return self.view([(id, record)].into_iter().chain(copies));
         }
 
-        // The first record stands for all releases.
+        // The first listed record stands for all releases.
         let is_step = |(_, other): &(Id, &Record)| {
             let put = self.record_of_put(other);
             put.is_released_in_steps() && put.address == record.address && !put.is_uncounted()
         };
-        let mut steps = self.records.with_msg_id(record.msg_id, FIRST_ID).filter(is_step).peekable();
-        steps.peek().filter(|(first, _)| *first == id)?;
+        let steps = || self.records.with_msg_id(record.msg_id, FIRST_ID).filter(is_step);
+        steps().find(|(step, _)| self.records.to_groups.contains(step)).filter(|(first, _)| *first == id)?;
         // An ordinary message that has waited behind a due one gets another record when it enters.
         let has_entered = record.finished_ms.is_some()
             && later.find(|(_, other)| other.address == record.address).is_some_and(|next| !is_step(&next));
-        self.view(steps).filter(|view| !has_entered || view.counts != CopyCounts::default())
+        self.view(steps()).filter(|view| !has_entered || view.counts != CopyCounts::default())
     }
 
     pub(crate) fn stats(&self) -> TrackingStats {
