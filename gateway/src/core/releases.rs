@@ -347,6 +347,7 @@ impl Releases {
                         retry_at: now + delay,
                         has_failed: true,
                         is_refused: refusal.is_some(),
+                        entered: 0,
                     };
                     placement.order.stall(kept.address, stall);
                 }

@@ -110,6 +110,21 @@ fn start_with_stalled_shop() -> Service {
     gateway
 }
 
+#[suite::long]
+#[test]
+fn backlog_of_a_source_is_sorted_while_another_device_is_stalled() {
+    let gateway = start_with_stalled_shop();
+    succeeds(&gateway, "sources stop local", "");
+    put(&gateway, "Q%/all", "1", "");
+    let due_ms = now_ms() + 5_000;
+    put(&gateway, "Q%SHOP2", "3", &at(due_ms));
+    put(&gateway, "Q%/all", "2", "");
+    wait::until("the due time", Duration::from_secs(60), || (now_ms() > due_ms + 200).then_some(()));
+
+    succeeds(&gateway, "sources start local", "");
+    assert_eq!(pull(&gateway, "SHOP2", 3), ["1", "2", "3"]);
+}
+
 #[test]
 fn messages_behind_a_refused_one_leave_space_for_other_devices() {
     let gateway = start(&[LISTED, "bytes_max = 8000\ntotal_bytes_max = 30000\n"]);

@@ -27,6 +27,8 @@ const KEY: &[u8] = b"gF";
 /// first of these times, and at most for the second.
 const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
 const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The maximum number of a stalled address's messages that are tried at once.
+const RETRIES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct EntryOrder {
@@ -52,6 +54,8 @@ pub(in crate::core) struct Stall {
     pub(in crate::core) has_failed: bool,
     /// Whether the destination itself has refused it. A limit of the whole gateway stops the sources anyway.
     pub(in crate::core) is_refused: bool,
+    /// The number of messages that have entered since. As many are tried at once.
+    pub(in crate::core) entered: usize,
 }
 
 /// The wait for the messages that were put before `started_ms`.
@@ -108,6 +112,7 @@ impl EntryOrder {
             retry_at,
             has_failed: false,
             is_refused: false,
+            entered: 0,
         });
         *stall = Stall { due_ms, retry_at, ..*stall };
     }
@@ -115,8 +120,9 @@ impl EntryOrder {
     /// Records that a message has entered. An address that has refused one stays stalled until it has taken all that are due,
     /// because a group's message may have passed them.
     pub(in crate::core) fn record_entry(&mut self, address: &DeviceName) {
-        if self.stalls.get(address).is_some_and(|stall| !stall.has_failed) {
-            self.stalls.remove(address);
+        match self.stalls.get_mut(address) {
+            Some(stall) if stall.has_failed => stall.entered += 1,
+            _ => _ = self.stalls.remove(address),
         }
     }
 
@@ -153,7 +159,7 @@ impl EntryOrder {
         }
     }
 
-    /// Forgets the stalls of the addresses that have nothing due. Returns the first message of each other one whose retry is due,
+    /// Forgets the stalls of the addresses that have nothing due. Returns the next messages of each other one whose retry is due,
     /// the longest-waiting first.
     pub(in crate::core) fn retries(&mut self, area: &Area, turn: &Turn) -> Vec<Id> {
         self.passing.retain(|msg_id| area.delivery(*msg_id).is_ok_and(|view| view.is_copying));
@@ -164,18 +170,22 @@ impl EntryOrder {
                 .scheduled_for_groups()
                 .take_while(|_| address.is_class())
                 .filter(|it| it.address == *address);
-            let first =
-                area.scheduled_for(*address).chain(to_group).find(|it| !self.unreadable.contains(&it.id));
-            let Some(due) = first.filter(|first| first.due_ms <= turn.now.wall_ms) else { return false };
+            let mut waiting = area
+                .scheduled_for(*address)
+                .chain(to_group)
+                .filter(|it| !self.unreadable.contains(&it.id))
+                .take_while(|it| it.due_ms <= turn.now.wall_ms);
+            let Some(due) = waiting.next() else { return false };
             // The message that was refused may have been cancelled.
             let is_due = stall.retry_at <= turn.now.instant || stall.due_ms != due.due_ms;
             if is_due && (self.passing.is_empty() || !stall.has_failed) {
-                retries.push((stall.retry_at, due.id));
+                let next = [due].into_iter().chain(waiting).take(stall.entered.clamp(1, RETRIES_MAX));
+                retries.push((stall.retry_at, Vec::from_iter(next.map(|it| it.id))));
             }
             true
         });
         retries.sort_unstable();
-        retries.into_iter().map(|(_, id)| id).collect()
+        retries.into_iter().flat_map(|(_, ids)| ids).collect()
     }
 
     pub(super) fn record_hold(&mut self, due_ms: u64, address: DeviceName, unit: UnitId) {
@@ -320,7 +330,18 @@ impl Placement {
         {
             return Some(self.order.earliest_time(due_ms));
         }
-        self.time_behind_due(to, message, due_ms, unit)
+        let latest_ms = self.time_behind_due(to, message, due_ms, unit)?;
+
+        // A source that lags may still bring overdue messages, so the follower stays as close to its put time as it can.
+        let Some(put_ms) =
+            message.counts_as_put_ms().filter(|_| self.routed_holds(latest_ms).next().is_none())
+        else {
+            return Some(latest_ms);
+        };
+        let uncommitted =
+            self.order.uncommitted.iter().map(|(at_ms, ..)| *at_ms).rfind(|at_ms| *at_ms <= latest_ms);
+        let ahead_ms = area.last_due_ms(latest_ms).max(uncommitted).unwrap_or(latest_ms);
+        Some(self.order.earliest_time(put_ms.max(ahead_ms + 1)).min(latest_ms))
     }
 
     /// Like [`Self::time_as_follower`], for a message that counts as put at the given time.

@@ -211,7 +211,6 @@ impl Area {
         mut tx: Transaction,
         batch: &mut Batch,
     ) {
-        self.set_time(now);
         self.moves.set_role(number, role, &mut self.registry, &mut self.messages, &mut tx);
         self.messages.commit(tx, batch);
         self.moves.reschedule(now, &self.registry[number], &self.messages);

@@ -25,6 +25,11 @@ impl Area {
         self.messages.tracking().schedule().for_device(device)
     }
 
+    /// Returns the time of the last scheduled message that is due.
+    pub fn last_due_ms(&self, now_ms: u64) -> Option<u64> {
+        self.messages.tracking().schedule().last_due_ms(now_ms)
+    }
+
     /// Returns a test for the scheduled messages that come before one with this time and id.
     pub fn scheduled_before(&self, due_ms: u64, id: Id) -> impl Fn(&Scheduled) -> bool + Copy {
         let schedule = self.messages.tracking().schedule();

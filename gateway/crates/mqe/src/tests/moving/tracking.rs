@@ -94,6 +94,7 @@ fn scheduled_message_that_has_not_left_is_held_again() {
 fn scheduled_message_that_became_due_on_its_way_replaces_earlier_puts() {
     let home = &mut lose_peer_while_forwarding().gateways[A];
     home.wall_ms = DUE_MS;
+    home.area.set_wall_clock(DUE_MS);
     adopt(home);
     assert_eq!(home.loaded_queue(0), [3]);
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store::Id;
 
-use super::record::FIRST_ID;
+use super::record::{FIRST_ID, LAST_ID};
 use crate::DeviceName;
 
 /// A message's place in the schedule: its time, its rank and its id.
@@ -53,6 +53,10 @@ impl Schedule {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Scheduled> {
         self.all.iter().map(Scheduled::new)
+    }
+
+    pub(crate) fn last_due_ms(&self, now_ms: u64) -> Option<u64> {
+        self.all.range(..=(now_ms, LAST_ID, LAST_ID)).next_back().map(|((due_ms, ..), _)| *due_ms)
     }
 
     pub(crate) fn for_groups(&self) -> impl Iterator<Item = Scheduled> {
