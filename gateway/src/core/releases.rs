@@ -392,7 +392,7 @@ impl Releases {
                 None
             }
             Work::Rollout(step @ RolloutStep::Release(release)) => {
-                let message = placement.mark_if_passing(kept, message);
+                let message = placement.mark_if_passing(kept, message, unit.turn);
                 placement.release(kept.address, &message, None, release, Sender::Application, unit)?;
                 self.reviews.forget(kept.id);
                 Some(step)

@@ -6,6 +6,7 @@
 //! | key | value |
 //! |---|---|
 //! | `gF` | the time of the latest follower, big-endian |
+//! | `gFp` | the time of the latest group's message that has passed stalled devices |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,7 +23,8 @@ use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
-const KEY: &[u8] = b"gF";
+const FLOOR_KEY: &[u8] = b"gF";
+const PASSED_KEY: &[u8] = b"gFp";
 /// After an outage, overdue messages wait for those that were put during it: until none has arrived for the
 /// first of these times, and at most for the second.
 const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
@@ -40,6 +42,10 @@ pub(in crate::core) struct EntryOrder {
     stalls: BTreeMap<DeviceName, Stall>,
     /// The groups' messages that have passed stalled devices, which stay stalled until the copies are made.
     passing: Vec<MsgId>,
+    /// The latest time of such a message.
+    passed_ms: u64,
+    /// The same from before the start, until the copies are made. The stalls are not stored, so it stands for them.
+    passed_before_start_ms: Option<u64>,
     /// The damaged messages, which hold up nothing.
     unreadable: BTreeSet<Id>,
     backlog: Option<Backlog>,
@@ -81,11 +87,19 @@ impl Backlog {
 
 impl EntryOrder {
     pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
-        let stored = recovered.keyed.iter().find(|(key, _)| key == KEY);
-        let floor_ms = stored.and_then(|(_, value)| value[..].try_into().ok()).map_or(0, u64::from_be_bytes);
+        let stored_time = |wanted: &[u8]| {
+            let (_, value) = recovered.keyed.iter().find(|(key, _)| key == wanted)?;
+            value[..].try_into().ok().map(u64::from_be_bytes)
+        };
         let now = crate::clock::now();
         let backlog = (!recovered.keyed.is_empty()).then(|| Backlog::new(now));
-        Self { floor_ms, backlog, ..Self::default() }
+        Self {
+            floor_ms: stored_time(FLOOR_KEY).unwrap_or(0),
+            passed_ms: stored_time(PASSED_KEY).unwrap_or(0),
+            passed_before_start_ms: stored_time(PASSED_KEY),
+            backlog,
+            ..Self::default()
+        }
     }
 
     /// Returns the number of followers since the start.
@@ -163,6 +177,7 @@ impl EntryOrder {
     /// the longest-waiting first.
     pub(in crate::core) fn retries(&mut self, area: &Area, turn: &Turn) -> Vec<Id> {
         self.passing.retain(|msg_id| area.delivery(*msg_id).is_ok_and(|view| view.is_copying));
+        self.passed_before_start_ms.take_if(|_| !area.has_pending_fan_outs());
 
         let mut retries = Vec::new();
         self.stalls.retain(|address, stall| {
@@ -208,8 +223,7 @@ impl EntryOrder {
         self.followers += 1;
         if due_ms > self.floor_ms {
             self.floor_ms = due_ms;
-            let value = Some(due_ms.to_be_bytes().to_vec().into());
-            unit.turn.batch.keyed(None, KeyedChange { key: KEY.to_vec(), value });
+            store_time(FLOOR_KEY, due_ms, unit.turn);
         }
     }
 
@@ -266,6 +280,7 @@ impl Placement {
         area: &Area,
     ) -> bool {
         self.order.awaits_backlog(due_ms)
+            || !to.is_class() && Some(due_ms) <= self.order.passed_before_start_ms
             || !self.order.passing.is_empty()
                 && self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed)
             || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead))
@@ -284,10 +299,11 @@ impl Placement {
         &mut self,
         kept: &KeptMessage,
         message: &DeviceMessage,
+        turn: &mut Turn,
     ) -> DeviceMessage {
         let mut message = message.clone();
         if kept.address.is_class()
-            && kept.due_ms.is_some()
+            && let Some(due_ms) = kept.due_ms
             && self.sharding.is_none()
             && self.order.has_stalls()
         {
@@ -295,6 +311,10 @@ impl Placement {
             trail.due_ms = kept.due_ms;
             set_trail(&mut message, Some(&trail));
             self.order.passing.push(message.descriptor.msg_id);
+            if due_ms > self.order.passed_ms {
+                self.order.passed_ms = due_ms;
+                store_time(PASSED_KEY, due_ms, turn);
+            }
         }
         message
     }
@@ -411,4 +431,9 @@ impl Placement {
 
 fn has_expired(message: &DeviceMessage, unit: &Unit<'_>) -> bool {
     message.expiry_ms.is_some_and(|at_ms| at_ms <= unit.turn.now.wall_ms)
+}
+
+fn store_time(key: &[u8], time_ms: u64, turn: &mut Turn) {
+    let value = Some(time_ms.to_be_bytes().to_vec().into());
+    turn.batch.keyed(None, KeyedChange { key: key.to_vec(), value });
 }

@@ -93,7 +93,7 @@ impl Releases {
             (question.attempts.saturating_add(1), question.since)
         });
 
-        let message = placement.mark_if_passing(kept, &content.message);
+        let message = placement.mark_if_passing(kept, &content.message, unit.turn);
         let error = match placement.accept(
             to,
             &message,

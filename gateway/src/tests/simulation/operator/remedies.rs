@@ -21,7 +21,7 @@ use crate::tests::simulation::exits::REPAIRED_AT;
 use crate::tests::simulation::history::{Event, is_deleted_by_park_purge};
 use crate::tests::simulation::run::{Status, crowd_copies};
 use crate::tests::simulation::scenario::{
-    MISSPELT_NAME, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name, shard_host,
+    MISSPELT_NAME, REMOVED_DEVICE, ROAMING_DEVICE, UNKNOWN_DEVICE, device_name, shard_host,
 };
 use crate::tests::simulation::workload::{ExitAction, Message};
 use crate::tests::simulation::world::EPOCH;
@@ -34,9 +34,15 @@ const RELEASES_MAX: usize = 10;
 impl Operator<'_> {
     pub(super) async fn fix_reported_problems(&self, status: &Status) {
         self.record_stalls(&status.report.blocking);
-        let lacks_space =
-            status.report.problems.iter().any(|problem| problem.contains("waits for space: raise [devices]"));
-        if lacks_space && self.is_filled_by_crowd(status) {
+        let has_problem = |text| status.report.problems.iter().any(|problem| problem.contains(text));
+        // A moving device cannot fetch its messages, so they may fill its new gateway for good.
+        if has_problem("(frozen) is waiting for gateway GATE1: GATE1 refuses: all devices together")
+            && self.has_freed_no_space()
+        {
+            self.operate(Operation::AbandonMove { device: device_name(ROAMING_DEVICE) }).await;
+            self.record_remedy("devices move --abandon");
+        }
+        if has_problem("waits for space: raise [devices]") && self.is_filled_by_crowd(status) {
             self.reload(None).await;
             return self.record_remedy("reload with higher limits");
         }
@@ -183,7 +189,11 @@ impl Operator<'_> {
     fn is_filled_by_crowd(&self, Status { report, .. }: &Status) -> bool {
         report.area.messages > 0
             && report.area.messages + report.area.parked == crowd_copies(report)
-            && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15)
+            && self.has_freed_no_space()
+    }
+
+    fn has_freed_no_space(&self) -> bool {
+        self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15)
     }
 
     /// Returns whether everything that a blocked message does not concern has finished without a remedy.

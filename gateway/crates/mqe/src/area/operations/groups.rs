@@ -171,6 +171,12 @@ impl Area {
         })
     }
 
+    /// Returns whether any group has such a message.
+    #[doc(hidden)]
+    pub fn has_pending_fan_outs(&self) -> bool {
+        self.messages.tracking().is_copying()
+    }
+
     /// Returns the address of each group whose copying waits for space, with the number of copies made so
     /// far.
     #[doc(hidden)]

@@ -291,6 +291,7 @@ impl Messages {
         let Some(record) = self.tracking.records.get(current) else { return false };
         let mut newer = self.versions(to, record).filter(|(_, other)| !record.was_put_after(other));
         newer.any(|(at, _)| self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.is_pending()))
+            || self.tracking.held_record(record.msg_id, to.name).is_some()
     }
 
     /// Makes a device lack a current message, and forgets the newer versions that it has had. A rollout of one that is still

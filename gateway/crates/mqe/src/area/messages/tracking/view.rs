@@ -124,6 +124,10 @@ impl Tracking {
         !self.records.to_groups.is_empty()
     }
 
+    pub(crate) fn is_copying(&self) -> bool {
+        !self.records.copying.is_empty()
+    }
+
     /// Returns the priority of a group's original.
     pub(crate) fn priority(&self, original: Id) -> u8 {
         self.records.get(original).map_or(UNKNOWN_PRIORITY, |record| record.priority)
