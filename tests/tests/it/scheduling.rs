@@ -127,7 +127,10 @@ fn backlog_of_a_source_is_sorted_while_another_device_is_stalled() {
 
 #[test]
 fn messages_behind_a_refused_one_leave_space_for_other_devices() {
-    let gateway = start(&[LISTED, "bytes_max = 8000\ntotal_bytes_max = 30000\n"]);
+    let gateway = start(&[
+        LISTED,
+        "total_bytes_max = 30000\n[[class]]\nname = 'small'\npattern = 'FULL'\nbytes_max = 8000\n",
+    ]);
     assert_shell(
         &gateway,
         "gw devices add FULL FREE && echo 'ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)' | gw runmqsc",
@@ -289,19 +292,26 @@ fn scheduled_messages_move_with_their_device() {
     succeeds(old, "deliveries list --scheduled --json", "[]");
 }
 
+#[suite::long]
 #[test]
 fn scheduled_messages_return_to_their_places() {
     let peers = Peers::start(GATEWAY);
     let [old, new] = &peers.gateways;
-    let tomorrow = at(now_ms() + 86_400_000);
-    succeeds(old, &format!("devices add SHOP1 && gw send SHOP1 FIRST data {tomorrow}"), "");
+    let soon = at(now_ms() + 12_000);
+    succeeds(
+        old,
+        &format!(
+            "devices add SHOP1 && gw send SHOP1 Q first {soon} && gw send SHOP1 TOMORROW last --delay 1d"
+        ),
+        "",
+    );
     peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
-    wait_for_output(new, "devices show SHOP1", "1 message is scheduled");
-    succeeds(old, &format!("send SHOP1 SECOND data {tomorrow}"), "");
+    wait_for_output(new, "deliveries list --scheduled", "TOMORROW");
+    succeeds(old, &format!("send SHOP1 Q second {soon}"), "");
     peers.move_device(1, &format!("SHOP1 --to {}", old.names().1)).assert_success();
-    wait_for_output(old, "devices show SHOP1", "2 messages are scheduled");
 
-    succeeds(old, "messages list SHOP1 | grep -oE 'FIRST|SECOND' | xargs", "FIRST SECOND");
-    let listed = assert_shell(old, "gw deliveries list --scheduled", true, "FIRST");
-    assert!(!listed.contains("moved"), "{listed}");
+    wait_for_output(old, "deliveries list --scheduled", "TOMORROW");
+    fails(old, "deliveries list --scheduled | grep moved", "");
+    wait_for_output(old, "messages list SHOP1", "waiting");
+    assert_eq!(pull(old, "SHOP1", 2), ["first", "second"]);
 }
