@@ -158,7 +158,7 @@ impl Releases {
         placement.order.check_backlog(turn);
         if !stores.area.has_kept()
             && !placement.order.has_stalls()
-            && placement.departures.is_idle()
+            && placement.departures.is_empty()
             && placement.member_to_supply().is_none()
         {
             self.is_active = false;
@@ -187,7 +187,7 @@ impl Releases {
         let due = self.due_work(placement, stores, turn);
         let soon = mqe::Now { wall_ms: turn.now.wall_ms + WAKE_INTERVAL_MS, ..turn.mqe_now() };
         self.is_active = !due.is_empty()
-            || !placement.departures.is_idle()
+            || placement.departures.has_work(&stores.area)
             || stores.area.rollouts().any(|(id, rollout)| {
                 rollout.deadline_ms().is_some() || stores.area.rollout_step(soon, id).is_some()
             })

@@ -297,7 +297,7 @@ fn scheduled_messages_move_with_their_device() {
 fn scheduled_messages_return_to_their_places() {
     let peers = Peers::start(GATEWAY);
     let [old, new] = &peers.gateways;
-    let soon = at(now_ms() + 12_000);
+    let soon = at(now_ms() + 20_000);
     succeeds(
         old,
         &format!(
@@ -307,7 +307,9 @@ fn scheduled_messages_return_to_their_places() {
     );
     peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
     wait_for_output(new, "deliveries list --scheduled", "TOMORROW");
-    succeeds(old, &format!("send SHOP1 Q second {soon}"), "");
+    succeeds(old, "send SHOP1 TONIGHT earlier --delay 1h", "");
+    wait_for_output(new, "deliveries list --scheduled", "TONIGHT");
+    succeeds(old, &format!("send /all Q second {soon}"), "");
     peers.move_device(1, &format!("SHOP1 --to {}", old.names().1)).assert_success();
 
     wait_for_output(old, "deliveries list --scheduled", "TOMORROW");

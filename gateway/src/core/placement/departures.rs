@@ -1,11 +1,12 @@
 //! The devices that move to a peer, and whose scheduled messages have yet to follow them.
 //!
 //! They follow when the move has ended, so that one gateway orders the device's messages until then, however long that
-//! takes. Those that become due before the end, or just after it, go with the move.
+//! takes. Those that become due before the end, or just after it, go with the move. One that is put later follows too
+//! if it is due among them, because two gateways could not keep them in order.
 //!
 //! | key | value |
 //! |---|---|
-//! | `gZ` device | nothing |
+//! | `gZ` device | the time of the last message that follows, big-endian |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -28,23 +29,33 @@ pub(in crate::core) struct Departures {
     begun: BTreeSet<DeviceName>,
     /// The devices whose moves are ready to end, with the time until which they wait.
     ending: BTreeMap<DeviceName, Instant>,
-    /// The devices whose moves have ended. Only these are stored, because each connection begins a move again.
-    ended: BTreeSet<DeviceName>,
+    /// The devices whose moves have ended, with the time of the last message that follows. Only these are stored, because
+    /// each connection begins a move again.
+    ended: BTreeMap<DeviceName, u64>,
 }
 
 impl Departures {
     pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
-        let names =
-            recovered.keyed.iter().filter_map(|(key, _)| str::from_utf8(key.strip_prefix(PREFIX)?).ok());
-        Self { ended: names.filter_map(|name| DeviceName::new(name).ok()).collect(), ..Self::default() }
+        let ended = recovered.keyed.iter().filter_map(|(key, value)| {
+            let device = DeviceName::new(str::from_utf8(key.strip_prefix(PREFIX)?).ok()?).ok()?;
+            Some((device, value[..].try_into().map_or(0, u64::from_be_bytes)))
+        });
+        Self { ended: ended.collect(), ..Self::default() }
     }
 
-    pub(in crate::core) fn is_idle(&self) -> bool {
+    pub(in crate::core) fn is_empty(&self) -> bool {
         self.ending.is_empty() && self.ended.is_empty()
     }
 
+    pub(in crate::core) fn has_work(&self, area: &Area) -> bool {
+        !self.ending.is_empty()
+            || self.ended.iter().any(|(device, last_ms)| {
+                area.scheduled_for(*device).next().is_some_and(|first| first.due_ms <= *last_ms)
+            })
+    }
+
     pub(in crate::core) fn on_begun(&mut self, device: DeviceName, area: &Area) {
-        if has_scheduled(device, area) && has_role(&device, Role::Frozen, area) {
+        if area.scheduled_for(device).next().is_some() && has_role(&device, Role::Frozen, area) {
             self.begun.insert(device);
         }
     }
@@ -58,12 +69,14 @@ impl Departures {
     }
 
     pub(in crate::core) fn on_ended(&mut self, device: DeviceName, area: &Area, batch: &mut Batch) {
-        if has_scheduled(device, area) && self.ended.insert(device) {
-            batch.keyed(None, KeyedChange { key: key(&device), value: Some(Default::default()) });
+        if let Some(last) = area.scheduled_for(device).last() {
+            self.ended.insert(device, last.due_ms);
+            let value = Some(last.due_ms.to_be_bytes().to_vec().into());
+            batch.keyed(None, KeyedChange { key: key(&device), value });
         }
     }
 
-    /// Lets the moves end whose wait is over. Forgets the devices that have no scheduled messages left here, or have returned.
+    /// Lets the moves end whose wait is over. Forgets the devices whose last message is due, or that have returned.
     pub(in crate::core) fn remove_finished(&mut self, area: &mut Area, turn: &mut Turn) {
         self.begun.retain(|device| has_role(device, Role::Frozen, area));
         self.ending.retain(|device, deadline| {
@@ -78,8 +91,9 @@ impl Departures {
             waits
         });
 
-        let is_finished = |device: &DeviceName| !has_scheduled(*device, area) || !is_away(device, area);
-        for device in self.ended.extract_if(.., is_finished) {
+        let is_finished =
+            |device: &DeviceName, last_ms: &mut u64| *last_ms < turn.now.wall_ms || !is_away(device, area);
+        for (device, _) in self.ended.extract_if(.., is_finished) {
             turn.batch.keyed(None, KeyedChange { key: key(&device), value: None });
         }
     }
@@ -87,8 +101,9 @@ impl Departures {
     /// Iterates over the messages to forward now. They pass through their device's queue, and enter it only when the peer
     /// has taken the earlier ones, so that they seldom become due there.
     pub(in crate::core) fn next_messages(&self, area: &Area) -> impl Iterator<Item = Scheduled> {
-        let is_idle = |device: &&DeviceName| area.device(device).is_some_and(|view| view.waiting == 0);
-        self.ended.iter().filter(is_idle).flat_map(|device| area.scheduled_for(*device))
+        let is_idle = |device| area.device(device).is_some_and(|view| view.waiting == 0);
+        let idle = self.ended.iter().filter(move |(device, _)| is_idle(*device));
+        idle.flat_map(|(device, last_ms)| area.scheduled_for(*device).take_while(|it| it.due_ms <= *last_ms))
     }
 }
 
@@ -98,10 +113,6 @@ pub(in crate::core) fn is_away(device: &DeviceName, area: &Area) -> bool {
 
 fn has_role(device: &DeviceName, role: Role, area: &Area) -> bool {
     area.device(device).and_then(|view| view.moving).is_some_and(|moving| moving.role == role)
-}
-
-fn has_scheduled(device: DeviceName, area: &Area) -> bool {
-    area.scheduled_for(device).next().is_some()
 }
 
 fn key(device: &DeviceName) -> Vec<u8> {

@@ -392,7 +392,8 @@ impl Messages {
                     let stored = self.uncommitted(unit);
                     let found = stored.binary_search_by_key(&id, |stored| stored.entry.id);
                     let is_expired = found.is_ok_and(|at| stored[at].entry.is_expired(now.wall_ms));
-                    let replaces = !is_expired && !(to.is_held() && new.record.is_early());
+                    let is_travelling = to.is_held() && new.record.is_early();
+                    let replaces = !is_expired && !is_travelling;
                     let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
                         self.add_copy(to, record, (id, length), rules, tx);
