@@ -21,7 +21,7 @@ use crate::tests::simulation::exits::REPAIRED_AT;
 use crate::tests::simulation::history::{Event, is_deleted_by_park_purge};
 use crate::tests::simulation::run::{Status, crowd_copies};
 use crate::tests::simulation::scenario::{
-    MISSPELT_NAME, REMOVED_DEVICE, ROAMING_DEVICE, UNKNOWN_DEVICE, device_name, shard_host,
+    MISSPELT_NAME, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name, shard_host,
 };
 use crate::tests::simulation::workload::{ExitAction, Message};
 use crate::tests::simulation::world::EPOCH;
@@ -35,13 +35,7 @@ impl Operator<'_> {
     pub(super) async fn fix_reported_problems(&self, status: &Status) {
         self.record_stalls(&status.report.blocking);
         let has_problem = |text| status.report.problems.iter().any(|problem| problem.contains(text));
-        // A moving device cannot fetch its messages, so they may fill its new gateway for good.
-        if has_problem("(frozen) is waiting for gateway GATE1: GATE1 refuses: all devices together")
-            && self.has_freed_no_space()
-        {
-            self.operate(Operation::AbandonMove { device: device_name(ROAMING_DEVICE) }).await;
-            self.record_remedy("devices move --abandon");
-        }
+
         if has_problem("waits for space: raise [devices]") && self.is_filled_by_crowd(status) {
             self.reload(None).await;
             return self.record_remedy("reload with higher limits");
