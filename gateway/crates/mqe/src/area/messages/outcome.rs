@@ -58,9 +58,9 @@ impl Outcome {
             Self::Purged | Self::Replaced | Self::Cancelled => Counter::Purged,
             Self::Forced(_) => Counter::Forced,
             Self::Returned | Self::PutAgain | Self::Redirected => Counter::Returned,
-            Self::Moved | Self::Rerouted | Self::HeldAgain => Counter::Moved,
+            Self::Moved | Self::Rerouted => Counter::Moved,
             Self::Lost => Counter::LostNonPersistent,
-            Self::Copying | Self::RolledBack => return None,
+            Self::Copying | Self::HeldAgain | Self::RolledBack => return None,
         })
     }
 
@@ -94,6 +94,8 @@ impl Outcome {
             Self::Replaced => Some(CopyState::Replaced),
             Self::Cancelled => Some(CopyState::Cancelled),
             Self::Redirected => Some(CopyState::Discarded),
+            // The caller marks the copy as returned, so that it is not shown.
+            Self::HeldAgain => Some(CopyState::Moved),
             _ => Some(CopyState::after(self.counter()?, self.dead_letter_reason().is_some())),
         }
     }

@@ -4,7 +4,7 @@ use mq_wire::Chars;
 
 use super::ENDED;
 use super::world::{A, B, World};
-use crate::area::{CopyState, Role};
+use crate::area::{CopyState, Counter, Role};
 use crate::fields::Value;
 use crate::tests::pair::{Pair, device_name};
 use crate::tests::tracking::{all, version};
@@ -85,6 +85,7 @@ fn scheduled_message_that_has_not_left_is_held_again() {
         let home = &mut world.gateways[A];
         assert_eq!(home.loaded_queue(0), [4]);
         assert_eq!(home.states(3), []);
+        assert_eq!(home.view().counters.get(Counter::Moved), 2);
         assert_eq!(Vec::from_iter(home.area.scheduled_for(device_name(0)).map(|it| it.due_ms)), [DUE_MS]);
         world.crash(A);
     }
