@@ -56,7 +56,15 @@ impl Core {
         self.stores.area.stalled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
             let (state, detail) = (view.role.name(), view.trouble.unwrap_or_default());
             let remedy = self.lost_gateway_remedy(&device, view.role);
-            format!("device {device} ({state}) is waiting for gateway {}: {detail}{remedy}", view.peer)
+            let cancel = if view.role == Role::Frozen && self.placement.has_whole_fleet() {
+                format!("; while that gateway responds, `devices move {device} --abandon` cancels the move")
+            } else {
+                String::new()
+            };
+            format!(
+                "device {device} ({state}) is waiting for gateway {}: {detail}{cancel}{remedy}",
+                view.peer
+            )
         })
     }
 

@@ -181,6 +181,9 @@ impl Moves {
         tx.set(keys::move_state(number), state.to_bytes());
         let was_held = registry[number].is_held();
         registry.set_role(number, role);
+        if was_held != role.is_locked_by_move() {
+            messages.reclassify_moving(&registry[number]);
+        }
         if was_held && !role.is_locked_by_move() {
             messages.on_move_ended(&registry[number], tx);
         }

@@ -1,6 +1,7 @@
 //! Tests of the rules in exactly-once.md#moving-a-device, and seeded schedules of moves with every kind of
 //! fault.
 
+mod limits;
 mod lost_peer;
 mod operator;
 mod order;

@@ -34,9 +34,9 @@ const RELEASES_MAX: usize = 10;
 impl Operator<'_> {
     pub(super) async fn fix_reported_problems(&self, status: &Status) {
         self.record_stalls(&status.report.blocking);
-        let has_problem = |text| status.report.problems.iter().any(|problem| problem.contains(text));
-
-        if has_problem("waits for space: raise [devices]") && self.is_filled_by_crowd(status) {
+        let lacks_space =
+            status.report.problems.iter().any(|problem| problem.contains("waits for space: raise [devices]"));
+        if lacks_space && self.is_filled_by_crowd(status) {
             self.reload(None).await;
             return self.record_remedy("reload with higher limits");
         }
@@ -183,11 +183,7 @@ impl Operator<'_> {
     fn is_filled_by_crowd(&self, Status { report, .. }: &Status) -> bool {
         report.area.messages > 0
             && report.area.messages + report.area.parked == crowd_copies(report)
-            && self.has_freed_no_space()
-    }
-
-    fn has_freed_no_space(&self) -> bool {
-        self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15)
+            && self.host.run.now() > self.host.run.history().last_deletion + Duration::from_secs(15)
     }
 
     /// Returns whether everything that a blocked message does not concern has finished without a remedy.

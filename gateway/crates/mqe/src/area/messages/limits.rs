@@ -101,7 +101,7 @@ impl Messages {
                 return self.device_limit_error(to, bytes, Usage::default()).map_or(Ok(None), Err);
             }
             Route::Merged => return Ok(None),
-            // The device's own remaining messages may fill this gateway, and cannot drain until the others are back.
+            // An abandoned move must end, and these messages were here before.
             Route::Moved if to.role() == Role::Regaining => return Ok(None),
             // The peer has accepted the message. If it exceeds a limit on its own, waiting would not help.
             Route::Moved | Route::Forwarded if bytes > self.lowest_byte_limit(to) => bytes = 0,
@@ -114,7 +114,10 @@ impl Messages {
         let is_moving = to.is_held() && to.role() != Role::Away;
         let room = if is_moving { None } else { Some(self.find_own_room(now, to, plan, bytes)?) };
         let mut excluded = room.as_ref().map_or_else(Usage::default, |room| room.freed.total);
-        if matches!(plan.route, Route::Copy { .. }) {
+        if passes_transit(to, plan) {
+            excluded = excluded.plus(self.totals.all_in_transit());
+        }
+        if passes_transit(to, plan) || matches!(plan.route, Route::Copy { .. }) {
             // The originals could otherwise use up the capacity that their own copies need.
             excluded = excluded.plus(self.totals.of(Category::Groups));
         }
@@ -221,9 +224,14 @@ impl Messages {
         plan: &Plan<'_>,
         bytes: u64,
     ) -> Result<Room, EnqueueError> {
+        let in_transit = if passes_transit(to, plan) {
+            self.totals.in_transit(Category::of(to))
+        } else {
+            Usage::default()
+        };
         let limit_error = |freed: &Freed| {
             self.device_limit_error(to, bytes, freed.device)
-                .or_else(|| self.class_limit_error(to, bytes, freed.class))
+                .or_else(|| self.class_limit_error(to, bytes, freed.class.plus(in_transit)))
         };
         let mut room = Room { freed: self.freed(to, plan, &[]), ..Room::default() };
         room.overflow = limit_error(&room.freed);
@@ -238,7 +246,7 @@ impl Messages {
             displaces = self.survives_displacement(to, plan, &room.freed)?;
         }
         let refusal = if displaces {
-            self.class_limit_error(to, bytes, room.freed.class)
+            self.class_limit_error(to, bytes, room.freed.class.plus(in_transit))
         } else {
             room.overflow.clone()
         };
@@ -392,4 +400,10 @@ impl Messages {
         };
         notices.push(to.name, kind, text);
     }
+}
+
+/// Returns whether a message is checked without those of moving and moved devices. They drain only once a peer's batch is
+/// accepted, so a batch that waited for them could wait for ever. One that is only passed on has no such exemption.
+fn passes_transit(to: &Recipient, plan: &Plan<'_>) -> bool {
+    plan.route == Route::Moved || plan.route == Route::Forwarded && !to.is_held()
 }

@@ -25,6 +25,10 @@ enum Total {
     Bytes,
     #[error("the memory use of the queues")]
     IndexBytes,
+    #[error("the number of messages in transit")]
+    MessagesInTransit,
+    #[error("the size of the messages in transit")]
+    BytesInTransit,
     #[error("the size of the messages of device {0}")]
     DeviceBytes(DeviceName),
     #[error("the number of uncommitted messages of device {0}")]
@@ -42,9 +46,13 @@ impl Messages {
         let mut sums = BTreeMap::from_iter(categories.map(|category| (category, Usage::default())));
         let mut purging_bytes = 0;
         let mut index_bytes = 0;
+        let mut in_transit = Usage::default();
         for recipient in registry.iter() {
             let (usage, purging) = self.recount_recipient(recipient)?;
             purging_bytes += purging;
+            if recipient.is_held() {
+                in_transit = in_transit.plus(usage);
+            }
             index_bytes += self.mailboxes[recipient.number].queue.bytes();
             for category in [Some(Category::of(recipient)), None] {
                 let sum = sums.entry(category).or_default();
@@ -53,6 +61,8 @@ impl Messages {
         }
         check(Total::Bytes, self.totals.bytes(), sums[&None].bytes + purging_bytes)?;
         check(Total::IndexBytes, self.index_bytes(), index_bytes)?;
+        check(Total::MessagesInTransit, self.totals.all_in_transit().messages, in_transit.messages)?;
+        check(Total::BytesInTransit, self.totals.all_in_transit().bytes, in_transit.bytes)?;
         for (category, recounted) in sums {
             let kept = category.map_or(self.totals.all(), |category| self.totals.of(category));
             check(Total::UsageMessages(category), kept.messages, recounted.messages)?;

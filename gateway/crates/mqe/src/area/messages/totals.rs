@@ -77,6 +77,8 @@ impl Category {
 pub(crate) struct Totals {
     all: Usage,
     by_category: BTreeMap<Category, Usage>,
+    /// The part of each category that belongs to devices which are moving or have moved.
+    in_transit: BTreeMap<Category, Usage>,
     purging_bytes: u64,
     /// The store's last measurement of the devices' messages, plus what they have added to it since.
     stored_bytes: Option<u64>,
@@ -105,7 +107,27 @@ impl Totals {
         self.stored_bytes.unwrap_or(self.bytes())
     }
 
-    fn change(&mut self, category: Category, usage: Usage, change: fn(Usage, Usage) -> Usage) {
+    pub(super) fn in_transit(&self, category: Category) -> Usage {
+        self.in_transit.get(&category).copied().unwrap_or_default()
+    }
+
+    pub(super) fn all_in_transit(&self) -> Usage {
+        self.in_transit.values().copied().fold(Usage::default(), Usage::plus)
+    }
+
+    fn change(&mut self, owner: &Recipient, usage: Usage, change: fn(Usage, Usage) -> Usage) {
+        self.change_category(Category::of(owner), usage, change);
+        if owner.is_held() {
+            self.change_in_transit(owner, usage, change);
+        }
+    }
+
+    fn change_in_transit(&mut self, owner: &Recipient, usage: Usage, change: fn(Usage, Usage) -> Usage) {
+        let sum = self.in_transit.entry(Category::of(owner)).or_default();
+        *sum = change(*sum, usage);
+    }
+
+    fn change_category(&mut self, category: Category, usage: Usage, change: fn(Usage, Usage) -> Usage) {
         self.all = change(self.all, usage);
         let sum = self.by_category.entry(category).or_default();
         *sum = change(*sum, usage);
@@ -122,8 +144,9 @@ impl Messages {
     pub(crate) fn reclassify_all(&mut self, registry: &Registry) {
         self.totals.all = Usage::default();
         self.totals.by_category.clear();
+        self.totals.in_transit.clear();
         for recipient in registry.iter() {
-            self.totals.change(Category::of(recipient), self.usage(recipient.number), Usage::plus);
+            self.totals.change(recipient, self.usage(recipient.number), Usage::plus);
         }
     }
 
@@ -139,12 +162,12 @@ impl Messages {
         if new_bytes > 0 {
             self.totals.stored_bytes = Some(self.totals.stored_bytes().saturating_add(new_bytes));
         }
-        self.totals.change(Category::of(owner), usage, Usage::plus);
+        self.totals.change(owner, usage, Usage::plus);
         self.mailboxes[owner.number].bytes += usage.bytes;
     }
 
     pub(super) fn subtract_usage(&mut self, owner: &Recipient, usage: Usage) {
-        self.totals.change(Category::of(owner), usage, Usage::minus);
+        self.totals.change(owner, usage, Usage::minus);
         self.mailboxes[owner.number].bytes -= usage.bytes;
     }
 
@@ -163,7 +186,13 @@ impl Messages {
     /// Counts parked messages for the recipient that their name has become.
     pub(super) fn reclassify_parked(&mut self, recipient: &Recipient) {
         let usage = self.usage(recipient.number);
-        self.totals.change(Category::Parked, usage, Usage::minus);
-        self.totals.change(Category::of(recipient), usage, Usage::plus);
+        self.totals.change_category(Category::Parked, usage, Usage::minus);
+        self.totals.change(recipient, usage, Usage::plus);
+    }
+
+    /// Counts the messages of a device that a move has just begun or ceased to hold.
+    pub(crate) fn reclassify_moving(&mut self, device: &Recipient) {
+        let change = if device.is_held() { Usage::plus } else { Usage::minus };
+        self.totals.change_in_transit(device, self.usage(device.number), change);
     }
 }

@@ -150,16 +150,6 @@ fn retried_move_does_not_restore_removed_device() {
 }
 
 #[test]
-fn full_gateway_accepts_returned_messages() {
-    let mut world = move_after_steps(SENT);
-    world.abandon(A).unwrap();
-    world.gateways[A].enqueue(3, 0);
-    world.gateways[A].settings.total_messages_max = 1;
-    world.crash(A);
-    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2, 3], A));
-}
-
-#[test]
 fn empty_replacement_gateway_unblocks_abandoned_move() {
     let mut world = move_after_steps(BEGUN);
     world.abandon(A).unwrap();
