@@ -219,3 +219,19 @@ fn cancellation_does_not_pass_its_own_message() {
         assert_eq!(source.depth(DEAD), 0);
     });
 }
+
+#[test]
+fn refusal_of_a_dead_letter_is_a_problem_until_its_cause_is_removed() {
+    const PROBLEM: &str = "refused the last dead letter";
+    let gateway = crate::groups::start(&["[gateway]\nundelivered = 'dlq'\n", crate::rollouts::LISTED]);
+    for (fault, repair) in
+        [("PUT(DISABLED)", "PUT(ENABLED)"), ("MAXDEPTH(0)", "MAXDEPTH(9)"), ("MAXMSGL(9)", "MAXMSGL(9999)")]
+    {
+        gateway.mqsc(&format!("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) {fault}"));
+        crate::delivery::put(&gateway, "Q%UNKNOWN", "parked instead", "");
+        gateway.wait_until_problem(PROBLEM);
+
+        gateway.mqsc(&format!("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) {repair}"));
+        assert!(!gateway.problems().contains(PROBLEM), "{fault}");
+    }
+}

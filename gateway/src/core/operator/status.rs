@@ -120,12 +120,12 @@ impl Core {
             let description = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
                  source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";
             report.add_problems(ProblemKind::Queue, [description.to_owned()]);
-        } else if let Some(reason) = self.stores.dead_letter_refusal {
+        } else if let Some(reason) = self.stores.lasting_dead_letter_refusal() {
             report.add_problems(
                 ProblemKind::Queue,
                 [format!(
-                    "the dead-letter queue refused the last dead letter ({reason}: {}); the affected message \
-                 is waiting",
+                    "the dead-letter queue refused the last dead letter ({reason}: {}); until it accepts them, \
+                     undeliverable messages wait or are parked",
                     reason.meaning().unwrap_or("see the reason code")
                 )],
             );

@@ -93,17 +93,9 @@ impl Unit<'_> {
         )
     }
 
-    /// Puts a dead letter without a report, and records for `status` whether the dead-letter queue accepted
-    /// it.
-    pub(in crate::core) fn put_dead_letter_only(&mut self, letter: DeadLetter) -> Result<(), Reason> {
-        let outcome = self.try_dead_letter(letter);
-        self.stores.dead_letter_refusal = outcome.err();
-        outcome
-    }
-
-    /// Builds and puts the dead letter. It keeps the originator's descriptor and context, except for the
+    /// Puts a dead letter without a report. It keeps the originator's descriptor and context, except for the
     /// format and coding.
-    fn try_dead_letter(&mut self, letter: DeadLetter) -> Result<(), Reason> {
+    pub(in crate::core) fn put_dead_letter_only(&mut self, letter: DeadLetter) -> Result<(), Reason> {
         let Some(queue) = self.stores.queue_manager.dead_letter_queue() else {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
@@ -111,8 +103,11 @@ impl Unit<'_> {
         let seal = std::sync::Arc::clone(&self.stores.seal);
         let mut put = |seal| {
             let (md, body) = dead_letter_message(&letter, seal, self.turn.now.wall_ms);
+            let length = body.len();
             let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
-            self.put(&gateway_put_identity(Rights::Admin), put, letter.file.clone()).map(drop)
+            let outcome = self.put(&gateway_put_identity(Rights::Admin), put, letter.file.clone()).map(drop);
+            self.stores.record_dead_letter(length, outcome);
+            outcome
         };
         match put(Some(&*seal)) {
             Err(reason) if letter.may_fit_without_record(reason) => put(None),

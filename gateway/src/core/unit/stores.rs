@@ -30,13 +30,40 @@ pub(crate) struct Stores {
     pub(in crate::core) readers: OutboxReaders,
     pub(in crate::core) seal: Arc<Seal>,
     pub(in crate::core) dropped_reports: DroppedReports,
-    /// Why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted it.
-    pub(in crate::core) dead_letter_refusal: Option<Reason>,
+    /// `None` if the dead-letter queue accepted the last letter.
+    pub(in crate::core) dead_letter_refusal: Option<LetterRefusal>,
     /// Why the last message was parked under the gateway's own name.
     pub(in crate::core) last_park_reason: Option<String>,
 }
 
+/// A refusal by the dead-letter queue.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) struct LetterRefusal {
+    reason: Reason,
+    /// The letter's length, if the queue's state explains the refusal. Otherwise only the next letter can show that it is over.
+    length: Option<usize>,
+}
+
 impl Stores {
+    /// Records for `status` how the dead-letter queue has responded to a letter.
+    pub(super) fn record_dead_letter(&mut self, length: usize, outcome: Result<(), Reason>) {
+        self.dead_letter_refusal = outcome.err().map(|reason| LetterRefusal {
+            reason,
+            length: self.predict_dead_letter(length).is_err().then_some(length),
+        });
+    }
+
+    /// Returns why the dead-letter queue refused the last letter, unless it would accept that letter now.
+    pub(in crate::core) fn lasting_dead_letter_refusal(&self) -> Option<Reason> {
+        let LetterRefusal { reason, length } = self.dead_letter_refusal?;
+        length.is_none_or(|length| self.predict_dead_letter(length).is_err()).then_some(reason)
+    }
+
+    fn predict_dead_letter(&self, length: usize) -> Result<(), Reason> {
+        let queue = self.queue_manager.dead_letter_queue().ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
+        self.queue_manager.predict_put(queue, length)
+    }
+
     pub(in crate::core) fn refusal_by_store(
         &self,
         error: &EnqueueError,
