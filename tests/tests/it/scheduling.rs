@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use integration_tests::ha::{Node, Nodes};
 use integration_tests::peers::Peers;
+use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::shards::{Layout, Shards};
 use integration_tests::{remote, wait};
@@ -98,15 +100,19 @@ fn refused_message_follows_the_undelivered_rule() {
     assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 1);
 }
 
-/// Returns a gateway at which SHOP1 refuses a message that is due.
-fn start_with_stalled_shop() -> Service {
-    let gateway = start(&[STALLING, LISTED]);
+/// Adds three shops, of which SHOP1 refuses a message that is due.
+fn stall_shop(gateway: &Service) {
     succeeds(
-        &gateway,
+        gateway,
         "devices add SHOP1 SHOP2 SHOP3 && gw devices disable SHOP1 --intake refuse && gw send SHOP1 Q due --delay 3s",
         "",
     );
     gateway.wait_until_problem("is due, but");
+}
+
+fn start_with_stalled_shop() -> Service {
+    let gateway = start(&[STALLING, LISTED]);
+    stall_shop(&gateway);
     gateway
 }
 
@@ -192,6 +198,25 @@ fn held_copies_count_in_their_delivery_and_wave() {
         [rows(&gateway, "Q%/all"), rows(&gateway, "3 delivered"), rows(&gateway, "1 cancelled")],
         [3, 2, 1]
     );
+}
+
+#[suite::postgres]
+#[test]
+fn held_copies_keep_their_order_in_a_takeover() {
+    let cluster = Cluster::start(0);
+    let node = |name| {
+        Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, &[STALLING, LISTED].concat())
+    };
+    let mut nodes = Nodes::start_all(["a", "b"].map(node));
+    let first = nodes.active();
+    stall_shop(&nodes[first]);
+    put(&nodes[first], "Q%/all", "news", "");
+    assert_eq!(pull(&nodes[first], "SHOP2", 1), ["news"]);
+
+    nodes[first].destroy();
+    let second = nodes.active();
+    succeeds(&nodes[second], "devices enable SHOP1 && gw send SHOP1 Q later", "");
+    assert_eq!(pull(&nodes[second], "SHOP1", 3), ["due", "news", "later"]);
 }
 
 #[suite::long]
