@@ -218,6 +218,11 @@ impl CoreHandle {
         crate::system::blocking(move || lease.confirm().ok()).await.ok().flatten().ok_or(Stopped)
     }
 
+    /// Returns whether the store may hold data that older nodes cannot read.
+    pub(crate) fn is_store_upgraded(&self) -> bool {
+        self.generation.lease.as_ref().is_none_or(|lease| lease.is_upgraded())
+    }
+
     /// Records which queue manager a source has reached, and confirms the lease. The inner error is the
     /// reason why the source must stop.
     pub(crate) async fn source_connected(

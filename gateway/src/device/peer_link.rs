@@ -197,7 +197,7 @@ impl Link {
         address: SocketAddr,
     ) -> anyhow::Result<(Self, Pipe)> {
         let mut pipe = net::dial(address, &[]).await?;
-        let greeting = greeting(peer.own_name)?;
+        let greeting = greeting(peer.own_name, false)?;
         if let Some(tls) = tls {
             let host = peer.addresses[0].rsplit_once(':').map_or("", |(host, _)| host);
             pipe = pipe.start_tls(|socket| tls.connect(socket, host, IDLE_TIMEOUT)).await?;
@@ -238,6 +238,7 @@ impl Link {
         peer: Option<Peer>,
         caller: QMgrName,
         peer_frame: &Frame,
+        holds_scheduled: bool,
         pipe: &mut Pipe,
     ) -> anyhow::Result<Self> {
         let Some(peer) = peer else {
@@ -249,7 +250,7 @@ impl Link {
             .await?;
             anyhow::bail!(text);
         };
-        let greeting = greeting(own_name)?;
+        let greeting = greeting(own_name, holds_scheduled)?;
         let mut link = Self::new(
             peer.name,
             &peer.secret.current(),
@@ -270,7 +271,7 @@ impl Link {
         let Decoded::Frame(frame @ Frame::Peer { gateway, .. }) = Frame::decode(&first)?.1 else {
             anyhow::bail!("the caller is not a member");
         };
-        Self::accept(template.own_name, Some(template.for_gateway(gateway, "")), gateway, &frame, pipe)
+        Self::accept(template.own_name, Some(template.for_gateway(gateway, "")), gateway, &frame, false, pipe)
             .await
             .map(Some)
     }
@@ -340,10 +341,12 @@ impl Link {
     }
 }
 
-fn greeting(gateway: QMgrName) -> anyhow::Result<Bytes> {
+fn greeting(gateway: QMgrName, holds_scheduled: bool) -> anyhow::Result<Bytes> {
     let mut nonce = [0; 32];
     system::random(&mut nonce)?;
-    nonce[..HOLDS_SCHEDULED.len()].copy_from_slice(HOLDS_SCHEDULED);
+    if holds_scheduled {
+        nonce[..HOLDS_SCHEDULED.len()].copy_from_slice(HOLDS_SCHEDULED);
+    }
     Ok(Frame::Peer { gateway, nonce }.to_bytes(RequestId(0)))
 }
 

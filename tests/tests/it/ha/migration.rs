@@ -5,6 +5,8 @@ use std::process::Command;
 use integration_tests::ha::Role;
 
 use super::*;
+use crate::groups::succeeds;
+use crate::written_bytes::pull;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 
@@ -78,6 +80,33 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     new.wait_until(Role::Active);
     assert_eq!(drain(&new), ["first", "second"]);
     padding::check_round_trips(&cluster);
+}
+
+#[suite::postgres]
+#[test]
+fn peer_that_is_not_upgraded_gets_scheduled_messages_when_they_are_due() {
+    let cluster = cluster_with_version(1);
+    let [old, new] = [(); 2].map(|()| Service::prepare(GATEWAY).with_protocols());
+    let secret = old.folder().join("peer.secret");
+    std::fs::write(&secret, "0123456789abcdef".repeat(2)).unwrap();
+    let [old_section, new_section] = [("GATE2", &old), ("GATE1", &new)].map(|(name, peer)| {
+        format!(
+            "[[peer]]\nname = '{name}'\naddress = '{}'\nsecret_file = '{}'\n",
+            peer.devices(),
+            secret.display()
+        )
+    });
+    let mut old =
+        old.with_names("QM1", "GATE2").with_config(&format!("[gateway]\nname = 'GATE2'\n{new_section}"));
+    let mut new = Node::new(new, &cluster, "a", &old_section);
+    old.restart();
+    new.start();
+    new.wait_until(Role::Active);
+
+    succeeds(&old, "devices add SHOP1 && gw send SHOP1 Q tomorrow --delay 1d", "");
+    succeeds(&old, "devices move SHOP1 --to GATE1 && gw send SHOP1 Q soon --delay 2s", "");
+    assert_eq!(pull(&new, "SHOP1", 1), ["soon"]);
+    succeeds(&old, "devices show SHOP1", "1 message is scheduled");
 }
 
 #[suite::postgres]
