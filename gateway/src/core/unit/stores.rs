@@ -53,10 +53,10 @@ impl Stores {
         });
     }
 
-    /// Returns why the dead-letter queue refused the last letter, unless it would accept that letter now.
+    /// Returns why the dead-letter queue would still refuse the last letter.
     pub(in crate::core) fn lasting_dead_letter_refusal(&self) -> Option<Reason> {
         let LetterRefusal { reason, length } = self.dead_letter_refusal?;
-        length.is_none_or(|length| self.predict_dead_letter(length).is_err()).then_some(reason)
+        length.map_or(Some(reason), |length| self.predict_dead_letter(length).err())
     }
 
     fn predict_dead_letter(&self, length: usize) -> Result<(), Reason> {
