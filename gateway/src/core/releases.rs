@@ -183,11 +183,11 @@ impl Releases {
         self.questions.retain(|id, _| stores.area.is_kept(*id));
         self.review_rollouts(placement, stores, turn);
         placement.finish_supply(presence, stores, turn);
-        placement.departures.remove_finished(&mut stores.area, turn);
+        placement.departures.step(&mut stores.area, turn);
         let due = self.due_work(placement, stores, turn);
         let soon = mqe::Now { wall_ms: turn.now.wall_ms + WAKE_INTERVAL_MS, ..turn.mqe_now() };
         self.is_active = !due.is_empty()
-            || placement.departures.has_work(&stores.area)
+            || placement.departures.has_work()
             || stores.area.rollouts().any(|(id, rollout)| {
                 rollout.deadline_ms().is_some() || stores.area.rollout_step(soon, id).is_some()
             })

@@ -40,6 +40,7 @@ impl Operation {
             | Self::RemoveDevice { .. }
             | Self::MoveDevice { .. }
             | Self::AbandonMove { .. }
+            | Self::MoveScheduled { .. }
             | Self::AddToGroup { .. }
             | Self::RemoveFromGroup { .. }
             | Self::Park { .. }

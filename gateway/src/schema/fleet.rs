@@ -131,8 +131,8 @@ pub(crate) struct Finding {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BatchRequest {
-    /// Up to 1,000 operations: those whose names end in `-device`, and `abandon-move`, `park`, `add-to-group` and
-    /// `remove-from-group` for one device.
+    /// Up to 1,000 operations: those whose names end in `-device`, and `abandon-move`, `move-scheduled`, `park`,
+    /// `add-to-group` and `remove-from-group` for one device.
     pub(crate) operations: Vec<Operation>,
     /// Predict the results without changing anything.
     #[serde(default)]

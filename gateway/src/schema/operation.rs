@@ -163,6 +163,12 @@ pub(crate) enum Operation {
         #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
+    /// Starts sending a moved device's scheduled messages to its new gateway, for when applications put to that one.
+    MoveScheduled {
+        /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
+        device: String,
+    },
     /// Accepts the device's next login regardless of its stored state.
     ResetDevice {
         /// Device name.
@@ -342,7 +348,7 @@ impl Operation {
             Self::PauseDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Paused(true)),
             Self::ResumeDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Paused(false)),
             Self::RemoveDevice { device, .. } => ReplayAction::Devices(vec![device], DeviceChange::Removed),
-            Self::MoveDevice { device, to: MoveTarget::Peer(_) } => {
+            Self::MoveDevice { device, to: MoveTarget::Peer(_) } | Self::MoveScheduled { device } => {
                 ReplayAction::Devices(vec![device], DeviceChange::Moved(true))
             }
             Self::MoveDevice { device, to: MoveTarget::Adopt } | Self::AbandonMove { device } => {

@@ -139,6 +139,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::Resumed
         | Event::DownloadStopped
         | Event::MoveRequested
+        | Event::ScheduleMoved
         | Event::SlotsMoved
         | Event::RetriedByExit
         | Event::ParkedReleased) => Some(format!("{event:?}")),

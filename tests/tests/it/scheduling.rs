@@ -302,19 +302,46 @@ fn hub_adds_the_scheduled_messages_of_a_members_device() {
 }
 
 #[test]
-fn scheduled_messages_move_with_their_device() {
-    let peers = Peers::start(GATEWAY);
-    let [old, new] = &peers.gateways;
+fn scheduled_messages_follow_their_device_on_request() {
+    let Peers { gateways: [mut old, mut new], .. } = Peers::start(GATEWAY);
     succeeds(
-        old,
+        &old,
         "devices add SHOP1 && gw send SHOP1 Q tomorrow --delay 1d && gw send SHOP1 Q soon --delay 3s",
         "",
     );
-    peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
+    fails(&old, "devices move SHOP1 --scheduled", "has not moved");
+    succeeds(&old, "devices move SHOP1 --to GATE2 2>&1", "`devices move SHOP1 --scheduled`");
+    fails(&old, "devices remove SHOP1 --yes", "`devices move SHOP1 --scheduled`");
 
-    assert_eq!(pull(new, "SHOP1", 1), ["soon"]);
-    wait_for_output(new, "devices show SHOP1", "1 message is scheduled");
-    succeeds(old, "deliveries list --scheduled --json", "[]");
+    new.kill();
+    succeeds(&old, "devices move SHOP1 --scheduled --wait 0", "will follow");
+    old.kill();
+    old.restart();
+    new.restart();
+    wait_for_output(&old, "deliveries list --scheduled --json", "[]");
+    succeeds(&old, "devices move SHOP1 --scheduled && gw devices remove SHOP1 --yes", "");
+    old.kill();
+    assert_eq!(pull(&new, "SHOP1", 1), ["soon"]);
+    succeeds(&new, "devices show SHOP1", "1 message is scheduled");
+}
+
+#[suite::long]
+#[test]
+fn gateway_that_took_a_scheduled_message_orders_and_cancels_it_after_a_move() {
+    let Peers { gateways: [old, mut new], .. } = Peers::start(GATEWAY);
+    succeeds(&old, "devices add SHOP1", "");
+    let due_ms = now_ms() + 12_000;
+    put(&old, "Q%SHOP1", "2", &at(due_ms));
+    let slip = put(&old, "Q%SHOP1", "slip", &at(due_ms));
+    wait_for_output(&old, "devices show SHOP1", "2 messages are scheduled");
+    succeeds(&old, &format!("devices move SHOP1 --to GATE2 && gw deliveries cancel {slip} --yes"), "");
+
+    new.kill();
+    put(&old, "Q%SHOP1", "1", "");
+    wait::until("the due time", Duration::from_secs(60), || (now_ms() > due_ms + 200).then_some(()));
+    put(&old, "Q%SHOP1", "3", "");
+    new.restart();
+    assert_eq!(pull(&new, "SHOP1", 3), ["1", "2", "3"]);
 }
 
 #[suite::long]
@@ -331,13 +358,12 @@ fn scheduled_messages_return_to_their_places() {
         "",
     );
     peers.move_device(0, &format!("SHOP1 --to {}", new.names().1)).assert_success();
-    wait_for_output(new, "deliveries list --scheduled", "TOMORROW");
-    succeeds(old, "send SHOP1 TONIGHT earlier --delay 1h", "");
-    wait_for_output(new, "deliveries list --scheduled", "TONIGHT");
+    succeeds(old, "devices move SHOP1 --scheduled", "2 scheduled messages");
     succeeds(old, &format!("send /all Q second {soon}"), "");
     peers.move_device(1, &format!("SHOP1 --to {}", old.names().1)).assert_success();
 
-    wait_for_output(old, "deliveries list --scheduled", "TOMORROW");
+    succeeds(new, "devices move SHOP1 --scheduled", "");
+    succeeds(old, "deliveries list --scheduled", "TOMORROW");
     fails(old, "deliveries list --scheduled | grep moved", "");
     wait_for_output(old, "messages list SHOP1", "waiting");
     assert_eq!(pull(old, "SHOP1", 2), ["first", "second"]);

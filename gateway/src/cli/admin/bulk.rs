@@ -132,6 +132,8 @@ impl Selection {
                         | Operation::RemoveDevice { .. }
                         | Operation::MoveDevice { to: MoveTarget::Adopt, .. }
                 );
+            // A further line says which messages stay behind.
+            let is_move = matches!(operations[0], Operation::MoveDevice { .. });
             let results = match &operations[..] {
                 [only] if devices.len() == 1 => {
                     vec![BatchResult::from(Ok(self.apply(only)?.done))]
@@ -147,6 +149,7 @@ impl Selection {
                     Some(error) => outcome.failed.push(format!("not done: {error}")),
                     None => outcome.succeeded.push(device.clone()),
                 }
+                let is_listed = is_listed || is_move && done.len() > 1;
                 let mut out: &mut dyn Write =
                     if self.dry_run { &mut io::stderr() } else { &mut io::stdout() };
                 // A closed pipe must not leave the action half done.

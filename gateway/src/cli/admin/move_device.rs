@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use mqe::area::Role;
+use serde::de::DeserializeOwned;
 
 use super::bulk::{Action, BulkOutcome, Selection};
 use super::device_list::ListPurpose;
@@ -17,15 +18,13 @@ use crate::cli::response;
 use crate::clock;
 use crate::schema::human::count;
 use crate::schema::{
-    DeviceDiagnosis, DeviceQuery, DeviceState, MoveReport, MoveTarget, Operation, OperationReport,
+    DeviceDiagnosis, DeviceQuery, DeviceReport, DeviceState, MoveReport, MoveTarget, Operation,
+    OperationReport,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval for several devices, for which each poll visits the whole fleet.
 const BULK_POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How long the command waits for a moved device's scheduled messages. An older peer never takes them early.
-const SCHEDULED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Each gateway decides a group's members when it copies a message, so no order of puts is safe during a move.
 const GROUP_ADVICE: &str = "a moving device can miss a message to a group, or get it twice; stop such messages and \
      wait until they are copied before you move devices";
@@ -41,7 +40,7 @@ pub(in crate::cli) struct MoveArgs {
     #[command(flatten)]
     devices: Selection,
     /// Name of the destination gateway, as configured in a [[peer]] section
-    #[arg(long, value_name = "GATEWAY", required_unless_present_any = ["abandon", "adopt"])]
+    #[arg(long, value_name = "GATEWAY", required_unless_present_any = ["abandon", "adopt", "scheduled"])]
     to: Option<String>,
     /// Cancel an unfinished move; the other gateway must be running to return the messages it received
     #[arg(long, conflicts_with = "to")]
@@ -49,12 +48,18 @@ pub(in crate::cli) struct MoveArgs {
     /// Serve a moving or moved device here, with the messages that are here, because the other gateway is lost
     #[arg(long, conflicts_with_all = ["to", "abandon", "wait"])]
     adopt: bool,
+    /// Send a moved device's scheduled messages after it, once applications put to its new gateway
+    #[arg(long, conflicts_with_all = ["to", "abandon", "adopt"])]
+    scheduled: bool,
     /// Seconds to wait for the next move to finish; 0 starts the moves and returns immediately
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     wait: u32,
 }
 
 pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
+    if args.scheduled {
+        return move_scheduled(args);
+    }
     let operation = |device| match args.to.clone() {
         Some(to) => Operation::MoveDevice { device, to: MoveTarget::Peer(to) },
         None if args.adopt => Operation::MoveDevice { device, to: MoveTarget::Adopt },
@@ -74,7 +79,8 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
                 output.operate(&operation)
             };
         }
-        output.service.post_operation(&operation)?;
+        let started = output.service.post_operation(&operation)?;
+        started.done.iter().skip(1).for_each(|line| eprintln!("note: {}", user_input::escape(line)));
         return report_move(args, device);
     }
     let verb = match &args.to {
@@ -93,6 +99,54 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
             .context("the moves continue in the background; repeat the command to wait for them")?;
     }
     selection.finish(&verb, outcome)
+}
+
+fn move_scheduled(args: &MoveArgs) -> anyhow::Result<()> {
+    const VERB: &str = "followed by their scheduled messages";
+    let selection = &args.devices;
+    let Some(list) = selection.read_devices(Action::destructive(VERB), ListPurpose::Select, &[])? else {
+        return Ok(());
+    };
+    let mut outcome =
+        selection.apply_in_batches(&list.devices, |device| Operation::MoveScheduled { device })?;
+    if args.wait > 0 && !selection.dry_run {
+        wait_for_scheduled(args, &mut outcome)?;
+    }
+    selection.finish(VERB, outcome)
+}
+
+/// Waits for as long as messages keep leaving. Then counts each device that still has some here as failed.
+fn wait_for_scheduled(args: &MoveArgs, outcome: &mut BulkOutcome) -> anyhow::Result<()> {
+    let mut last_progress = clock::instant();
+    for device in std::mem::take(&mut outcome.succeeded) {
+        // Scheduled messages leave through the device's queue.
+        let count_remaining = || {
+            show::<DeviceDiagnosis>(&args.devices, &device)
+                .map(|found| found.scheduled + found.device.waiting)
+        };
+        let mut remaining = count_remaining()?;
+        while remaining > 0 && clock::instant() < last_progress + Duration::from_secs(args.wait.into()) {
+            std::thread::sleep(POLL_INTERVAL);
+            let before = std::mem::replace(&mut remaining, count_remaining()?);
+            if remaining < before {
+                last_progress = clock::instant();
+            }
+        }
+        if remaining == 0 {
+            outcome.succeeded.push(device);
+        } else {
+            outcome.failed.push(format!(
+                "device {device} still has {} here, so keep this gateway running; check that the new one is \
+                 running, upgraded and not full, and repeat the command",
+                count(remaining, "message")
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn show<T: DeserializeOwned>(selection: &Selection, device: &str) -> anyhow::Result<T> {
+    response::parse(&selection.output.service.get_json(&format!("/devices/{}", percent_encode(device)))?)
 }
 
 /// Waits for as long as moves keep finishing. Then counts each device that is not where it should be as failed.
@@ -175,27 +229,9 @@ fn wait_for_move(
 ) -> anyhow::Result<Option<String>> {
     let deadline = clock::instant() + Duration::from_secs((*wait).into());
     let mut last_reported = None;
-    let mut had_scheduled = false;
-    let mut scheduled_deadline = None;
     loop {
-        let text = devices.output.service.get_json(&format!("/devices/{}", percent_encode(device)))?;
-        let DeviceDiagnosis { device: report, scheduled, .. } = response::parse(&text)?;
-        had_scheduled |= scheduled > 0;
-        let Some(moving) = report.moving else { return Ok(None) };
+        let Some(moving) = show::<DeviceReport>(devices, device)?.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {
-            // Scheduled messages leave after the device, and pass through its queue.
-
-            let waits_until = *scheduled_deadline.get_or_insert(clock::instant() + SCHEDULED_WAIT_MAX);
-            if had_scheduled && scheduled + report.waiting > 0 {
-                if clock::instant() < waits_until {
-                    std::thread::sleep(BULK_POLL_INTERVAL);
-                    continue;
-                }
-                writeln!(
-                    io::stderr(),
-                    "warning: some scheduled messages have yet to follow; keep this gateway running until `messages list` shows none"
-                )?;
-            }
             return Ok(Some(moving.gateway));
         }
         anyhow::ensure!(

@@ -72,17 +72,13 @@ impl Devices {
         match command {
             PeerCommand::Wait { peer, responder: answer } => drop(self.links.idle.insert(peer, answer)),
             PeerCommand::Next { peer, responder: answer } => {
-                let mut round = stores.area.next_requests(
+                let round = stores.area.next_requests(
                     now,
                     peer,
                     |device| placement.has_queued_puts(device, &stores.outbox),
                     batch,
                     out,
                 );
-                round.retain(|(device, request)| {
-                    !(matches!(request, Request::End(..))
-                        && placement.departures.delay_end(*device, now.instant))
-                });
                 self.links.ready.push(PendingReply::RequestBatch(answer, round));
             }
             PeerCommand::Responses { peer, responses, holds_scheduled } => {
@@ -90,12 +86,7 @@ impl Devices {
                     if answer == Response::Ended && placement.has_whole_fleet() {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
                     }
-                    match answer {
-                        _ if !holds_scheduled || !placement.has_whole_fleet() => {}
-                        Response::Begun => placement.departures.on_begun(device, &stores.area),
-                        Response::Ended => placement.departures.on_ended(device, &stores.area, batch),
-                        _ => {}
-                    }
+                    placement.departures.on_response(&device, holds_scheduled);
                     stores.area.peer_answered(now, peer, &device, answer, batch);
                 }
             }

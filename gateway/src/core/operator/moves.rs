@@ -21,6 +21,18 @@ impl Core {
         Ok([format!("device {device} is being moved to gateway {to}")].into_iter().chain(scheduled).collect())
     }
 
+    pub(crate) fn move_scheduled(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
+        let device = self.resolve_movable(device)?;
+        let line = ScheduledBacklog::of(device, &self.stores).describe_departure("will")?;
+        self.placement.departures.start(device, &mut turn.batch);
+        Ok(vec![line])
+    }
+
+    pub(crate) fn predict_scheduled_move(&self, device: &str) -> OperationResult {
+        let device = self.resolve_movable(device)?;
+        Ok(vec![ScheduledBacklog::of(device, &self.stores).describe_departure("would")?])
+    }
+
     pub(crate) fn adopt_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
         let device = self.resolve_movable(device)?;
         let warning = self.lost_gateway_warning(&device);

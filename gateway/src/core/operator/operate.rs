@@ -75,6 +75,13 @@ pub(crate) enum OperationError {
         human::count(messages, "scheduled message")
     )]
     HasScheduled { device: DeviceName, messages: usize },
+    #[error(
+        "device {device} still has {} here: first run `devices move {device} --scheduled`",
+        human::count(messages, "scheduled message")
+    )]
+    MovedWithoutScheduled { device: DeviceName, messages: usize },
+    #[error("device {0} has not moved from this gateway to another")]
+    NotMoved(DeviceName),
     #[error("the outbox for {outbox} has no entry {id}")]
     UnknownEntry { outbox: String, id: Id },
     #[error("entry {0} is not known to be damaged; it will be put when its queue manager accepts it")]

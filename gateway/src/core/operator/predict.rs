@@ -113,7 +113,7 @@ impl Core {
     pub(crate) fn predict_move(&self, device: &str, to: &str) -> OperationResult {
         let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
         let messages = self.stored_message_count(&device);
-        Ok(vec![match self.stores.area.may_move(&device, to)? {
+        let line = match self.stores.area.may_move(&device, to)? {
             true => format!(
                 "device {device} would be moved to gateway {to} with its {}",
                 human::count(messages, "message")
@@ -121,7 +121,8 @@ impl Core {
             false => {
                 format!("nothing would change: the move of device {device} to gateway {to} has been ordered")
             }
-        }])
+        };
+        Ok([line].into_iter().chain(ScheduledBacklog::of(device, &self.stores).describe_move()).collect())
     }
 
     pub(crate) fn predict_park(&self, act: ParkAct, name: Option<&str>) -> OperationResult {

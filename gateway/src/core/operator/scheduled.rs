@@ -4,6 +4,7 @@ use mqe::area::{MessageView, Scheduled};
 use mqe::{DeviceName, Uid};
 
 use super::operate::OperationError;
+use crate::core::placement::departures::is_away;
 use crate::core::turn::{Turn, format_time};
 use crate::core::unit::stores::Stores;
 use crate::schema::{Advice, DeviceDiagnosis, RemoveMode, human};
@@ -13,11 +14,16 @@ use crate::schema::{Advice, DeviceDiagnosis, RemoveMode, human};
 pub(crate) struct ScheduledBacklog {
     device: DeviceName,
     messages: Vec<Scheduled>,
+    has_moved: bool,
 }
 
 impl ScheduledBacklog {
     pub(crate) fn of(device: DeviceName, stores: &Stores) -> Self {
-        Self { device, messages: stores.area.scheduled_for(device).collect() }
+        Self {
+            device,
+            messages: stores.area.scheduled_for(device).collect(),
+            has_moved: is_away(&device, &stores.area),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -67,18 +73,29 @@ impl ScheduledBacklog {
     }
 
     pub(super) fn describe_move(&self) -> Option<String> {
-        let Self { device, messages } = self;
-        let count =
-            human::count_with(messages.len(), "scheduled message follows", "scheduled messages follow");
+        let Self { device, messages, .. } = self;
+        let count = human::count_with(messages.len(), "scheduled message stays", "scheduled messages stay");
         (!messages.is_empty()).then(|| {
-            format!("its {count} it; keep this gateway running until `messages list {device}` is empty")
-        })
+format!("its {count} here until due; once applications put to the new gateway, run `devices move {device} --scheduled`")
+})
+    }
+
+    /// Checks that the messages can follow their device, and says that they will or would.
+    pub(super) fn describe_departure(&self, auxiliary: &str) -> Result<String, OperationError> {
+        if !self.has_moved {
+            return Err(OperationError::NotMoved(self.device));
+        }
+        let count = human::count(self.messages.len(), "scheduled message");
+        Ok(format!("{count} {auxiliary} follow device {} to its new gateway", self.device))
     }
 
     fn describe(&self, mode: RemoveMode, one: &str, several: &str) -> Result<Option<String>, OperationError> {
-        let Self { device, ref messages } = *self;
+        let Self { device, ref messages, has_moved } = *self;
         let outcome = match mode {
             _ if messages.is_empty() => return Ok(None),
+            RemoveMode::Refuse if has_moved => {
+                return Err(OperationError::MovedWithoutScheduled { device, messages: messages.len() });
+            }
             RemoveMode::Refuse => {
                 return Err(OperationError::HasScheduled { device, messages: messages.len() });
             }

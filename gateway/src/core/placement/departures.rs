@@ -1,15 +1,12 @@
-//! The devices that move to a peer, and whose scheduled messages have yet to follow them.
+//! The moved devices whose scheduled messages an operator has sent after them.
 //!
-//! They follow when the move has ended, so that one gateway orders the device's messages until then, however long that
-//! takes. Those that become due before the end, or just after it, go with the move. One that is put later follows too
-//! if it is due among them, because two gateways could not keep them in order.
+//! Otherwise a scheduled message stays at the gateway that took it, which alone can order it among the later puts there.
 //!
 //! | key | value |
 //! |---|---|
-//! | `gZ` device | the time of the last message that follows, big-endian |
+//! | `gZ` device | empty |
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
 
 use mqe::DeviceName;
 use mqe::area::{Area, Role, Scheduled};
@@ -18,101 +15,79 @@ use store::{Batch, KeyedChange, Recovered};
 use crate::core::turn::Turn;
 
 const PREFIX: &[u8] = b"gZ";
-/// A message that is due this soon may not reach the peer in time by following its device.
-const NEARLY_DUE_MS: u64 = 1_000;
-/// The longest time for which such messages delay the end of a move. The device has no gateway meanwhile.
-const DELAY_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct Departures {
-    /// The devices whose queues are being transferred.
-    begun: BTreeSet<DeviceName>,
-    /// The devices whose moves are ready to end, with the time until which they wait.
-    ending: BTreeMap<DeviceName, Instant>,
-    /// The devices whose moves have ended, with the time of the last message that follows. Only these are stored, because
-    /// each connection begins a move again.
-    ended: BTreeMap<DeviceName, u64>,
+pub(in crate::core) struct Departures(BTreeMap<DeviceName, PeerSupport>);
+
+/// Whether the device's new gateway holds a message until its time. An older one would deliver it at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PeerSupport {
+    Unknown,
+    Confirmed,
+    Missing,
 }
 
 impl Departures {
     pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
-        let ended = recovered.keyed.iter().filter_map(|(key, value)| {
-            let device = DeviceName::new(str::from_utf8(key.strip_prefix(PREFIX)?).ok()?).ok()?;
-            Some((device, value[..].try_into().map_or(0, u64::from_be_bytes)))
-        });
-        Self { ended: ended.collect(), ..Self::default() }
+        let devices = recovered
+            .keyed
+            .iter()
+            .filter_map(|(key, _)| DeviceName::new(str::from_utf8(key.strip_prefix(PREFIX)?).ok()?).ok());
+        Self(devices.map(|device| (device, PeerSupport::Unknown)).collect())
     }
 
     pub(in crate::core) fn is_empty(&self) -> bool {
-        self.ending.is_empty() && self.ended.is_empty()
+        self.0.is_empty()
     }
 
-    pub(in crate::core) fn has_work(&self, area: &Area) -> bool {
-        !self.ending.is_empty()
-            || self.ended.iter().any(|(device, last_ms)| {
-                area.scheduled_for(*device).next().is_some_and(|first| first.due_ms <= *last_ms)
-            })
+    pub(in crate::core) fn has_work(&self) -> bool {
+        self.confirmed().next().is_some()
     }
 
-    pub(in crate::core) fn on_begun(&mut self, device: DeviceName, area: &Area) {
-        if area.scheduled_for(device).next().is_some() && has_role(&device, Role::Frozen, area) {
-            self.begun.insert(device);
+    pub(in crate::core) fn start(&mut self, device: DeviceName, batch: &mut Batch) {
+        self.0.insert(device, PeerSupport::Unknown);
+        batch.keyed(None, KeyedChange { key: key(&device), value: Some(Vec::new().into()) });
+    }
+
+    pub(in crate::core) fn on_response(&mut self, device: &DeviceName, holds_scheduled: bool) {
+        if let Some(support) = self.0.get_mut(device) {
+            *support = if holds_scheduled { PeerSupport::Confirmed } else { PeerSupport::Missing };
         }
     }
 
-    /// Returns whether the request that ends a move must be dropped. The move repeats it when its wait is over.
-    pub(in crate::core) fn delay_end(&mut self, device: DeviceName, now: Instant) -> bool {
-        if self.begun.remove(&device) {
-            self.ending.insert(device, now + DELAY_MAX);
-        }
-        self.ending.contains_key(&device)
-    }
-
-    pub(in crate::core) fn on_ended(&mut self, device: DeviceName, area: &Area, batch: &mut Batch) {
-        if let Some(last) = area.scheduled_for(device).last() {
-            self.ended.insert(device, last.due_ms);
-            let value = Some(last.due_ms.to_be_bytes().to_vec().into());
-            batch.keyed(None, KeyedChange { key: key(&device), value });
-        }
-    }
-
-    /// Lets the moves end whose wait is over. Forgets the devices whose last message is due, or that have returned.
-    pub(in crate::core) fn remove_finished(&mut self, area: &mut Area, turn: &mut Turn) {
-        self.begun.retain(|device| has_role(device, Role::Frozen, area));
-        self.ending.retain(|device, deadline| {
-            let is_nearly_due = area
-                .scheduled_for(*device)
-                .next()
-                .is_some_and(|first| first.due_ms <= turn.now.wall_ms + NEARLY_DUE_MS);
-            let waits = *deadline > turn.now.instant && is_nearly_due && has_role(device, Role::Frozen, area);
-            if !waits {
-                area.extend_move(turn.mqe_now(), device);
+    /// Asks the peers that have not responded, and forgets the devices for which nothing more can be done.
+    pub(in crate::core) fn step(&mut self, area: &mut Area, turn: &mut Turn) {
+        let is_over = |device: &DeviceName, support: &mut PeerSupport| {
+            *support == PeerSupport::Missing
+                || !is_away(device, area)
+                || area.scheduled_for(*device).next().is_none()
+        };
+        for (device, support) in self.0.extract_if(.., is_over) {
+            if support == PeerSupport::Missing {
+                tracing::warn!(%device, "its scheduled messages stay here until due, because its new gateway needs an upgrade");
             }
-            waits
-        });
-
-        let is_finished =
-            |device: &DeviceName, last_ms: &mut u64| *last_ms < turn.now.wall_ms || !is_away(device, area);
-        for (device, _) in self.ended.extract_if(.., is_finished) {
             turn.batch.keyed(None, KeyedChange { key: key(&device), value: None });
+        }
+        for (device, _) in self.0.iter().filter(|(_, support)| **support == PeerSupport::Unknown) {
+            area.ask_peer(turn.mqe_now(), device);
         }
     }
 
     /// Iterates over the messages to forward now. They pass through their device's queue, and enter it only when the peer
     /// has taken the earlier ones, so that they seldom become due there.
     pub(in crate::core) fn next_messages(&self, area: &Area) -> impl Iterator<Item = Scheduled> {
-        let is_idle = |device| area.device(device).is_some_and(|view| view.waiting == 0);
-        let idle = self.ended.iter().filter(move |(device, _)| is_idle(*device));
-        idle.flat_map(|(device, last_ms)| area.scheduled_for(*device).take_while(|it| it.due_ms <= *last_ms))
+        let idle =
+            self.confirmed().filter(|device| area.device(device).is_some_and(|view| view.waiting == 0));
+        idle.flat_map(|device| area.scheduled_for(device))
+    }
+
+    fn confirmed(&self) -> impl Iterator<Item = DeviceName> {
+        self.0.iter().filter(|(_, support)| **support == PeerSupport::Confirmed).map(|(device, _)| *device)
     }
 }
 
 pub(in crate::core) fn is_away(device: &DeviceName, area: &Area) -> bool {
-    has_role(device, Role::Away, area)
-}
-
-fn has_role(device: &DeviceName, role: Role, area: &Area) -> bool {
-    area.device(device).and_then(|view| view.moving).is_some_and(|moving| moving.role == role)
+    area.device(device).and_then(|view| view.moving).is_some_and(|moving| moving.role == Role::Away)
 }
 
 fn key(device: &DeviceName) -> Vec<u8> {

@@ -214,6 +214,7 @@ fn describe_action(stored: &str, event: &mut TraceEvent) {
         "remove-message" => "a message deleted",
         "remove-device" => "removal started",
         "move-device" => "move started",
+        "move-scheduled" => "move of scheduled messages started",
         "abandon-move" => "move cancelled",
         "add-to-group" => "added to a group",
         "remove-from-group" => "removed from a group",

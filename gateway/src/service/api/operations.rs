@@ -150,6 +150,9 @@ pub(super) fn device_mutation(operation: Operation) -> Result<StateMutation, Pro
         Operation::MoveDevice { device, to: MoveTarget::Adopt } => {
             StateMutation::new(move |core, turn| core.adopt_device(&device, turn))
         }
+        Operation::MoveScheduled { device } => {
+            StateMutation::new(move |core, turn| core.move_scheduled(&device, turn))
+        }
         Operation::AbandonMove { device } => {
             StateMutation::new(move |core, turn| core.abandon_move(&device, turn))
         }
@@ -254,6 +257,7 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         Operation::MoveDevice { device, to: MoveTarget::Adopt } => {
             Arc::new(move |core| core.predict_adoption(&device))
         }
+        Operation::MoveScheduled { device } => Arc::new(move |core| core.predict_scheduled_move(&device)),
         Operation::AbandonMove { device } => Arc::new(move |core| core.predict_abandonment(&device)),
         Operation::ResetDevice { device } => {
             change(device, "accepted at its next login, whatever state it has stored")

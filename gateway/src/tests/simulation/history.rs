@@ -196,10 +196,8 @@ pub(super) enum Event {
     Remedy(String),
     /// The operator asked to move the roaming device to the other gateway.
     MoveRequested,
-    /// The gateway listed the roaming device as its own, or as one that has moved away.
-    RoamerListed {
-        has_moved: bool,
-    },
+    /// The gateway accepted `devices move --scheduled` for the roaming device.
+    ScheduleMoved,
     /// The hub assigned some slots to another member.
     SlotsMoved,
     /// A sum in the state of the exit `tally`, at the end of the run.

@@ -20,11 +20,12 @@ use sha2::{Digest, Sha512};
 use super::application::{id, to_mq};
 use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
-use super::history::Event;
+use super::history::{Event, Location};
 use super::host::Host;
 use super::run::{Status, crowd_copies};
 use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
 use super::scenario::{MISSPELT_NAME, ROAMING_DEVICE, crowd};
+use super::workload::Message;
 use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::scan_copies;
@@ -62,8 +63,8 @@ impl Operator<'_> {
         while !run.faults_have_stopped() {
             self.block_or_unblock_queues().await;
             self.recount().await;
-            if self.host.is_gateway() && run.scenario.has(Moves) {
-                self.locate_roaming_device().await;
+            if self.host.peer_name().is_some() {
+                self.move_schedule().await;
             }
             if let Some(peer) = self.host.peer_name().filter(|_| chance(20)) {
                 self.move_roaming_device(peer).await;
@@ -116,17 +117,26 @@ impl Operator<'_> {
         Some(recount)
     }
 
-    async fn locate_roaming_device(&self) {
-        let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
-        let Some(device) = devices.items.iter().find(|device| device.name == device_name(ROAMING_DEVICE))
-        else {
-            return;
+    /// Sends the roaming device's scheduled messages after it. As the manual asks, nothing else is on the old route until they
+    /// are due.
+    async fn move_schedule(&self) {
+        let run = &self.host.run;
+        let for_roamer = |message: &&Message| message.recipients().eq([ROAMING_DEVICE]);
+        let has_arrived = |message: &&Message| {
+            run.history()
+                .events_for_message(message.number)
+                .any(|event| matches!(event, Event::Written { location: Location::DeviceStore, .. }))
         };
-        // A backlog that the new gateway has no room for stays behind, and the scheduled messages after it.
-        let has_moved =
-            device.waiting == 0 && device.moving.as_ref().is_some_and(|moving| moving.state == "moved");
-        if has_moved || device.moving.is_none() {
-            self.host.run.record_global(Event::RoamerListed { has_moved });
+        let (arrived, coming): (Vec<_>, Vec<_>) =
+            run.scenario.messages.iter().filter(for_roamer).partition(has_arrived);
+        let last_due = arrived.iter().filter_map(|message| message.not_before).max();
+        if last_due < Some(run.now()) || coming.iter().any(|message| Some(message.due) < last_due) {
+            return;
+        }
+        if self.operate(Operation::MoveScheduled { device: device_name(ROAMING_DEVICE) }).await
+            && self.host.is_gateway()
+        {
+            run.record_global(Event::ScheduleMoved);
         }
     }
 

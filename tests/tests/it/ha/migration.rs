@@ -5,7 +5,7 @@ use std::process::Command;
 use integration_tests::ha::Role;
 
 use super::*;
-use crate::groups::succeeds;
+use crate::groups::{fails, succeeds};
 use crate::written_bytes::pull;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
@@ -104,7 +104,9 @@ fn peer_that_is_not_upgraded_gets_scheduled_messages_when_they_are_due() {
     new.wait_until(Role::Active);
 
     succeeds(&old, "devices add SHOP1 && gw send SHOP1 Q tomorrow --delay 1d", "");
-    succeeds(&old, "devices move SHOP1 --to GATE1 && gw send SHOP1 Q soon --delay 2s", "");
+    succeeds(&old, "devices move SHOP1 --to GATE1", "");
+    fails(&old, "devices move SHOP1 --scheduled --wait 2", "still has 1 message here");
+    succeeds(&old, "send SHOP1 Q soon --delay 1s", "");
     assert_eq!(pull(&new, "SHOP1", 1), ["soon"]);
     succeeds(&old, "devices show SHOP1", "1 message is scheduled");
 }

@@ -30,37 +30,27 @@ impl Model<'_> {
             if held.start >= due || may_be_parked || message.is_misspelt {
                 continue;
             }
-            if self.scenario.may_roam(device) {
-                self.check_follows_device(message, held);
-                continue;
-            }
 
             let is_late = self.is_overdue(held, due) && !self.may_wait_when_due(message);
             self.require(message, !is_late, "it was due, but waited without a cause at its own device");
-            self.check_emptied(message, held, due);
+            if self.scenario.may_roam(device) {
+                self.check_follows_device(message, held);
+            } else {
+                self.check_emptied(message, held, due);
+            }
         }
     }
 
-    /// Checks that a message did not stay at the gateway throughout a move of its device.
+    /// Checks that a message left its gateway when the operator sent it after its device.
     fn check_follows_device(&mut self, message: &Message, held: Period) {
-        let before_deletion = Period { end: held.end.saturating_sub(SYNC_TIME_MAX), ..held };
-        let mut entries = self.global.iter().filter(|entry| before_deletion.contains(entry.at));
-        let has_left = entries.any(|entry| entry.event == Event::RoamerListed { has_moved: false })
-            && entries.any(|entry| {
-                entry.event == Event::RoamerListed { has_moved: true }
-                    && self.is_overdue(held, entry.at)
-                    && !self.occurred_in(Period { start: entry.at, end: entry.at + DELAY_MAX }, |event| {
-                        *event == Event::RoamerListed { has_moved: false }
-                    })
-            });
-        let is_at_gateway = self.entries[message.number].iter().any(|entry| {
-            entry.at == held.start && matches!(entry.event, Event::Written { host: "gateway", .. })
+        let has_stayed = self.global.iter().any(|entry| {
+            let soon = Period { start: entry.at.saturating_sub(DELAY_MAX), end: entry.at + DELAY_MAX };
+            entry.event == Event::ScheduleMoved
+                && held.contains(entry.at)
+                && self.is_overdue(held, entry.at)
+                && !self.occurred_in(soon, |event| *event == Event::MoveRequested)
         });
-        self.require(
-            message,
-            !(has_left && is_at_gateway),
-            "it was scheduled, and did not move with its device",
-        );
+        self.require(message, !has_stayed, "it was scheduled, and did not move with its device");
     }
 
     /// Checks that a purge or removal of its device ended a message that was still held.

@@ -78,13 +78,11 @@ impl Moves {
         self.state_mut(number).id.ordered_ms = now.wall_ms;
     }
 
-    /// Makes END wait for all messages that the device has now.
-    pub(crate) fn extend(&mut self, now: Now, device: &Recipient, messages: &Messages) {
-        if let Some(state) = self.states.get_mut(&device.number)
-            && let Some(newest) = &mut state.progress.newest_id_at_begin
-        {
-            *newest = messages.mailbox(device.number).newest_id();
-            self.reschedule(now, device, messages);
+    /// Schedules an ASK for a device that has no other request.
+    pub(crate) fn ask(&mut self, now: Now, number: DeviceNumber) {
+        if self.states.get(&number).is_some_and(|state| state.progress.due.is_none()) {
+            self.state_mut(number).progress.last_batch = None;
+            self.schedule(number, Some(now.instant));
         }
     }
 

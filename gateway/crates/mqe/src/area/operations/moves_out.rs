@@ -155,11 +155,11 @@ impl Area {
         requests
     }
 
-    /// Continues a move whose END the caller has not sent, with the messages that have arrived since its BEGIN.
+    /// Sends a request about a moved device, so that its peer responds.
     #[doc(hidden)]
-    pub fn extend_move(&mut self, now: Now, device: &DeviceName) {
-        if let Some(device) = self.registry.find(device) {
-            self.moves.extend(now, device, &self.messages);
+    pub fn ask_peer(&mut self, now: Now, device: &DeviceName) {
+        if let Some(number) = self.registry.device_number(device) {
+            self.moves.ask(now, number);
         }
     }
 

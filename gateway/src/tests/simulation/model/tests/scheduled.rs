@@ -58,8 +58,7 @@ fn message_follows_its_device() {
             9,
             Event::Stored { device: ROAMING_DEVICE },
         );
-        case.global(2, Event::RoamerListed { has_moved: false })
-            .global(4, Event::RoamerListed { has_moved: true })
+        case.global(2, Event::ScheduleMoved)
     };
     leaving(3).accepts();
     leaving(9).rejects("did not move");
