@@ -93,7 +93,10 @@ impl Devices {
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());
             }
-            PeerCommand::Requests { peer, link, requests, records, responder: answer } => {
+            PeerCommand::Requests { peer, link, mut requests, records, responder: answer } => {
+                if placement.has_whole_fleet() {
+                    readdress(&mut requests, peer, placement.primary_name());
+                }
                 stores.area.refuse_group_imports(!storage.is_store_upgraded());
                 let responses = stores.area.peer_requests_with_records(
                     now,
@@ -138,6 +141,16 @@ impl Devices {
                     reply(answer, (round.collect(), position));
                 }
             }
+        }
+    }
+}
+
+/// Replaces a peer's name in the addresses of its messages, so that their dead letters return to this gateway.
+fn readdress(requests: &mut [(DeviceName, Request)], peer: QMgrName, own_name: QMgrName) {
+    for (_, request) in requests {
+        let Request::Batch(_, messages) = request else { continue };
+        for (_, message) in messages.iter_mut().filter(|(_, message)| message.via_qmgr == peer) {
+            message.via_qmgr = own_name;
         }
     }
 }
