@@ -310,11 +310,14 @@ fn scheduled_messages_follow_their_device_on_request() {
         "",
     );
     fails(&old, "devices move SHOP1 --scheduled", "has not moved");
+    let news = put(&old, "Q%/all", "news", &at(now_ms() + 3_600_000));
+    wait_for_output(&old, "devices move SHOP1 --to GATE2 --dry-run 2>&1", "it will miss 1 scheduled message");
+    succeeds(&old, &format!("deliveries cancel {news} --yes"), "");
     succeeds(&old, "devices move SHOP1 --to GATE2 2>&1", "`devices move SHOP1 --scheduled`");
     fails(&old, "devices remove SHOP1 --yes", "`devices move SHOP1 --scheduled`");
 
     new.kill();
-    succeeds(&old, "devices move SHOP1 --scheduled --wait 0", "will follow");
+    succeeds(&old, "devices move 'SHOP*' --scheduled --wait 0 --yes", "will follow");
     old.kill();
     old.restart();
     new.restart();
@@ -323,6 +326,24 @@ fn scheduled_messages_follow_their_device_on_request() {
     old.kill();
     assert_eq!(pull(&new, "SHOP1", 1), ["soon"]);
     succeeds(&new, "devices show SHOP1", "1 message is scheduled");
+}
+
+#[test]
+fn dead_letters_of_a_moved_backlog_return_to_the_new_gateway() {
+    let Peers { gateways: [old, new], .. } = Peers::start(GATEWAY);
+    succeeds(&old, "devices add SHOP1", "");
+    put(&old, "Q%SHOP1", "waiting", "");
+    put(&old, "Q%/all", "copy", "");
+    put(&old, "Q%SHOP1", "scheduled", &at(now_ms() + 3_600_000));
+    wait_for_output(&old, "devices show SHOP1", "1 message is scheduled");
+    wait_for_output(&old, "messages list SHOP1 | grep -c waiting", "2");
+    succeeds(&old, "devices move SHOP1 --to GATE2 && gw devices move SHOP1 --scheduled", "");
+
+    succeeds(&new, "devices remove SHOP1 --mode return --yes", "");
+    wait_for_output(&new, "dead-letters list --device SHOP1 | grep -c SHOP1", "3");
+    succeeds(&new, "devices add SHOP1 && gw dead-letters retry --all --yes", "");
+    assert_eq!(pull(&new, "SHOP1", 2), ["waiting", "copy"]);
+    wait_for_output(&new, "devices show SHOP1", "1 message is scheduled");
 }
 
 #[suite::long]

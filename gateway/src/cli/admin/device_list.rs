@@ -30,6 +30,8 @@ pub(super) type ListedDevice = (String, Option<String>);
 pub(super) enum ListPurpose {
     /// Selects existing devices.
     Select,
+    /// Also selects the devices that have moved away, which a search otherwise leaves out.
+    SelectMoved,
     /// Sets the devices' tokens, and may create the devices.
     SetTokens,
 }
@@ -169,7 +171,7 @@ fn parse_json(
             "warning: {file} ends with a page that is not the last; append the further pages to get all devices"
         );
     }
-    let is_removed = |device: &Value| purpose == ListPurpose::Select && is_removed_device(device);
+    let is_removed = |device: &Value| purpose != ListPurpose::SetTokens && is_removed_device(device);
     if let count @ 1.. = devices.iter().filter(|device| is_removed(device)).count() {
         eprintln!("{file}: skipped {}", human::count(count, "removed device"));
     }

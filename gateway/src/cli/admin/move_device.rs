@@ -104,13 +104,20 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
 fn move_scheduled(args: &MoveArgs) -> anyhow::Result<()> {
     const VERB: &str = "followed by their scheduled messages";
     let selection = &args.devices;
-    let Some(list) = selection.read_devices(Action::destructive(VERB), ListPurpose::Select, &[])? else {
+    let Some(list) = selection.read_devices(Action::destructive(VERB), ListPurpose::SelectMoved, &[])? else {
         return Ok(());
     };
+    anyhow::ensure!(
+        !list.devices.is_empty(),
+        "no device is selected; a moved device has left its groups, so use names or `--state moved`"
+    );
     let mut outcome =
         selection.apply_in_batches(&list.devices, |device| Operation::MoveScheduled { device })?;
     if args.wait > 0 && !selection.dry_run {
         wait_for_scheduled(args, &mut outcome)?;
+        if outcome.failed.count() == 0 {
+            eprintln!("the transfer is complete");
+        }
     }
     selection.finish(VERB, outcome)
 }

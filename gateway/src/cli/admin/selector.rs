@@ -126,10 +126,12 @@ impl DeviceSelector {
                 !found.is_empty() || self.filter.is_set() || self.after.is_some(),
                 "no device matches {pattern:?} (names are case-sensitive); nothing was changed"
             );
-            for device in found
-                .into_iter()
-                .filter(|device| !device.has_moved || self.filter.state == Some(DeviceState::Moved))
-            {
+            let wants_moved =
+                purpose == ListPurpose::SelectMoved || self.filter.state == Some(DeviceState::Moved);
+            if !wants_moved && !found.is_empty() && found.iter().all(|device| device.has_moved) {
+                eprintln!("note: all matches of {pattern:?} have moved away; `--state moved` selects them");
+            }
+            for device in found.into_iter().filter(|device| wants_moved || !device.has_moved) {
                 selected.insert(mq_name(&device.id)?, (device.id, None));
             }
         }
@@ -140,7 +142,7 @@ impl DeviceSelector {
         for device in named {
             let name = mq_name(&device.0)?;
             // A repeated command may have removed devices of its list, but a new or misspelt name must not be skipped.
-            let may_be_gone = self.file.is_some() && purpose == ListPurpose::Select;
+            let may_be_gone = self.file.is_some() && purpose != ListPurpose::SetTokens;
             anyhow::ensure!(
                 may_be_gone || known.as_ref().is_none_or(|known| known.contains(&name)),
                 "device {} is not known, and --group, --class and --state only select known devices; nothing was changed. \

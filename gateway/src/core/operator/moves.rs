@@ -17,7 +17,7 @@ impl Core {
         let device = self.resolve_movable(device)?;
         let to = parse_peer(to)?;
         self.stores.area.move_device(turn.mqe_now(), &device, to, &mut turn.batch)?;
-        let scheduled = ScheduledBacklog::of(device, &self.stores).describe_move();
+        let scheduled = ScheduledBacklog::of(device, &self.stores).describe_move(&self.stores.area);
         Ok([format!("device {device} is being moved to gateway {to}")].into_iter().chain(scheduled).collect())
     }
 

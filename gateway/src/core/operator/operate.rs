@@ -80,7 +80,7 @@ pub(crate) enum OperationError {
         human::count(messages, "scheduled message")
     )]
     MovedWithoutScheduled { device: DeviceName, messages: usize },
-    #[error("device {0} has not moved from this gateway to another")]
+    #[error("device {0} is not known here, or has not moved to another gateway")]
     NotMoved(DeviceName),
     #[error("the outbox for {outbox} has no entry {id}")]
     UnknownEntry { outbox: String, id: Id },

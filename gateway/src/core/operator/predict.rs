@@ -122,7 +122,10 @@ impl Core {
                 format!("nothing would change: the move of device {device} to gateway {to} has been ordered")
             }
         };
-        Ok([line].into_iter().chain(ScheduledBacklog::of(device, &self.stores).describe_move()).collect())
+        Ok([line]
+            .into_iter()
+            .chain(ScheduledBacklog::of(device, &self.stores).describe_move(&self.stores.area))
+            .collect())
     }
 
     pub(crate) fn predict_park(&self, act: ParkAct, name: Option<&str>) -> OperationResult {

@@ -1,6 +1,6 @@
 //! An operator's commands on the scheduled messages of one device. A hub has them for the devices of all members.
 
-use mqe::area::{MessageView, Scheduled};
+use mqe::area::{Area, MessageView, Scheduled};
 use mqe::{DeviceName, Uid};
 
 use super::operate::OperationError;
@@ -72,12 +72,30 @@ impl ScheduledBacklog {
         self.messages.iter().filter_map(|scheduled| stores.area.scheduled_view(scheduled.id))
     }
 
-    pub(super) fn describe_move(&self) -> Option<String> {
-        let Self { device, messages, .. } = self;
-        let count = human::count_with(messages.len(), "scheduled message stays", "scheduled messages stay");
-        (!messages.is_empty()).then(|| {
-format!("its {count} here until due; once applications put to the new gateway, run `devices move {device} --scheduled`")
-})
+    /// Says which scheduled messages a move leaves behind.
+    pub(super) fn describe_move(&self, area: &Area) -> Vec<String> {
+        let device = &self.device;
+        let mut lines = Vec::new();
+        if !self.is_empty() {
+            let count =
+                human::count_with(self.messages.len(), "scheduled message stays", "scheduled messages stay");
+            lines.push(format!(
+                "its {count} here until due; once applications put to the new gateway, run \
+                 `devices move {device} --scheduled`"
+            ));
+        }
+
+        let is_member =
+            |it: &Scheduled| area.group(&it.address).is_some_and(|group| area.is_member(&group, device));
+        let missed = area.scheduled_for_groups().filter(is_member).count();
+        if missed > 0 {
+            lines.push(format!(
+                "it will miss {} to its groups, which the new gateway needs too: see \
+                 `deliveries list --scheduled`",
+                human::count(missed, "scheduled message")
+            ));
+        }
+        lines
     }
 
     /// Checks that the messages can follow their device, and says that they will or would.
@@ -86,7 +104,7 @@ format!("its {count} here until due; once applications put to the new gateway, r
             return Err(OperationError::NotMoved(self.device));
         }
         let count = human::count(self.messages.len(), "scheduled message");
-        Ok(format!("{count} {auxiliary} follow device {} to its new gateway", self.device))
+        Ok(format!("{count} {auxiliary} follow device {}, if its new gateway can hold messages", self.device))
     }
 
     fn describe(&self, mode: RemoveMode, one: &str, several: &str) -> Result<Option<String>, OperationError> {
