@@ -439,6 +439,20 @@ fn retry_keeps_the_earlier_result_until_it_is_delivered() {
 }
 
 #[test]
+fn retry_keeps_the_result_of_a_device_that_has_left_the_group() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 3);
+    succeeds(&gateway, "groups add tills SHOP1 SHOP2 SHOP3", "");
+    let id = put(&gateway, "PRICES%/tills", "list", &format!("{RESULT} --property mqe_waves=pilot,100%"));
+    wait_for_report(&gateway, &id, "/copies", 2);
+    answer_waiting(&gateway, |_| &gateway, &id, "failed: busy");
+
+    succeeds(&gateway, &format!("groups remove tills SHOP1 && gw deliveries retry {id}"), "");
+    wait_for_report(&gateway, &id, "/counts/waiting", 1);
+    wait_for_report(&gateway, &id, "/results/failed", 1);
+}
+
+#[test]
 fn pilot_that_lost_its_storage_ends_with_the_new_version() {
     let gateway = start(&[LISTED]);
     begin_rollout(&gateway);

@@ -141,6 +141,7 @@ impl Tracking {
             self.restore_retried(at.record, number, state);
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
             self.end_deferral(id);
+            self.restore_unretried(id);
             self.records.end_copying(id, Some((number, state)));
             self.forget_kept(id, now_ms);
         }

@@ -466,6 +466,7 @@ impl Messages {
         tx: &mut Transaction,
     ) {
         self.tracking.end_deferral(original);
+        self.tracking.restore_unretried(original);
         if has_copies {
             self.tracking.records.end_copying(original, None);
             if !self.keep(original) {

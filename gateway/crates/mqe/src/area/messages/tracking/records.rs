@@ -151,6 +151,14 @@ impl Records {
         &self,
         range: RangeInclusive<CopyRef>,
     ) -> impl Iterator<Item = (CopyRef, Option<Id>, DeviceCopy)> {
+        self.all_copies(range).filter(|(.., copy)| !copy.has_returned)
+    }
+
+    /// Like [`Self::copies`], including those that are left out of the counts.
+    pub(super) fn all_copies(
+        &self,
+        range: RangeInclusive<CopyRef>,
+    ) -> impl Iterator<Item = (CopyRef, Option<Id>, DeviceCopy)> {
         let (from, to) = range.into_inner();
         let earliest = CopyRef { position: from.position.saturating_sub(CHUNK_COPIES_MAX as u32), ..from };
         let copies = self.chunks.range(earliest..=to).flat_map(|(first, chunk)| {
@@ -160,7 +168,7 @@ impl Records {
                 .enumerate()
                 .map(|(offset, copy)| (first.offset(offset), chunk.id(offset), *copy))
         });
-        copies.filter(move |(at, _, copy)| *at >= from && !copy.has_returned)
+        copies.filter(move |(at, ..)| *at >= from)
     }
 
     /// Returns a message's dead-lettered and moved copies for a range of device numbers.

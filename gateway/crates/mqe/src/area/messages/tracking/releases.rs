@@ -1,6 +1,8 @@
 //! Plans the messages that are held or released, applies a release to the versions and kept messages, and decides which
 //! devices a version is still owed to (devices.md#releases).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use mq_wire::MsgId;
 use store::{Id, UnitId};
@@ -107,6 +109,30 @@ impl Tracking {
         });
         for at in Vec::from_iter(failed.map(|(at, ..)| at)) {
             self.records.update(at, |copy| copy.has_returned = true);
+        }
+    }
+
+    /// Counts the failures again for which a retry has made no copy, as for a device that has left the group.
+    pub(super) fn restore_unretried(&mut self, original: Id) {
+        let Some((version, Selection::Failed)) = self.selection(original) else { return };
+        let Some(msg_id) = self.records.get(original).map(|record| record.msg_id) else { return };
+        let records = self
+            .records
+            .with_msg_id(msg_id, FIRST_ID)
+            .filter(|(_, record)| record.version() == Some(version));
+        let copies = records.flat_map(|(id, _)| self.records.all_copies(CopyRef::all_in(id)));
+
+        let mut hidden = BTreeMap::new();
+        let mut counted = BTreeSet::new();
+        for (at, _, copy) in copies.filter(|(.., copy)| self.mark(version, copy.number) == Mark::Failed) {
+            if !copy.has_returned {
+                counted.insert(copy.number);
+            } else if copy.result.state().is_some_and(ResultState::is_failure) {
+                hidden.insert(copy.number, at);
+            }
+        }
+        for (_, at) in hidden.into_iter().filter(|(number, _)| !counted.contains(number)) {
+            self.records.update(at, |copy| copy.has_returned = false);
         }
     }
 }
