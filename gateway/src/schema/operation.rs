@@ -163,12 +163,6 @@ pub(crate) enum Operation {
         #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
-    /// Starts sending a moved device's scheduled messages to its new gateway, for when applications put to that one.
-    MoveScheduled {
-        /// Device name.
-        #[schemars(regex(pattern = pattern::DEVICE))]
-        device: String,
-    },
     /// Accepts the device's next login regardless of its stored state.
     ResetDevice {
         /// Device name.
@@ -243,6 +237,12 @@ pub(crate) enum Operation {
         /// The device that gets them.
         #[schemars(regex(pattern = pattern::DEVICE))]
         to: String,
+    },
+    /// Starts sending a moved device's scheduled messages to its new gateway, for when applications put to that one.
+    MoveScheduled {
+        /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
+        device: String,
     },
 }
 
