@@ -57,8 +57,7 @@ impl<const N: usize> Chars<N> {
 
     /// Returns the field without trailing blanks.
     pub fn trimmed(&self) -> &[u8] {
-        let end = self.bytes.iter().rposition(|b| *b != b' ').map_or(0, |last| last + 1);
-        &self.bytes[..end]
+        trim_blanks(&self.bytes)
     }
 
     /// Returns `true` if the field contains only blanks.
@@ -106,7 +105,11 @@ impl<const N: usize> Default for Chars<N> {
 
 impl<const N: usize> fmt::Display for Chars<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.text())
+        let bytes = self.trimmed();
+        match str::from_utf8(bytes) {
+            Ok(text) if text.is_ascii() => f.pad(text),
+            _ => f.pad(&self.text()),
+        }
     }
 }
 
@@ -173,6 +176,23 @@ pub enum NameError {
     /// The name is empty.
     #[error("the name is blank")]
     Blank,
+}
+
+/// Removes trailing blanks. It takes eight at a time, because most of a name's field is padding.
+#[doc(hidden)]
+#[inline]
+pub fn trim_blanks(mut bytes: &[u8]) -> &[u8] {
+    while let Some((rest, last)) = bytes.split_last_chunk() {
+        let differences = u64::from_le_bytes(*last) ^ u64::from_le_bytes([b' '; 8]);
+        if differences != 0 {
+            return &bytes[..bytes.len() - differences.leading_zeros() as usize / 8];
+        }
+        bytes = rest;
+    }
+    while let [rest @ .., b' '] = bytes {
+        bytes = rest;
+    }
+    bytes
 }
 
 /// Returns `true` if `byte` is allowed in an MQ name.
@@ -304,6 +324,15 @@ mod tests {
         let mut out = BytesMut::new();
         Writer::new(&mut out, coding).field(value);
         out
+    }
+
+    #[test]
+    fn only_trailing_blanks_are_trimmed_at_every_length() {
+        for text in ["", "!", " A", "A        B", "1234567\t", "12345678\u{a0}"] {
+            for width in 0..=48 {
+                assert_eq!(trim_blanks(format!("{text:width$}").as_bytes()), text.as_bytes());
+            }
+        }
     }
 
     #[test]

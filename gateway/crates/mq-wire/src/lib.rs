@@ -62,6 +62,7 @@ pub use ccsid::{
 };
 pub use chars::{
     ApplName, ChannelName, Chars, FormatName, NameError, ObjectName, QMgrName, QName, UserId, is_name_byte,
+    trim_blanks,
 };
 pub use codec::{
     ByteOrder, Ccsid, Coding, DecodeError, DecodeErrorKind, Encoding, Field, FieldInfo, Reader, Secret,

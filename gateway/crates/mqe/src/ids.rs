@@ -69,7 +69,7 @@ impl DeviceName {
 
     /// Returns the name without trailing blanks.
     pub fn trimmed(&self) -> &[u8] {
-        self.0.trim_ascii_end()
+        mq_wire::trim_blanks(&self.0)
     }
 
     /// Returns the name as text.
@@ -82,6 +82,10 @@ impl DeviceName {
 impl TryFrom<QMgrName> for DeviceName {
     type Error = NameError;
     fn try_from(name: QMgrName) -> Result<Self, NameError> {
+        let bytes = name.trimmed();
+        if !bytes.is_empty() && bytes.iter().all(|byte| *byte != b'/' && mq_wire::is_name_byte(*byte)) {
+            return Ok(Self(*name.0.as_bytes()));
+        }
         Self::new(&name.to_string())
     }
 }
@@ -136,7 +140,7 @@ impl DeviceId {
 
     /// Returns the id as text.
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(self.0.trim_ascii_end()).unwrap_or_default()
+        std::str::from_utf8(mq_wire::trim_blanks(&self.0)).unwrap_or_default()
     }
 }
 
