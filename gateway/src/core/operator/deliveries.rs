@@ -1,5 +1,7 @@
 //! Describes and cancels the delivery of a message. Each function does a bounded amount of work.
 
+use std::collections::BTreeMap;
+
 use mq_wire::MsgId;
 use mqe::DeviceName;
 use mqe::area::{CopyState, DeliveryView, KeptStats, Resend, RolloutRequest, TrackingError, TrackingStats};
@@ -23,13 +25,16 @@ impl Core {
         only: Option<DeliveryKind>,
         max: usize,
     ) -> Vec<(Id, DeliveryReport)> {
-        let views = self
-            .stores
-            .area
-            .group_deliveries(before)
-            .filter(|(_, view)| only.is_none() || view.is_current || view.is_scheduled);
-        let reports = views.map(|(id, view)| (id, DeliveryReport::new(&view, view.counts)));
-        reports.filter(|(_, report)| only.is_none_or(|only| only.matches(report))).take(max).collect()
+        let to_report = |(id, view): (Id, DeliveryView)| {
+            let may_match = only.is_none() || view.is_current || view.is_scheduled;
+            let report = may_match.then(|| DeliveryReport::new(&view, view.counts))?;
+            only.is_none_or(|only| only.matches(&report)).then_some((id, report))
+        };
+        let area = &self.stores.area;
+        let listed = area.group_deliveries(before).filter_map(to_report).take(max);
+        let travelling = area.travelling().filter(|(id, _)| before.is_none_or(|before| *id < before));
+        let by_id = BTreeMap::from_iter(listed.chain(travelling.filter_map(to_report)));
+        by_id.into_iter().rev().take(max).collect()
     }
 
     /// Sends a device the current messages of its groups again.

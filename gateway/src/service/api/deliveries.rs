@@ -133,7 +133,11 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
         (delivered, "too late", "delivered"),
         (in_doubt, "too late", "in doubt, so that the device may have them"),
         (moved, "too late", "moved with their device; cancel the message at the new gateway too"),
-        (held, "too late", "held by a move or a purge"),
+        (
+            held,
+            "undecided",
+            "held by a move or a purge; cancel the message at any new gateway too, which may have it already",
+        ),
         (
             dead_lettered,
             "note",

@@ -40,7 +40,10 @@ impl Area {
     /// Describes the delivery of a message.
     #[doc(hidden)]
     pub fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
-        self.messages.tracking().delivery(msg_id)
+        let mut view = self.messages.tracking().delivery(msg_id)?;
+        view.is_scheduled |=
+            view.not_before_ms.is_some() && self.messages.has_travelling_copy(msg_id, &self.registry);
+        Ok(view)
     }
 
     /// Returns the number of a summary's copies that came from another member while parked, and were then redirected.

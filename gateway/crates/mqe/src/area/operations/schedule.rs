@@ -5,7 +5,7 @@ use store::{Batch, Id, UnitId};
 use super::{MessageState, MessageView};
 use crate::area::Area;
 use crate::area::common::{EnqueueError, TrackingError};
-use crate::area::messages::{Counter, Scheduled, Transaction};
+use crate::area::messages::{Counter, DeliveryView, Scheduled, Transaction};
 use crate::{DeviceMessage, DeviceName, Now};
 
 #[doc(hidden)]
@@ -23,6 +23,11 @@ impl Area {
     /// Like [`Self::schedule`], for the messages that are addressed to one device.
     pub fn scheduled_for(&self, device: DeviceName) -> impl Iterator<Item = Scheduled> {
         self.messages.tracking().schedule().for_device(device)
+    }
+
+    /// Iterates over the messages that have left the schedule to follow their devices, until the peer confirms them.
+    pub fn travelling(&self) -> impl Iterator<Item = (Id, DeliveryView)> {
+        self.messages.travelling(&self.registry)
     }
 
     /// Returns the time of the last scheduled message that is due.

@@ -1,10 +1,12 @@
 //! Accounts for a scheduled message that follows its device through the device's queue, and for its return.
 
+use mq_wire::MsgId;
 use store::Id;
 
 use super::Tracking;
 use super::extras::Kept;
 use super::record::{CopyRef, CopyState, FIRST_ID, Record, Totals};
+use super::view::DeliveryView;
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Plan;
 use crate::area::messages::outcome::Outcome;
@@ -44,6 +46,30 @@ impl Tracking {
 }
 
 impl Messages {
+    /// Iterates over the scheduled messages that wait in the queues of moved devices.
+    pub(crate) fn travelling(&self, registry: &Registry) -> impl Iterator<Item = (Id, DeliveryView)> {
+        let records = &self.tracking.records;
+        let moved = registry.iter().filter(|device| device.is_held());
+        moved.flat_map(|device| self.mailbox(device.number).queue.iter()).filter_map(|entry| {
+            let id = records.find(entry.id)?.record;
+            let record = records.get(id).filter(|record| self.is_travelling(record, registry))?;
+            let view = self.tracking.view([(id, record)].into_iter())?;
+            Some((id, DeliveryView { is_scheduled: true, ..view }))
+        })
+    }
+
+    pub(crate) fn has_travelling_copy(&self, msg_id: MsgId, registry: &Registry) -> bool {
+        let mut records = self.tracking.records.with_msg_id(msg_id, FIRST_ID);
+        records.any(|(_, record)| self.is_travelling(record, registry))
+    }
+
+    fn is_travelling(&self, record: &Record, registry: &Registry) -> bool {
+        record.is_due_after(self.now.wall_ms)
+            && !record.is_cancelled
+            && record.totals.counts[CopyState::Waiting] > 0
+            && registry.find(&record.address).is_some_and(Recipient::is_held)
+    }
+
     /// Gives a message from a peer the place that it had in the schedule, if it has been here before.
     pub(crate) fn restore_rank(&self, plan: &mut Plan<'_>) {
         if let Some(new) = &mut plan.record {

@@ -209,7 +209,7 @@ impl Tracking {
         if self.is_suspended { TrackingError::StoreNotUpgraded } else { TrackingError::NoRecord(msg_id) }
     }
 
-    fn view<'a>(&self, records: impl Iterator<Item = (Id, &'a Record)>) -> Option<DeliveryView> {
+    pub(super) fn view<'a>(&self, records: impl Iterator<Item = (Id, &'a Record)>) -> Option<DeliveryView> {
         let mut records = records.map(|(_, record)| record).peekable();
         let first = records.peek()?;
         let mut view = DeliveryView {
