@@ -32,6 +32,7 @@ pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
         .exit("when-told", |_| Ok(Arc::new(PayloadCommandExit)))
         .exit("exclaim", |_| Ok(Arc::new(ExclaimExit)))
         .rule("park-all", |_| Ok(Arc::new(ParkAllRule)))
+        .rule("discard-news", |_| Ok(Arc::new(DiscardNewsRule)))
         .exit_with("by-file", ExitSetup::options::<FileCommandExit>)
         .exit_with("wait", ExitSetup::options::<WaitExit>)
         .exit_with("number", ExitSetup::options::<NumberExit>)
@@ -164,6 +165,21 @@ impl ReceiveExit for PayloadCommandExit {
             _ => {}
         }
         Ok(ExitResponse::Ok)
+    }
+}
+
+/// A rule that discards the messages for the queue NEWS, and retries all others.
+struct DiscardNewsRule;
+
+#[async_trait]
+impl UndeliveredRule for DiscardNewsRule {
+    async fn decide(&self, message: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
+        let is_news = message.queue.trimmed().starts_with(b"NEWS");
+        Ok(if is_news {
+            UndeliveredAction::Discard
+        } else {
+            UndeliveredAction::Retry(Duration::from_secs(1))
+        })
     }
 }
 

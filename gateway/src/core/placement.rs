@@ -96,6 +96,11 @@ impl Placement {
         self.addressing.names.first().copied().unwrap_or_default()
     }
 
+    /// Returns the gateway's aliases, unless its devices move only between members that have them too.
+    pub(crate) fn unshared_aliases(&self) -> &[QMgrName] {
+        self.addressing.names.get(1..).filter(|_| self.has_whole_fleet()).unwrap_or_default()
+    }
+
     /// Returns whether this store has all devices, groups and copies, so that its own answer is the gateway's.
     pub(super) fn has_whole_fleet(&self) -> bool {
         self.sharding.is_none()

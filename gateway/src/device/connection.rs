@@ -355,7 +355,7 @@ impl<'a> Connection<'a> {
                     self.server.peers.find(gateway),
                     gateway,
                     &frame,
-                    self.server.core.is_store_upgraded(),
+                    self.core_conn.core.is_store_upgraded(),
                     &mut self.transport.pipe,
                 ));
                 return Err(tokio::select! {

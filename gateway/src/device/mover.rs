@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use mq_wire::QMgrName;
-use mqe::ConnId;
 use mqe::peer::{self, MovedRecords, Request, Response};
+use mqe::{ConnId, DeviceMessage};
 
 use super::DeviceServer;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
@@ -71,6 +71,10 @@ pub(super) async fn serve(
     let mut upload = budget.upload(SenderKind::Server);
     while let Some(bytes) = link.receive_with_budget(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(bytes.len());
+        anyhow::ensure!(
+            link.holds_scheduled || !core.is_store_upgraded(),
+            "the peer must reconnect to learn of `ha upgrade`"
+        );
         link.send(pipe, &respond(core, link.peer, &bytes).await?).await?;
     }
     Ok(())
@@ -162,6 +166,7 @@ async fn send_request_batches(
     mut pipe: Pipe,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
+    let aliases: Arc<[QMgrName]> = core.query(|core| core.placement.unshared_aliases().into()).await?;
     let mut last_used = clock::instant();
     // Close an idle link before the peer times it out.
     while let Ok(woken) =
@@ -171,11 +176,14 @@ async fn send_request_batches(
         let next = |responder| Command::Peer(PeerCommand::Next { peer: peer.name, responder });
         let (round, after_durable) = core.call(Lane::Completion, next).await?;
         core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
+        let aliases = Arc::clone(&aliases);
+        let own_name = peer.own_name;
         let (requests, mut results) = system::blocking(move || {
             let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
             let read = |(body, moved): MovingMessage| {
                 body.read().map(|record| {
-                    (moved.into_iter().fold(record.envelope, |it, moved| moved.add_to(it)), record.body)
+                    let envelope = replace_alias(record.envelope, &aliases, own_name);
+                    (moved.into_iter().fold(envelope, |it, moved| moved.add_to(it)), record.body)
                 })
             };
             for (device, request) in round {
@@ -216,4 +224,15 @@ async fn send_request_batches(
         .await?;
     }
     Ok(())
+}
+
+/// Replaces an alias in a message's address with this gateway's name, which is the only one that the peer recognises.
+fn replace_alias(envelope: Bytes, aliases: &[QMgrName], own_name: QMgrName) -> Bytes {
+    if !aliases.is_empty()
+        && let Ok(message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
+        && aliases.contains(&message.via_qmgr)
+    {
+        return DeviceMessage { via_qmgr: own_name, ..message }.envelope();
+    }
+    envelope
 }

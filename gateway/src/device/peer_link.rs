@@ -139,7 +139,7 @@ pub(crate) struct Link {
     pub(crate) peer: QMgrName,
     /// The address to which this end has connected.
     pub(crate) address: Option<SocketAddr>,
-    /// Whether the gateway at that address holds a forwarded message until its time. Version 0.1.14 would deliver it at once.
+    /// Whether the accepting gateway holds a forwarded message until its time. Version 0.1.14 would deliver it at once.
     pub(super) holds_scheduled: bool,
     /// The keyed HMAC state, already updated with both PEER frames.
     mac: Hmac<Sha256>,
@@ -257,6 +257,7 @@ impl Link {
             [&peer_frame.to_bytes(RequestId(0)), &greeting],
             false,
         )?;
+        link.holds_scheduled = holds_scheduled;
         pipe.write(greeting, IDLE_TIMEOUT).await?;
         link.receive(pipe).await?.context("the peer closed the connection")?;
         link.send(pipe, &[]).await?;

@@ -11,6 +11,8 @@ use integration_tests::service::Service;
 use integration_tests::traffic::{Devices, Getter};
 use integration_tests::wait;
 
+use crate::groups::succeeds;
+use crate::returning::wait_for_output;
 use crate::{GATEWAY, run_tool};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -114,4 +116,20 @@ fn region_moves_between_three_gateways() {
     assert!(three.device("DEV.EAST1").unwrap()["moving"].is_null());
     assert_eq!(readings.get(100, Duration::ZERO), Some(0));
     ledger.assert_exactly_once();
+}
+
+#[test]
+fn moved_messages_dead_letter_returns_without_the_old_gateway() {
+    let [hq, mut one, _, three] = start_example();
+    let mut app = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
+    app.put_one("ORDERS%DEV.EAST1", "EAST", "order").unwrap();
+    wait_for_output(&one, "messages list DEV.EAST1", "ORDERS");
+    succeeds(&one, "devices move DEV.EAST1 --to GATE3", "");
+    one.kill();
+
+    succeeds(&three, "devices remove DEV.EAST1 --mode return --yes", "");
+    wait_for_output(&hq, "dead-letters list", "GATE3");
+    wait_for_output(&three, "devices add DEV.EAST1", "is added");
+    succeeds(&hq, "dead-letters retry --all --yes", "");
+    wait_for_output(&three, "messages list DEV.EAST1", "ORDERS");
 }

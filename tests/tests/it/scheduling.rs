@@ -174,6 +174,19 @@ fn current_message_follows_the_due_one_of_a_device_that_joins_also_after_a_resto
 }
 
 #[test]
+fn held_copy_that_a_custom_rule_discards_counts_in_its_delivery() {
+    let gateway = start(&["[gateway]\nundelivered = 'discard-news'\n", LISTED]);
+    stall_shop(&gateway);
+    put(&gateway, "NEWS%/all", "news", "");
+    wait_for_output(&gateway, "devices show SHOP1", "2 messages are scheduled");
+
+    let id = gateway.status()["blocking"][0]["id"].clone();
+    succeeds(&gateway, &format!("messages set-aside {id}"), "");
+    wait_for_output(&gateway, "deliveries list", "1 discarded");
+    assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 1);
+}
+
+#[test]
 fn held_copies_count_in_their_delivery_and_wave() {
     let mut gateway = start_with_stalled_shop();
     let rollout = put(&gateway, "Q%/all", "wave", "--property mqe_waves=100%");
@@ -318,7 +331,11 @@ fn scheduled_messages_follow_their_device_on_request() {
 
     new.kill();
     succeeds(&old, "devices move 'SHOP*' --scheduled --wait 0 --yes", "will follow");
+    old.wait_until_problem("cannot follow to gateway GATE2, which does not respond");
+    succeeds(&old, "store backup backup", "");
     old.kill();
+    std::fs::remove_dir_all(old.data()).unwrap();
+    succeeds(&old, "store restore backup", "");
     old.restart();
     new.restart();
     wait_for_output(&old, "deliveries list --scheduled --json", "[]");
@@ -329,10 +346,47 @@ fn scheduled_messages_follow_their_device_on_request() {
 }
 
 #[test]
-fn dead_letters_of_a_moved_backlog_return_to_the_new_gateway() {
-    let Peers { gateways: [old, new], .. } = Peers::start(GATEWAY);
+fn message_on_its_way_to_the_peer_is_listed_and_can_be_cancelled() {
+    let Peers { gateways: [old, new], proxy } = Peers::start(GATEWAY);
     succeeds(&old, "devices add SHOP1", "");
-    put(&old, "Q%SHOP1", "waiting", "");
+    let [slip, prices] = ["slip", "prices"].map(|text| put(&old, "Q%SHOP1", text, &at(now_ms() + 3_600_000)));
+    wait_for_output(&old, "devices show SHOP1", "2 messages are scheduled");
+    proxy.refuse(|frame| frame.windows(4).any(|bytes| bytes == b"slip"));
+    succeeds(&old, "devices move SHOP1 --to GATE2 && gw devices move SHOP1 --scheduled --wait 0", "");
+    old.wait_until_problem("is waiting for gateway GATE2");
+
+    succeeds(&old, "deliveries list --scheduled", &slip);
+    succeeds(&old, &format!("deliveries show {slip} --json"), r#""state":"scheduled""#);
+    succeeds(&old, &format!("deliveries cancel {slip} --yes"), "undecided: 1");
+    proxy.refuse(|_| false);
+    wait_for_output(&new, "deliveries list --scheduled", &prices);
+    succeeds(&new, "devices show SHOP1", "1 message is scheduled");
+    succeeds(&new, &format!("deliveries show {slip}"), "cancelled");
+    wait_for_output(&old, "deliveries list --json", "[]");
+}
+
+#[test]
+fn scheduled_messages_leave_a_full_gateway() {
+    let Peers { gateways: [old, new], .. } = Peers::start_with(GATEWAY, "[devices]\ntotal_messages_max = 1");
+    succeeds(&old, "devices add SHOP1 FULL && gw send SHOP1 Q tomorrow --delay 1d && gw send FULL Q now", "");
+    succeeds(&old, "devices move SHOP1 --to GATE2 && gw devices move SHOP1 --scheduled", "");
+    succeeds(&new, "devices show SHOP1", "1 message is scheduled");
+}
+
+#[test]
+fn dead_letters_of_a_moved_backlog_return_to_the_new_gateway() {
+    let Peers { gateways: [mut old, new], .. } = Peers::start(GATEWAY);
+    let config = std::fs::read_to_string(old.config_file()).unwrap();
+    std::fs::write(old.config_file(), config.replace("[gateway]", "[gateway]\naliases = ['NORTH']")).unwrap();
+    old.kill();
+    old.restart();
+    old.mqsc("DEFINE QREMOTE(NORTH) RQMNAME(NORTH) XMITQ(GATE1)");
+    assert_shell(
+        &old,
+        "gw devices add SHOP1 && echo waiting | gw amqsput --persistent Q%SHOP1 NORTH",
+        true,
+        "",
+    );
     put(&old, "Q%/all", "copy", "");
     put(&old, "Q%SHOP1", "scheduled", &at(now_ms() + 3_600_000));
     wait_for_output(&old, "devices show SHOP1", "1 message is scheduled");

@@ -143,8 +143,8 @@ fn wait_for_scheduled(args: &MoveArgs, outcome: &mut BulkOutcome) -> anyhow::Res
             outcome.succeeded.push(device);
         } else {
             outcome.failed.push(format!(
-                "device {device} still has {} here, so keep this gateway running; check that the new one is \
-                 running, upgraded and not full, and repeat the command",
+                "device {device} still has {} here, so keep this gateway running; the transfer continues, \
+                 and `status` says why it waits",
                 count(remaining, "message")
             ));
         }

@@ -7,22 +7,30 @@
 //! | `gZ` device | empty |
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
 use mqe::area::{Area, Role, Scheduled};
 use store::{Batch, KeyedChange, Recovered};
 
+use crate::clock;
 use crate::core::turn::Turn;
+use crate::schema::human;
 
 const PREFIX: &[u8] = b"gZ";
+/// The interval between requests to a peer that has not confirmed its support, and the time that it has to respond.
+const ASK_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct Departures(BTreeMap<DeviceName, PeerSupport>);
+pub(in crate::core) struct Departures {
+    devices: BTreeMap<DeviceName, PeerSupport>,
+    next_ask: Option<Instant>,
+}
 
 /// Whether the device's new gateway holds a message until its time. An older one would deliver it at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PeerSupport {
-    Unknown,
+    Unknown { since: Instant },
     Confirmed,
     Missing,
 }
@@ -33,11 +41,12 @@ impl Departures {
             .keyed
             .iter()
             .filter_map(|(key, _)| DeviceName::new(str::from_utf8(key.strip_prefix(PREFIX)?).ok()?).ok());
-        Self(devices.map(|device| (device, PeerSupport::Unknown)).collect())
+        let support = PeerSupport::Unknown { since: clock::instant() };
+        Self { devices: devices.map(|device| (device, support)).collect(), next_ask: None }
     }
 
     pub(in crate::core) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.devices.is_empty()
     }
 
     pub(in crate::core) fn has_work(&self) -> bool {
@@ -45,32 +54,54 @@ impl Departures {
     }
 
     pub(in crate::core) fn start(&mut self, device: DeviceName, batch: &mut Batch) {
-        self.0.insert(device, PeerSupport::Unknown);
+        self.devices.insert(device, PeerSupport::Unknown { since: clock::instant() });
+        self.next_ask = None;
         batch.keyed(None, KeyedChange { key: key(&device), value: Some(Vec::new().into()) });
     }
 
     pub(in crate::core) fn on_response(&mut self, device: &DeviceName, holds_scheduled: bool) {
-        if let Some(support) = self.0.get_mut(device) {
+        if let Some(support) = self.devices.get_mut(device) {
             *support = if holds_scheduled { PeerSupport::Confirmed } else { PeerSupport::Missing };
         }
     }
 
-    /// Asks the peers that have not responded, and forgets the devices for which nothing more can be done.
+    /// Forgets the finished requests, and asks the peers that have not confirmed their support.
     pub(in crate::core) fn step(&mut self, area: &mut Area, turn: &mut Turn) {
+        let should_ask = self.next_ask.is_none_or(|at| at <= turn.now.instant);
         let is_over = |device: &DeviceName, support: &mut PeerSupport| {
-            *support == PeerSupport::Missing
-                || !is_away(device, area)
-                || area.scheduled_for(*device).next().is_none()
+            (should_ask || *support == PeerSupport::Confirmed) && !is_pending(device, area)
         };
-        for (device, support) in self.0.extract_if(.., is_over) {
-            if support == PeerSupport::Missing {
-                tracing::warn!(%device, "its scheduled messages stay here until due, because its new gateway needs an upgrade");
-            }
+        for (device, _) in self.devices.extract_if(.., is_over) {
             turn.batch.keyed(None, KeyedChange { key: key(&device), value: None });
         }
-        for (device, _) in self.0.iter().filter(|(_, support)| **support == PeerSupport::Unknown) {
-            area.ask_peer(turn.mqe_now(), device);
+
+        if should_ask {
+            self.next_ask = Some(turn.now.instant + ASK_INTERVAL);
+            for (device, _) in self.devices.iter().filter(|(_, support)| **support != PeerSupport::Confirmed)
+            {
+                area.ask_peer(turn.mqe_now(), device);
+            }
         }
+    }
+
+    /// Describes the requests that wait for their peers, as problems for `status`.
+    pub(in crate::core) fn problems(&self, area: &Area) -> impl Iterator<Item = String> {
+        let now = clock::instant();
+        let mut by_cause = BTreeMap::<_, Vec<DeviceName>>::new();
+        for (device, support) in self.devices.iter().filter(|(device, _)| is_pending(device, area)) {
+            let cause = match *support {
+                PeerSupport::Unknown { since } if since + ASK_INTERVAL <= now => "does not respond",
+                PeerSupport::Missing => "needs a newer version or `ha upgrade`",
+                _ => continue,
+            };
+            if let Some(moving) = area.device(device).and_then(|view| view.moving) {
+                by_cause.entry((moving.peer, cause)).or_default().push(*device);
+            }
+        }
+        by_cause.into_iter().map(|((peer, cause), devices)| {
+        format!("the scheduled messages of {}, starting with {}, cannot follow to gateway {peer}, which {cause}; \
+                 keep this gateway running until they have left", human::count(devices.len(), "device"), devices[0])
+    })
     }
 
     /// Iterates over the messages to forward now. They pass through their device's queue, and enter it only when the peer
@@ -82,12 +113,19 @@ impl Departures {
     }
 
     fn confirmed(&self) -> impl Iterator<Item = DeviceName> {
-        self.0.iter().filter(|(_, support)| **support == PeerSupport::Confirmed).map(|(device, _)| *device)
+        self.devices
+            .iter()
+            .filter(|(_, support)| **support == PeerSupport::Confirmed)
+            .map(|(device, _)| *device)
     }
 }
 
 pub(in crate::core) fn is_away(device: &DeviceName, area: &Area) -> bool {
     area.device(device).and_then(|view| view.moving).is_some_and(|moving| moving.role == Role::Away)
+}
+
+fn is_pending(device: &DeviceName, area: &Area) -> bool {
+    is_away(device, area) && area.scheduled_for(*device).next().is_some()
 }
 
 fn key(device: &DeviceName) -> Vec<u8> {

@@ -6,6 +6,7 @@ use integration_tests::ha::Role;
 
 use super::*;
 use crate::groups::{fails, succeeds};
+use crate::returning::wait_for_output;
 use crate::written_bytes::pull;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
@@ -84,7 +85,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
 
 #[suite::postgres]
 #[test]
-fn peer_that_is_not_upgraded_gets_scheduled_messages_when_they_are_due() {
+fn peer_gets_scheduled_messages_early_only_after_its_upgrade() {
     let cluster = cluster_with_version(1);
     let [old, new] = [(); 2].map(|()| Service::prepare(GATEWAY).with_protocols());
     let secret = old.folder().join("peer.secret");
@@ -109,6 +110,19 @@ fn peer_that_is_not_upgraded_gets_scheduled_messages_when_they_are_due() {
     succeeds(&old, "send SHOP1 Q soon --delay 1s", "");
     assert_eq!(pull(&new, "SHOP1", 1), ["soon"]);
     succeeds(&old, "devices show SHOP1", "1 message is scheduled");
+    old.wait_until_problem("needs a newer version or `ha upgrade`");
+
+    new.ha(&["upgrade"]).assert_success();
+    wait_for_output(&new, "devices show SHOP1", "1 message is scheduled");
+
+    // The request to send the message back outlives the node that took it.
+    succeeds(&new, "devices move SHOP1 --to GATE2", "");
+    old.kill();
+    succeeds(&new, "devices move SHOP1 --scheduled --wait 0", "1 scheduled message");
+    new.destroy();
+    new.start();
+    old.restart();
+    wait_for_output(&old, "devices show SHOP1", "1 message is scheduled");
 }
 
 #[suite::postgres]
