@@ -138,7 +138,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::Recounted
         | Event::Resumed
         | Event::DownloadStopped
-        | Event::MoveRequested
+        | Event::ReturnStarted
         | Event::ScheduleMoved
         | Event::SlotsMoved
         | Event::RetriedByExit

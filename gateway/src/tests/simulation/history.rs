@@ -194,8 +194,12 @@ pub(super) enum Event {
     },
     /// The operator successfully ran a command that `status` gave.
     Remedy(String),
-    /// The operator asked to move the roaming device to the other gateway.
-    MoveRequested,
+    /// The peer accepted the command to move the roaming device back to the gateway.
+    ReturnStarted,
+    /// The link between the gateway and its peer broke.
+    PeerLinkBroken,
+    /// The operator of either gateway tried `devices move --scheduled` for the roaming device.
+    ScheduleMoveRequested,
     /// The gateway accepted `devices move --scheduled` for the roaming device.
     ScheduleMoved,
     /// The hub assigned some slots to another member.

@@ -20,12 +20,12 @@ use sha2::{Digest, Sha512};
 use super::application::{id, to_mq};
 use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
-use super::history::{Event, Location};
+use super::history::Event;
 use super::host::Host;
 use super::run::{Status, crowd_copies};
 use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
 use super::scenario::{MISSPELT_NAME, ROAMING_DEVICE, crowd};
-use super::workload::Message;
+
 use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::scan_copies;
@@ -117,36 +117,29 @@ impl Operator<'_> {
         Some(recount)
     }
 
-    /// Sends the roaming device's scheduled messages after it. As the manual asks, nothing else is on the old route until they
-    /// are due.
+    /// Sometimes sends the roaming device's scheduled messages after it, if `devices show` finds that it has left some behind.
     async fn move_schedule(&self) {
         let run = &self.host.run;
-        let for_roamer = |message: &&Message| message.recipients().eq([ROAMING_DEVICE]);
-        let has_arrived = |message: &&Message| {
-            run.history()
-                .events_for_message(message.number)
-                .any(|event| matches!(event, Event::Written { location: Location::DeviceStore, .. }))
-        };
-        let (arrived, coming): (Vec<_>, Vec<_>) =
-            run.scenario.messages.iter().filter(for_roamer).partition(has_arrived);
-        let last_due = arrived.iter().filter_map(|message| message.not_before).max();
-        if last_due < Some(run.now()) || coming.iter().any(|message| Some(message.due) < last_due) {
+        let device = device_name(ROAMING_DEVICE);
+        let Ok(shown) = self.admin.device(&device).await else { return };
+        if shown.scheduled == 0 || shown.device.moving.is_none() || chance(30) {
             return;
         }
-        if self.operate(Operation::MoveScheduled { device: device_name(ROAMING_DEVICE) }).await
-            && self.host.is_gateway()
-        {
+
+        run.record_global(Event::ScheduleMoveRequested);
+        if self.operate(Operation::MoveScheduled { device }).await && self.host.is_gateway() {
             run.record_global(Event::ScheduleMoved);
         }
     }
 
     async fn move_roaming_device(&self, peer: &str) {
         let device = device_name(ROAMING_DEVICE);
-        self.host.run.record_global(Event::MoveRequested);
         if chance(15) {
             self.operate(Operation::AbandonMove { device }).await;
-        } else {
-            self.operate(Operation::MoveDevice { device, to: MoveTarget::Peer(peer.to_owned()) }).await;
+        } else if self.operate(Operation::MoveDevice { device, to: MoveTarget::Peer(peer.to_owned()) }).await
+            && !self.host.is_gateway()
+        {
+            self.host.run.record_global(Event::ReturnStarted);
         }
     }
 

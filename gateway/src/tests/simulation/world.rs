@@ -299,6 +299,9 @@ impl World<'_> {
             0..=2 if run.scenario.has(BrokenLinks) && self.begin_outage(Outage::Link(server, client)) => {
                 self.sim.partition(self.kernels[server].host(), self.kernels[client].host());
                 context::record_link_break(self.address(server), self.address(client));
+                if self.kernels[server].host() == "east" && client == 0 {
+                    run.record_global(Event::PeerLinkBroken);
+                }
             }
             3..=5 if run.scenario.has(Crashes) => self.crash(if chance(50) { server } else { client }),
             6..=7 if run.scenario.has(FailingDisk) => self.services[service].disk.fail_next(),

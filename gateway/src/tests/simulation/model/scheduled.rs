@@ -6,6 +6,7 @@ use super::Model;
 use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Event, Location};
+use crate::tests::simulation::scenario::ROAMING_DEVICE;
 use crate::tests::simulation::workload::Message;
 use crate::tests::simulation::world::FAULT_MS_MAX;
 
@@ -44,13 +45,39 @@ impl Model<'_> {
     /// Checks that a message left its gateway when the operator sent it after its device.
     fn check_follows_device(&mut self, message: &Message, held: Period) {
         let has_stayed = self.global.iter().any(|entry| {
-            let soon = Period { start: entry.at.saturating_sub(DELAY_MAX), end: entry.at + DELAY_MAX };
+            let since = |before| Period { start: entry.at.saturating_sub(before), end: entry.at + DELAY_MAX };
+
             entry.event == Event::ScheduleMoved
                 && held.contains(entry.at)
+                && !self.may_have_refused_message(entry.at)
                 && self.is_overdue(held, entry.at)
-                && !self.occurred_in(soon, |event| *event == Event::MoveRequested)
+                && !self.occurred_in(since(SYNC_TIME_MAX), |event| *event == Event::ReturnStarted)
+                && !self.occurred_in(since(Duration::from_millis(FAULT_MS_MAX)), |event| {
+                    *event == Event::PeerLinkBroken
+                })
         });
         self.require(message, !has_stayed, "it was scheduled, and did not move with its device");
+    }
+
+    /// Returns whether the roaming device has a due message that may have to wait, and with it those that are scheduled later.
+    fn may_have_refused_message(&self, time: Duration) -> bool {
+        self.scenario.messages.iter().any(|message| {
+            let held = self.timeline(message).periods_in(Location::DeviceStore).next();
+            message.recipients().eq([ROAMING_DEVICE])
+                && message.not_before.is_some_and(|due| due <= time + SYNC_TIME_MAX)
+                && held.is_some_and(|held| held.contains(time))
+                && self.may_wait_when_due(message)
+        })
+    }
+
+    /// Returns whether the operator sent a scheduled message after its device before another had reached the old gateway. They
+    /// then take two routes, between which there is no order (regions.md#move-devices).
+    pub(super) fn has_left_before(&self, scheduled: &Message, other: &Message) -> bool {
+        let Some(due) = scheduled.not_before else { return false };
+        let period =
+            Period { start: self.timeline(scheduled).taken, end: due.min(self.timeline(other).taken) };
+        [scheduled, other].iter().all(|message| message.recipients().eq([ROAMING_DEVICE]))
+            && self.occurred_in(period, |event| *event == Event::ScheduleMoveRequested)
     }
 
     /// Checks that a purge or removal of its device ended a message that was still held.

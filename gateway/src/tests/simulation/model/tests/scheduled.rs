@@ -62,6 +62,25 @@ fn message_follows_its_device() {
     };
     leaving(3).accepts();
     leaving(9).rejects("did not move");
+    for event in [Event::ReturnStarted, Event::PeerLinkBroken] {
+        leaving(9).global(3, event.clone()).accepts();
+        leaving(9).global(6, event).rejects("did not move");
+    }
+}
+
+#[test]
+fn message_that_followed_its_device_may_overtake_only_a_later_arrival() {
+    let device = ROAMING_DEVICE;
+    let overtaking = |requested| {
+        let messages = [9, 8].map(|due| Message { route: Route::ToDevice(device), ..scheduled(due) });
+        let held = case(&[Feature::Moves], messages).waits(0, 1..9).waits(1, 4..9);
+        let delivered = (0..2).fold(held, |case, message| {
+            case.event(message, 10, Event::Read { device }).event(message, 10, Event::Stored { device })
+        });
+        delivered.global(requested, Event::ScheduleMoveRequested)
+    };
+    overtaking(3).accepts();
+    overtaking(5).rejects("0 overtook message 1");
 }
 
 #[test]
