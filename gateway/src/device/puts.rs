@@ -62,12 +62,15 @@ pub(super) struct Submission {
     /// Counts a long payload against the memory budget for as long as the connection keeps it.
     #[expect(dead_code, reason = "it is released when it is dropped")]
     pub(super) reservation: Option<Arc<MemoryReservation>>,
+    /// The digest of the put's destination and data.
+    pub(super) fingerprint: u32,
 }
 
 impl Submission {
     pub(super) fn native(request: RequestId, put: Put) -> Self {
         Self {
             request,
+            fingerprint: fingerprint_of(&put),
             put,
             options: DevicePutOptions::default(),
             refusal: None,
@@ -136,8 +139,8 @@ pub(super) async fn submit_and_compare(
     server: &DeviceServer,
     puts: Vec<Submission>,
 ) -> Result<Vec<Option<Repeat>>, Stopped> {
-    let identify = |Submission { request, put, is_unreceived, .. }: &Submission| {
-        (*request, put.sequence, (!is_unreceived).then(|| PutDigest::new(fingerprint_of(put))))
+    let identify = |Submission { request, put, is_unreceived, fingerprint, .. }: &Submission| {
+        (*request, put.sequence, (!is_unreceived).then(|| PutDigest::new(*fingerprint)))
     };
     let arrived = puts.iter().map(identify).collect();
     let (checks, incarnation) = core
@@ -211,7 +214,7 @@ async fn prepare(
             submission: Submission { request, put, options, refusal, remote_refusal, .. },
             ..
         } = new;
-        let fingerprint = fingerprint_of(put);
+        let fingerprint = new.submission.fingerprint;
         let body = match refusal.or(*remote_refusal) {
             Some(reason) => Err(reason),
             None => wrap_for_exits(device, put, names, now_ms).map(|(body, wrapped)| {

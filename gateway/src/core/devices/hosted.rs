@@ -164,7 +164,7 @@ impl Devices {
         }
 
         let mut unit = Unit::begin(stores, turn);
-        let written = write_or_dead_letter(device, body, &mut options, can_wait, placement, &mut unit);
+        let written = write_or_dead_letter(device, &mut body, &mut options, can_wait, placement, &mut unit);
         let Err(reason) = written.outcome else {
             will.into_iter().for_each(|will| unit.stores.area.remove_will(will, &mut unit.record));
             unit.stores.area.count_puts(&device, Counter::PutTaken, 1, &mut unit.record);

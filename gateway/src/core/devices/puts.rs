@@ -48,19 +48,19 @@ impl Devices {
     pub(in crate::core) fn apply_device_puts(
         &mut self,
         conn: ConnId,
-        puts: Vec<DevicePut>,
+        mut puts: Vec<DevicePut>,
         placement: &mut Placement,
         stores: &mut Stores,
         turn: &mut Turn,
     ) {
         let mut retry_ms = None;
-        for put in puts {
+        for put in &mut puts {
             let request = put.request;
             let sequence = put.sequence;
             let exit_delay_ms = put.options.exits.retry_after.as_millis() as u32;
             let id = PutId { device: put.device, fingerprint: put.options.fingerprint };
             if retry_ms.is_none() {
-                if is_put_outdated(&put, stores, turn) {
+                if is_put_outdated(put, stores, turn) {
                     return;
                 }
                 if self.apply_device_put(conn, id, put, placement, stores, turn) {
@@ -80,18 +80,18 @@ impl Devices {
         &mut self,
         conn: ConnId,
         id: PutId,
-        put: DevicePut,
+        put: &mut DevicePut,
         placement: &mut Placement,
         stores: &mut Stores,
         turn: &mut Turn,
     ) -> bool {
-        let DevicePut { request, sequence, device, mut body, mut options } = put;
-        self.blocked_puts.apply_mark(id, &mut body, &mut options);
+        let DevicePut { request, sequence, device, ref mut body, ref mut options } = *put;
+        self.blocked_puts.apply_mark(id, body, options);
         let to = body.as_ref().ok().map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
         let can_wait = !options.is_set_aside;
 
         let mut unit = Unit::begin(stores, turn);
-        let written = write_or_dead_letter(device, body, &mut options, can_wait, placement, &mut unit);
+        let written = write_or_dead_letter(device, body, options, can_wait, placement, &mut unit);
         // For a dead letter, the outcome is that of the dead-letter queue.
         if written.dead_letter_reason.is_none()
             && let Some(to) = to
@@ -118,9 +118,11 @@ impl Devices {
                 if Custody::Sender.decide(RefusedBy::Gateway(reason)) == Verdict::Wait {
                     let refused = options
                         .refused_body
+                        .as_ref()
                         .map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
                     if let (Some(to), None) = (to.or(refused), written.dead_letter_reason) {
-                        let by_exit = options.exits.explanation.filter(|_| !options.exits.is_behind_held);
+                        let by_exit =
+                            options.exits.explanation.take().filter(|_| !options.exits.is_behind_held);
                         self.blocked_puts.record(id, to, reason, by_exit, turn.now.wall_ms);
                     }
                     return false;
@@ -153,7 +155,7 @@ impl Devices {
                 unit.stores.area.remember_put(
                     conn,
                     options.packet_id_claim,
-                    options.correlation,
+                    options.correlation.take(),
                     &mut unit.record,
                 );
                 // The device may still be told of a refusal, after which it must be able to send the put again.
@@ -218,7 +220,7 @@ pub(super) fn is_put_outdated(put: &DevicePut, stores: &Stores, turn: &Turn) -> 
 /// unless the refusal is temporary and the put `can_wait`.
 pub(super) fn write_or_dead_letter(
     device: DeviceName,
-    mut body: Result<DevicePutBody, Reason>,
+    body: &mut Result<DevicePutBody, Reason>,
     options: &mut DevicePutOptions,
     can_wait: bool,
     placement: &mut Placement,
@@ -247,7 +249,7 @@ pub(super) fn write_or_dead_letter(
         if options.dead_letter_on_refusal { Custody::Gateway { can_wait } } else { Custody::Sender };
     if let Err(reason) = outcome
         && custody.decide(RefusedBy::Gateway(reason)) == Verdict::DeadLetter
-        && let Some(letter) = body.ok().or_else(|| options.refused_body.as_deref().cloned())
+        && let Some(letter) = body.as_ref().ok().or(options.refused_body.as_deref()).cloned()
     {
         dead_letter_reason = Some(reason);
         let dead_letter = dead_letter_for(device, letter, reason, options, placement, unit.stores, unit.turn);

@@ -176,13 +176,10 @@ impl InboundPublishes {
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
                 State::Pending(
                     Submission {
-                        request,
-                        put,
                         options,
                         refusal,
-                        remote_refusal: None,
-                        is_unreceived: false,
                         reservation: charge.map(Arc::new),
+                        ..Submission::native(request, put)
                     },
                     false,
                 )
