@@ -36,7 +36,7 @@ impl Core {
     /// Returns a device's class and groups, for an exit.
     pub(crate) fn device_info(&self, name: &DeviceName) -> mqe_exits::DeviceInfo {
         let (area, mut info) = (&self.stores.area, mqe_exits::DeviceInfo::default());
-        info.is_known = area.device(name).is_some();
+        info.is_known = area.has_device(name);
         info.class = area.classes().class_for(name).map(|class| class.name.clone());
         let groups =
             area.groups_of(name).chain(area.groups().filter(|group| !info.is_known && group.matches(name)));

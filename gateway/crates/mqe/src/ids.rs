@@ -1,6 +1,7 @@
 //! Identifiers of the device protocol: device names and ids, store identities, uids, sessions, incarnations
 //! and sequence numbers.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -10,7 +11,7 @@ use store_types::Id;
 use crate::wire::{Cursor, DecodeError};
 
 /// A device name: an MQ queue manager name that contains no `/`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct DeviceName([u8; 48]);
 
 /// The error for an invalid device name.
@@ -76,6 +77,22 @@ impl DeviceName {
     #[doc(hidden)]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(self.trimmed()).unwrap_or_default()
+    }
+}
+
+impl Ord for DeviceName {
+    /// Compares the bytes. Most names differ in the first 16, which need no call of `memcmp`.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let prefix = |name: &Self| name.0.first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
+        prefix(self).cmp(&prefix(other)).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for DeviceName {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

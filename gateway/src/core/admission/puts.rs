@@ -145,7 +145,7 @@ fn plan_redrive(source: &str, message: &DeviceMessage, placement: &Placement, st
     let mut planned = PlannedPut::new(Some(source.to_owned()), message, "the outbox".to_owned());
     // The dead letter of a device's put has the device as its user, which `context = "set-identity"` passes on.
     let user = DeviceName::new(&message.descriptor.user_identifier.text()).ok();
-    planned.entry.device = user.filter(|user| stores.area.device(user).is_some());
+    planned.entry.device = user.filter(|user| stores.area.has_device(user));
     if placement.source_for(&message.via_qmgr, stores).is_none() {
         planned.entry.q_mgr = message.via_qmgr;
     }

@@ -67,7 +67,7 @@ fn merge_message(
                         unit.id,
                         &mut unit.turn.batch,
                     ) {
-                        Ok(()) if unit.stores.area.device(&name).is_some() => return Ok(Outcome::Device),
+                        Ok(()) if unit.stores.area.has_device(&name) => return Ok(Outcome::Device),
                         Ok(()) => return Ok(Outcome::Parked),
                         Err(error) => error.reason(),
                     }

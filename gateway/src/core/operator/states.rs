@@ -13,7 +13,7 @@ pub(super) struct ScopeView<'a>(Option<Vec<GroupView<'a>>>);
 impl Core {
     /// Returns whether a device exists here, and is in a scope.
     pub(crate) fn is_in_scope(&self, scope: &Scope, device: &DeviceName) -> bool {
-        self.stores.area.device(device).is_some() && self.scope_view(scope).contains(self, device)
+        self.stores.area.has_device(device) && self.scope_view(scope).contains(self, device)
     }
 
     /// A group that does not exist has no devices. It never widens a scope.

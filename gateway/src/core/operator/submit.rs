@@ -113,7 +113,7 @@ impl Core {
     /// Resolves the id of a device that exists, or that its first message would create.
     pub(crate) fn recipient(&self, id: &str) -> Result<DeviceName, Problem> {
         let device = self.resolve_device(id)?;
-        if self.stores.area.device(&device).is_some()
+        if self.stores.area.has_device(&device)
             || self.placement.may_enrol_anywhere(&device, &self.stores)
                 && !self.placement.is_gateway_name(&device)
         {

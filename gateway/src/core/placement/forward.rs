@@ -4,7 +4,7 @@ use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
 use mqe::area::EnqueueError;
 use mqe::result::{DeviceResult, is_result_queue};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Stage, Trail};
+
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::Id;
 
@@ -13,7 +13,7 @@ use super::sharding::Sender;
 use crate::core::messages::DevicePutBody;
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::policy::{Custody, Verdict};
-use crate::core::undelivered::trail::set_trail;
+use crate::core::undelivered::trail::set_sender_trail;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::reporter;
 use crate::refusal::RefusedBy;
@@ -66,7 +66,7 @@ impl Placement {
             return self.send_put(device, rights, body, unit).map(Forwarded::Accepted);
         }
         let is_to_device =
-            DeviceName::try_from(body.q_mgr).is_ok_and(|target| unit.stores.area.device(&target).is_some());
+            DeviceName::try_from(body.q_mgr).is_ok_and(|target| unit.stores.area.has_device(&target));
         self.forward_device_message(device, rights, body, is_to_device, msg_id, unit)
     }
 
@@ -162,7 +162,7 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> Result<Forwarded, Reason> {
         let message = &mut message.clone();
-        set_trail(message, Some(&Trail::of_put(sender.as_str(), Stage::CheckedPut)));
+        set_sender_trail(message, &sender);
         match self.accept(*target, message, None, Sender::Device(sender), unit) {
             Ok(None) => Ok(Forwarded::Accepted(None)),
             Ok(Some(report)) => {

@@ -221,7 +221,7 @@ impl Placement {
 
     pub(super) fn is_device(&self, q_mgr: QMgrName, stores: &Stores) -> bool {
         DeviceName::try_from(q_mgr)
-            .is_ok_and(|name| stores.area.device(&name).is_some() || self.may_enrol_anywhere(&name, stores))
+            .is_ok_and(|name| stores.area.has_device(&name) || self.may_enrol_anywhere(&name, stores))
     }
 
     /// Returns the source whose outbox takes a retried dead letter for this queue manager, or `None` if it is

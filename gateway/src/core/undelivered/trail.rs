@@ -1,11 +1,17 @@
 //! Stores a message's [`Trail`] in its envelope, so that a later dead letter knows what the exits have done.
 
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::Trail;
+use mqe_exits::{Stage, Trail};
+
+/// Precedes the sender's name in place of JSON. Every message between devices has that trail, so it must be short.
+const SENDER_MARK: &[u8] = b"<";
 
 /// Returns the trail of a message, which is for `device` if that is known.
 pub(crate) fn trail_of(message: &DeviceMessage, device: Option<&DeviceName>) -> Trail {
-    let stored = message.annotation().and_then(|json| serde_json::from_slice(json).ok());
+    let stored = message.annotation().and_then(|bytes| match bytes.strip_prefix(SENDER_MARK) {
+        Some(sender) => Some(Trail::of_put(str::from_utf8(sender).ok()?, Stage::CheckedPut)),
+        None => serde_json::from_slice(bytes).ok(),
+    });
     let mut trail: Trail = stored.unwrap_or_default();
     // The address is not stored if it is the final one.
     if let Some(device) = device
@@ -20,4 +26,9 @@ pub(crate) fn trail_of(message: &DeviceMessage, device: Option<&DeviceName>) -> 
 pub(crate) fn set_trail(message: &mut DeviceMessage, trail: Option<&Trail>) {
     let trail = trail.filter(|trail| **trail != Trail::default());
     message.set_annotation(trail.and_then(|trail| serde_json::to_vec(trail).ok()));
+}
+
+/// Sets the trail of a device's put that has passed the exits.
+pub(crate) fn set_sender_trail(message: &mut DeviceMessage, sender: &DeviceName) {
+    message.set_annotation(Some([SENDER_MARK, sender.trimmed()].concat()));
 }

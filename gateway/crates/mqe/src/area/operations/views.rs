@@ -158,6 +158,12 @@ impl Area {
         self.registry.known(name).ok().map(|device| self.view(device))
     }
 
+    /// Returns whether [`Self::device`] finds a device, without the cost of describing it.
+    #[doc(hidden)]
+    pub fn has_device(&self, name: &DeviceName) -> bool {
+        self.registry.known(name).is_ok()
+    }
+
     /// Returns the name of the device with this number, also if it has recently left with its slot.
     pub fn name_of(&self, number: u32) -> Option<DeviceName> {
         let number = DeviceNumber(number);
