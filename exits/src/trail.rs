@@ -74,9 +74,10 @@ pub struct Trail {
 }
 
 impl Trail {
-    /// Returns the trail of a device's put.
-    pub fn of_put(device: &str, stage: Stage) -> Self {
-        Self { stage, origin: Some(device.to_owned()), ..Self::default() }
+    /// Returns the trail of a device's put with the same changes.
+    #[must_use]
+    pub fn put_by(self, device: &str, stage: Stage) -> Self {
+        Self { stage, origin: Some(device.to_owned()), changed_by: self.changed_by, ..Self::default() }
     }
 
     /// Returns whether any exit must not see the message again.
@@ -86,7 +87,9 @@ impl Trail {
 
     /// Returns whether a retry without this trail would have a wrong result.
     pub fn is_essential(&self) -> bool {
-        self.is_changed() || self.has_emitted
+        // A put that has not reached a device's queue usually returns to an application, and not to the exits.
+        let is_outbound = self.stage == Stage::CheckedPut && self.address.is_none();
+        self.is_changed() && !is_outbound || self.has_emitted
     }
 
     /// Sets the address with which a changed message continues.

@@ -11,7 +11,7 @@ use super::ChainOutcome;
 use super::call::ExitSpec;
 use crate::attempts::RetryCounts;
 use crate::state::Run;
-use crate::{Direction, EarlierAttempt, ExitMessage, StableId, Trail};
+use crate::{EarlierAttempt, ExitMessage, StableId, Trail};
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -48,11 +48,9 @@ impl Item {
             || self.trail.as_ref().is_some_and(has_changed)
     }
 
-    /// Adds the exit that has produced the message to its trail. A device's put never returns halfway, so it needs none.
+    /// Adds the exit that has produced the message to its trail.
     pub(super) fn record_change(&mut self, exit: &str) {
-        if self.message.origin().direction() == Direction::FromMq {
-            Arc::make_mut(self.trail.get_or_insert_default()).add(exit, &self.message);
-        }
+        Arc::make_mut(self.trail.get_or_insert_default()).add(exit, &self.message);
     }
 
     fn into_message(mut self) -> ExitMessage {

@@ -8,7 +8,7 @@ use mqe::area::{PutCheck, PutDigest, Repeat};
 use mqe::frame::Put;
 use mqe::result::is_result_queue;
 use mqe::{ConnId, DeviceMessage, DeviceName, Incarnation, RequestId};
-use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, StableId, jms_safe_address};
+use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, StableId, Trail, jms_safe_address};
 use store::BODY_FILE_BYTES;
 use twox_hash::XxHash64;
 
@@ -426,6 +426,11 @@ pub(crate) fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -
         // Headers that the device has sent describe the data too.
         None if has_new_format => message.set_flat_properties(&message.flat_properties())?,
         None => {}
+    }
+    if let Some(passed) = passed.trail() {
+        let mut trail = Trail::default();
+        trail.changed_by.clone_from(&passed.changed_by);
+        crate::core::set_trail(message, Some(&trail));
     }
     (message.queue, message.payload) = (xqh.remote_q_name, passed.into_payload());
     (body.queue, body.q_mgr) = (xqh.remote_q_name, xqh.remote_q_mgr_name);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mq_wire::{Mqxqh, QMgrName, QName};
 use mqe::DeviceName;
 use mqe::area::TotalLimits;
-use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage, Trail};
+use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
@@ -13,7 +13,7 @@ use super::returned::Resumed;
 use crate::clock;
 use crate::core::{
     Command, Core, CoreHandle, Delivery, ExitAttempt, Lane, MessageKey, OutboxCommand, StateUse, Transfer,
-    has_same_tail, needed_capacity, to_mq_even_if_expired, write_body_file,
+    has_same_tail, needed_capacity, to_mq_even_if_expired, trail_of, write_body_file,
 };
 use crate::device::AddressingRules;
 use crate::settings::{Config, Segments};
@@ -261,7 +261,8 @@ async fn add_resolved(
                 ..Mqxqh::default()
             };
             transfer.original = super::wrap(fetched.message.origin().clone(), header, &[&data]);
-            *transfer.original.trail_mut() = Trail::of_put(device.as_str(), Stage::CheckedPut);
+            *transfer.original.trail_mut() =
+                trail_of(&body.message, None).put_by(device.as_str(), Stage::CheckedPut);
             transfer.file = None;
         }
         transfers.push(transfer);

@@ -36,6 +36,10 @@ fn put_packed(queue_manager: &Service, address: &str) {
 /// Makes a dead letter of a message that was stored for OLD, and adds that device again.
 fn return_stored(gateway: &Service, queue_manager: &Service) {
     put_packed(queue_manager, "UPDATES%OLD");
+    return_backlog(gateway, queue_manager);
+}
+
+fn return_backlog(gateway: &Service, queue_manager: &Service) {
     wait_for_output(gateway, "messages list OLD", "UPDATES");
     succeeds(gateway, "devices remove OLD --mode return --yes", "");
     wait_for_output(queue_manager, "dead-letters list", "OLD");
@@ -60,8 +64,8 @@ fn expect_unpacked(gateway: &Service, device: &str) {
     assert_eq!(assert_shell(gateway, "cat got", true, ""), "firmware");
 }
 
-fn check_every_way_back(gateway: &Service) {
-    succeeds(gateway, "devices add OLD NEW SAFE", "");
+fn check_every_way_back(gateway: &Service, device_server: &Service) {
+    succeeds(gateway, "devices add OLD NEW SAFE TILL", "");
     let handler = |rule: &str| format!("printf 'WAIT(NO)\\n{rule}\\n' | gw runmqdlq");
     for (command, device) in [
         ("gw dead-letters retry --all --dry-run && gw dead-letters retry --all --yes".to_owned(), "OLD"),
@@ -73,6 +77,16 @@ fn check_every_way_back(gateway: &Service) {
     ] {
         return_stored(gateway, gateway);
         assert_shell(gateway, &command, true, "");
+        expect_unpacked(gateway, device);
+
+        assert_shell(
+            device_server,
+            "echo -n firmware | gzip >wire && sim push --device TILL --state till --to UPDATES@OLD --file wire",
+            true,
+            "",
+        );
+        return_backlog(gateway, gateway);
+        assert_shell(gateway, &format!("unset MQSERVER; {command}"), true, "");
         expect_unpacked(gateway, device);
     }
 
@@ -92,7 +106,8 @@ fn check_every_way_back(gateway: &Service) {
 
 #[test]
 fn stored_message_returns_by_every_way() {
-    check_every_way_back(&start(&[EXITS, DEVICES]));
+    let gateway = start(&[EXITS, DEVICES]);
+    check_every_way_back(&gateway, &gateway);
 }
 
 #[suite::long]
@@ -102,7 +117,7 @@ fn stored_message_returns_by_every_way_when_sharded() {
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
     shards.add(1);
     shards.members("drain GATE1").assert_success();
-    check_every_way_back(&shards[0]);
+    check_every_way_back(&shards[0], &shards[1]);
 }
 
 #[test]
@@ -290,4 +305,30 @@ fn put_that_an_exit_has_refused_must_pass_it() {
         "",
     );
     succeeds(&gateway, "dead-letters retry --all --yes && gw amqsget DEV.QUEUE.2 --wait 0", "long");
+}
+
+#[test]
+fn changed_put_that_a_queue_has_refused_is_forwarded_without_another_change() {
+    let gateway = start(&["[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'\n"]);
+    let mut client = Client::connect_and_subscribe(&gateway, "DEV1", QoS::AtLeastOnce);
+    let mut forward = |target: &str| {
+        client.send(mqtt::Packet::Publish(mqtt::publish(
+            "devices/DEV1/out/DEV.UNKNOWN",
+            QoS::AtMostOnce,
+            0,
+            "sale",
+        )));
+        wait_for_output(&gateway, "dead-letters list --json", "exclaim");
+        assert_shell(
+            &gateway,
+            &format!("printf 'WAIT(NO)\\nACTION(FWD) {target} HEADER(NO)\\n' | gw runmqdlq"),
+            true,
+            "",
+        );
+    };
+
+    forward("FWDQ(DEV.QUEUE.1)");
+    succeeds(&gateway, "queues browse DEV.QUEUE.1 --json >browsed && ! grep gateway.record browsed", "");
+    forward("FWDQ(Q%%DEV2) FWDQM(GATE1)");
+    assert_eq!(crate::written_bytes::pull(&gateway, "DEV2", 1), ["sale!"]);
 }

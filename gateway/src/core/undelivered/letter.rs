@@ -115,7 +115,7 @@ impl DeadLetter {
 
     /// Records that the message is a device's put.
     pub(in crate::core) fn set_sender(&mut self, device: DeviceName, stage: Stage) {
-        self.trail = Some(Trail::of_put(device.as_str(), stage));
+        self.trail = Some(self.trail.take().unwrap_or_default().put_by(device.as_str(), stage));
     }
 
     /// Records the remote source that the message came from, unless it has had an earlier origin.

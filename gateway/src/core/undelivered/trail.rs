@@ -3,13 +3,13 @@
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Stage, Trail};
 
-/// Precedes the sender's name in place of JSON. Every message between devices has that trail, so it must be short.
+/// Precedes the sender's name in place of JSON. Every unchanged message between devices has that trail, so it must be short.
 const SENDER_MARK: &[u8] = b"<";
 
 /// Returns the trail of a message, which is for `device` if that is known.
 pub(crate) fn trail_of(message: &DeviceMessage, device: Option<&DeviceName>) -> Trail {
     let stored = message.annotation().and_then(|bytes| match bytes.strip_prefix(SENDER_MARK) {
-        Some(sender) => Some(Trail::of_put(str::from_utf8(sender).ok()?, Stage::CheckedPut)),
+        Some(sender) => Some(Trail::default().put_by(str::from_utf8(sender).ok()?, Stage::CheckedPut)),
         None => serde_json::from_slice(bytes).ok(),
     });
     let mut trail: Trail = stored.unwrap_or_default();
@@ -30,5 +30,10 @@ pub(crate) fn set_trail(message: &mut DeviceMessage, trail: Option<&Trail>) {
 
 /// Sets the trail of a device's put that has passed the exits.
 pub(crate) fn set_sender_trail(message: &mut DeviceMessage, sender: &DeviceName) {
-    message.set_annotation(Some([SENDER_MARK, sender.trimmed()].concat()));
+    if message.annotation().is_none() {
+        message.set_annotation(Some([SENDER_MARK, sender.trimmed()].concat()));
+    } else {
+        let trail = trail_of(message, None).put_by(sender.as_str(), Stage::CheckedPut);
+        set_trail(message, Some(&trail));
+    }
 }
