@@ -42,6 +42,9 @@ pub(crate) struct DeliveryReport {
     pub(crate) counts: DeliveryCounts,
     /// Whether the message has no record, so that this is from the message history, which a crash can leave incomplete.
     pub(crate) from_history: bool,
+    /// The number of waiting copies that a move holds at this gateway.
+    #[serde(skip)]
+    pub(crate) moving: u64,
     /// Whether copies are being made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_copying: bool,

@@ -331,7 +331,10 @@ fn scheduled_messages_follow_their_device_on_request() {
 
     new.kill();
     succeeds(&old, "devices move 'SHOP*' --scheduled --wait 0 --yes", "will follow");
-    old.wait_until_problem("cannot follow to gateway GATE2, which does not respond");
+    old.wait_until_problem("are waiting to follow to gateway GATE2");
+    succeeds(&old, "devices move SHOP1 --scheduled --wait 0", "");
+    assert!(old.problems().contains("`devices move SHOP1 --adopt`"));
+    old.wait_until_problem("127.0.0.1");
     succeeds(&old, "store backup backup", "");
     old.kill();
     std::fs::remove_dir_all(old.data()).unwrap();
@@ -357,6 +360,10 @@ fn message_on_its_way_to_the_peer_is_listed_and_can_be_cancelled() {
 
     succeeds(&old, "deliveries list --scheduled", &slip);
     succeeds(&old, &format!("deliveries show {slip} --json"), r#""state":"scheduled""#);
+    let untracked = put(&old, "Q%SHOP1", "plain", "");
+    for message in [&slip, &untracked] {
+        wait_for_output(&old, &format!("deliveries cancel {message} --dry-run"), "undecided: 1");
+    }
     succeeds(&old, &format!("deliveries cancel {slip} --yes"), "undecided: 1");
     proxy.refuse(|_| false);
     wait_for_output(&new, "deliveries list --scheduled", &prices);

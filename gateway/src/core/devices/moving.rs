@@ -82,6 +82,7 @@ impl Devices {
                 self.links.ready.push(PendingReply::RequestBatch(answer, round));
             }
             PeerCommand::Responses { peer, responses, holds_scheduled } => {
+                placement.departures.set_link_error(peer, None);
                 for (device, answer) in responses {
                     if answer == Response::Ended && placement.has_whole_fleet() {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
@@ -92,6 +93,7 @@ impl Devices {
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());
+                placement.departures.set_link_error(peer, error);
             }
             PeerCommand::Requests { peer, link, mut requests, records, responder: answer } => {
                 if placement.has_whole_fleet() {

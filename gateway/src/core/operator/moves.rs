@@ -8,6 +8,7 @@ use super::operate::{OperationError, OperationResult};
 use crate::core::event_loop::Core;
 use crate::core::operator::scheduled::ScheduledBacklog;
 use crate::core::turn::Turn;
+use crate::schema::human;
 
 /// The maximum number of stalled moves that `status` lists.
 const PROBLEMS_MAX: usize = 10;
@@ -78,6 +79,23 @@ impl Core {
                 view.peer
             )
         })
+    }
+
+    /// Returns the requests of `devices move --scheduled` that wait for their peers, as problems for `status`.
+    pub(super) fn describe_stalled_departures(&self) -> impl Iterator<Item = String> {
+        self.placement.departures.stalled(&self.stores.area).into_iter().map(|((peer, cause), devices)| {
+            format!(
+                "the scheduled messages of {}, starting with {}, are waiting to follow to gateway {peer}: \
+                 {cause}{}",
+                human::count(devices.len(), "device"),
+                devices[0],
+                self.lost_gateway_remedy(&devices[0], Role::Away)
+            )
+        })
+    }
+
+    pub(crate) fn count_moving(&self, devices: &[DeviceName]) -> u64 {
+        devices.iter().filter(|device| self.stores.area.is_held_by_move(device)).count() as u64
     }
 
     /// Returns the clause that tells an operator how to free a device whose other gateway is lost.

@@ -192,7 +192,7 @@ impl Core {
         }
 
         report.add_problems(ProblemKind::Move, self.describe_stalled_moves());
-        report.add_problems(ProblemKind::Move, self.placement.departures.problems(&self.stores.area));
+        report.add_problems(ProblemKind::Move, self.describe_stalled_departures());
         report.add_problems(
             ProblemKind::Source,
             self.stores.outbox.targets().filter_map(|source| restored_outbox_notice(source, &self.stores)),

@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use mq_wire::QMgrName;
 use mqe::DeviceName;
 use mqe::area::{Area, Role, Scheduled};
 use store::{Batch, KeyedChange, Recovered};
 
 use crate::clock;
 use crate::core::turn::Turn;
-use crate::schema::human;
 
 const PREFIX: &[u8] = b"gZ";
 /// The interval between requests to a peer that has not confirmed its support, and the time that it has to respond.
@@ -25,6 +25,8 @@ const ASK_INTERVAL: Duration = Duration::from_secs(3);
 pub(in crate::core) struct Departures {
     devices: BTreeMap<DeviceName, PeerSupport>,
     next_ask: Option<Instant>,
+    /// The error of each peer whose last link failed.
+    link_errors: BTreeMap<QMgrName, String>,
 }
 
 /// Whether the device's new gateway holds a message until its time. An older one would deliver it at once.
@@ -42,7 +44,7 @@ impl Departures {
             .iter()
             .filter_map(|(key, _)| DeviceName::new(str::from_utf8(key.strip_prefix(PREFIX)?).ok()?).ok());
         let support = PeerSupport::Unknown { since: clock::instant() };
-        Self { devices: devices.map(|device| (device, support)).collect(), next_ask: None }
+        Self { devices: devices.map(|device| (device, support)).collect(), ..Self::default() }
     }
 
     pub(in crate::core) fn is_empty(&self) -> bool {
@@ -54,7 +56,7 @@ impl Departures {
     }
 
     pub(in crate::core) fn start(&mut self, device: DeviceName, batch: &mut Batch) {
-        self.devices.insert(device, PeerSupport::Unknown { since: clock::instant() });
+        self.devices.entry(device).or_insert(PeerSupport::Unknown { since: clock::instant() });
         self.next_ask = None;
         batch.keyed(None, KeyedChange { key: key(&device), value: Some(Vec::new().into()) });
     }
@@ -63,6 +65,11 @@ impl Departures {
         if let Some(support) = self.devices.get_mut(device) {
             *support = if holds_scheduled { PeerSupport::Confirmed } else { PeerSupport::Missing };
         }
+    }
+
+    pub(in crate::core) fn set_link_error(&mut self, peer: QMgrName, error: Option<String>) {
+        self.link_errors.remove(&peer);
+        self.link_errors.extend(error.map(|error| (peer, error)));
     }
 
     /// Forgets the finished requests, and asks the peers that have not confirmed their support.
@@ -84,24 +91,24 @@ impl Departures {
         }
     }
 
-    /// Describes the requests that wait for their peers, as problems for `status`.
-    pub(in crate::core) fn problems(&self, area: &Area) -> impl Iterator<Item = String> {
+    /// Returns the devices whose requests wait for a peer, by that peer and the cause.
+    pub(in crate::core) fn stalled(&self, area: &Area) -> BTreeMap<(QMgrName, &str), Vec<DeviceName>> {
         let now = clock::instant();
-        let mut by_cause = BTreeMap::<_, Vec<DeviceName>>::new();
+        let mut stalled = BTreeMap::<_, Vec<_>>::new();
         for (device, support) in self.devices.iter().filter(|(device, _)| is_pending(device, area)) {
-            let cause = match *support {
-                PeerSupport::Unknown { since } if since + ASK_INTERVAL <= now => "does not respond",
-                PeerSupport::Missing => "needs a newer version or `ha upgrade`",
-                _ => continue,
+            let Some(moving) = area.device(device).and_then(|view| view.moving) else { continue };
+            let cause = match (*support, self.link_errors.get(&moving.peer)) {
+                // Its messages are in its queue, so any trouble is that of a stalled move.
+                (PeerSupport::Confirmed, _) => continue,
+                _ if area.lost_gateway_of(device).is_some() => "it is no longer a peer",
+                (_, Some(error)) => error,
+                (PeerSupport::Missing, None) => "it needs a newer version or `ha upgrade`",
+                (PeerSupport::Unknown { since }, None) if now < since + ASK_INTERVAL => continue,
+                (PeerSupport::Unknown { .. }, None) => "it has not responded",
             };
-            if let Some(moving) = area.device(device).and_then(|view| view.moving) {
-                by_cause.entry((moving.peer, cause)).or_default().push(*device);
-            }
+            stalled.entry((moving.peer, cause)).or_default().push(*device);
         }
-        by_cause.into_iter().map(|((peer, cause), devices)| {
-        format!("the scheduled messages of {}, starting with {}, cannot follow to gateway {peer}, which {cause}; \
-                 keep this gateway running until they have left", human::count(devices.len(), "device"), devices[0])
-    })
+        stalled
     }
 
     /// Iterates over the messages to forward now. They pass through their device's queue, and enter it only when the peer

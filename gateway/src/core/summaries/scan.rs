@@ -20,6 +20,8 @@ pub(crate) struct CopyScan {
     pub(crate) counts: CopyCounts,
     /// The number of them that came with their devices from another gateway or member.
     pub(crate) imported: u64,
+    /// The number of waiting ones that a move holds.
+    pub(crate) moving: u64,
     pub(crate) listed: Vec<CopyReport>,
     /// Whether it leaves out the copies that another member has counted in its part of a summary.
     pub(in crate::core) is_summary: bool,
@@ -34,6 +36,7 @@ impl CopyScan {
             next: Some(from),
             counts: CopyCounts::default(),
             imported: 0,
+            moving: 0,
             listed: Vec::new(),
             is_summary: false,
             selection,
@@ -59,6 +62,7 @@ impl CopyScan {
 /// Advances a scan by one step.
 pub(crate) fn scan_copies(mut scan: CopyScan, placement: &Placement, stores: &Stores) -> CopyScan {
     let Some(from) = scan.next.take() else { return scan };
+    let has_moves = stores.area.has_moves();
     for (examined, copy) in stores.area.copies(scan.msg_id, from).enumerate() {
         if examined == STEP_COPIES_MAX || scan.is_full() {
             scan.next = Some(copy.at);
@@ -69,6 +73,12 @@ pub(crate) fn scan_copies(mut scan: CopyScan, placement: &Placement, stores: &St
         }
         scan.counts[copy.state] += 1;
         scan.imported += u64::from(copy.is_imported);
+        if has_moves
+            && copy.state == CopyState::Waiting
+            && let Some(device) = stores.area.name_of(copy.number)
+        {
+            scan.moving += u64::from(stores.area.is_held_by_move(&device));
+        }
         // The member that has the copy now lists it.
         let is_elsewhere = copy.state == CopyState::Moved && !placement.has_whole_fleet();
         if !is_elsewhere && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state, copy.result))

@@ -114,7 +114,7 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
     let DeliveryCounts { waiting, in_doubt, delivered, cancelled, dead_lettered, moved, .. } = report.counts;
     let is_running = ["copying", "cancelling"].contains(&&**state);
     let (count, verb) = if is_dry_run {
-        (waiting, "would be")
+        (waiting - report.moving, "would be")
     } else {
         (cancelled, if cancelled == 1 { "is" } else { "are" })
     };
@@ -125,10 +125,10 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
     if *copies == 0 && (report.not_before_ms.is_some() || report.rollout.is_some()) {
         let verb = if is_dry_run { "would be" } else { "is" };
         lines = vec![format!("message {message_id} {verb} cancelled before any copy was made")];
-    } else if is_dry_run && (report.is_held() || report.is_current) {
+    } else if is_dry_run && report.moving == 0 && (report.is_held() || report.is_current) {
         lines.push("no further device would get it".to_owned());
     }
-    let held = if is_dry_run || is_running { 0 } else { waiting };
+    let held = if is_dry_run || is_running { report.moving } else { waiting };
     let remarks = [
         (delivered, "too late", "delivered"),
         (in_doubt, "too late", "in doubt, so that the device may have them"),
@@ -198,12 +198,15 @@ async fn devices(
 
 async fn report(core: &CoreHandle, msg_id: MsgId) -> Result<DeliveryReport, Problem> {
     Ok(match find(core, msg_id).await? {
-        Found::Record(view) => DeliveryReport::new(
-            &view,
-            run_scan(core, CopyScan::new(msg_id, CopyRef::MIN, None)).await?.counts,
-        ),
+        Found::Record(view) => {
+            let CopyScan { counts, moving, .. } =
+                run_scan(core, CopyScan::new(msg_id, CopyRef::MIN, None)).await?;
+            DeliveryReport { moving, ..DeliveryReport::new(&view, counts) }
+        }
         Found::Delayed(report, _) => *report,
-        Found::History(untracked) => untracked.report(),
+        Found::History(untracked) => {
+            DeliveryReport { moving: untracked.count_moving(core).await?, ..untracked.report() }
+        }
     })
 }
 

@@ -72,6 +72,13 @@ impl Untracked {
         }
     }
 
+    /// Counts the waiting copies that a move holds.
+    pub(super) async fn count_moving(&self, core: &CoreHandle) -> Result<u64, Problem> {
+        let waiting = self.copies.values().filter(|(_, state)| *state == CopyState::Waiting);
+        let devices = Vec::from_iter(waiting.filter_map(|(device, _)| *device));
+        Ok(core.query(move |core| core.count_moving(&devices)).await?)
+    }
+
     pub(super) fn page(&self, filter: CopyFilter, from: usize, limit: usize) -> Page<CopyReport> {
         let mut selected = self
             .copies

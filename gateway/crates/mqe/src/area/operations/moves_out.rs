@@ -15,7 +15,7 @@ use crate::area::Area;
 use crate::area::common::{AdoptError, AreaEffect, DeviceNumber, MoveError, NoticeKind};
 use crate::area::messages::{Outcome, Transaction};
 use crate::area::moves::{BatchBudget, Consequence, FreezeError, MoveView, prepare_freeze};
-use crate::area::registry::{Access, AccessState, Role};
+use crate::area::registry::{Access, AccessState, Recipient, Role};
 use crate::frame::ErrorCode;
 use crate::peer::{Handover, MovedRecord, Request, Response};
 use crate::{DeviceName, Now, SessionId, Uid};
@@ -113,6 +113,12 @@ impl Area {
     pub fn lost_gateway_of(&self, device: &DeviceName) -> Option<QMgrName> {
         let MoveView { role, peer, .. } = self.moves.view(self.registry.device_number(device)?)?;
         (role == Role::Away && !self.settings.peers.contains_key(&peer)).then_some(peer)
+    }
+
+    /// Returns whether a device's messages are on their way to or from a peer, so that none can be withdrawn.
+    #[doc(hidden)]
+    pub fn is_held_by_move(&self, device: &DeviceName) -> bool {
+        self.registry.find(device).is_some_and(Recipient::is_held)
     }
 
     /// Returns when the next request to a peer is due.
