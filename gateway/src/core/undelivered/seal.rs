@@ -10,8 +10,8 @@ use std::sync::{PoisonError, RwLock};
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use mq_wire::{
-    DataDescription, Mqmd, Properties, PropertyHeaders, PropertyValue, QMgrName, parse_properties,
-    without_properties,
+    Ccsid, Coding, DataDescription, Mqmd, Mqrfh2, Properties, PropertyHeaders, PropertyValue, QMgrName,
+    Reader, parse_properties, without_properties,
 };
 use mqe_exits::{Stage, Trail};
 use serde::{Deserialize, Serialize};
@@ -131,7 +131,12 @@ pub(crate) fn without_record(mut md: Mqmd, body: Bytes) -> (Mqmd, Bytes) {
     }
 
     let data = body.slice(headers.data_offset..);
-    let (description, headers) = headers.encode();
+    let (mut description, headers) = headers.encode();
+    // Data without a character set of its own must not inherit that of the gateway's header.
+    let own_header = Mqrfh2::decode(&mut Reader::new(&body, Coding::detect(md.encoding, md.ccsid, &body)));
+    if headers.is_empty() && own_header.is_ok_and(|header| header.ccsid == Ccsid::Q_MGR) {
+        description.ccsid = Ccsid::Q_MGR;
+    }
     description.apply_to(&mut md);
     (md, if headers.is_empty() { data } else { [&headers[..], &data].concat().into() })
 }
@@ -212,6 +217,22 @@ mod tests {
             assert!(seal.verify(&md, &forged).is_none());
         }
         assert!(seal.verify(&Mqmd { msg_id: MsgId([2; 24]), ..md }, &body).is_none());
+    }
+
+    #[test]
+    fn removing_the_record_restores_the_description_of_the_data() {
+        for ccsid in [0, 819, 1200, 1208, 500, 65_000].map(Ccsid) {
+            let mut message = DeviceMessage::new(QName::new("Q").unwrap(), "data".into());
+            message.descriptor.ccsid = ccsid;
+            let letter = DeadLetter::of_message(&message, message.queue, QMgrName::BLANK, Reason::Q_FULL, 0);
+            let (description, header) = gateway_header(&letter, Some(&seal("one", "GATE2")));
+            let mut md = letter.md.clone();
+            description.apply_to(&mut md);
+            assert_eq!(
+                without_record(md, [header, letter.body.clone()].concat().into()),
+                (letter.md, letter.body)
+            );
+        }
     }
 
     #[test]
