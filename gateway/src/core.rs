@@ -48,6 +48,7 @@ mod unit;
 pub(crate) mod watch;
 mod wiring;
 
+pub(crate) use admission::redrive::{DeviceLookup, redrive_target};
 pub(crate) use admission::remote::{RemoteBatch, RemoteState};
 pub(crate) use admission::transfer::needed_capacity;
 pub(crate) use application::Application;

@@ -414,6 +414,7 @@ impl Service {
             clients: crate::channels::instances::InstanceCounter::default(),
         });
         let mq = Arc::new(MqServer {
+            hub: shard.as_ref().and_then(Shard::device_lookup),
             incoming: incoming.clone(),
             core: core.connection(),
             config: Arc::new(mq::server_config(&config.queue_manager, identity.qmgr_id, handshake)?),

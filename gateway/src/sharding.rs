@@ -7,6 +7,7 @@
 
 mod client;
 mod contact;
+mod lookup;
 mod server;
 mod source;
 mod upstream;

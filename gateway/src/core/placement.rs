@@ -16,7 +16,7 @@ pub(super) mod redirect;
 pub(crate) mod sharding;
 pub(super) mod sources;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::departures::Departures;
@@ -50,6 +50,8 @@ pub(crate) struct Placement {
     targets: OutboxTargets,
     pub(super) order: EntryOrder,
     pub(super) departures: Departures,
+    /// The members' devices that a hub has looked up for their dead letters.
+    found_devices: BTreeSet<DeviceName>,
     /// `None` unless this is the hub or a member of a sharded gateway.
     sharding: Option<Sharding>,
     published: Arc<watch::Sender<Arc<Topology>>>,
@@ -82,6 +84,7 @@ impl Placement {
             addressing,
             order,
             departures,
+            found_devices: BTreeSet::new(),
             sharding,
             published,
             audit,

@@ -195,15 +195,10 @@ impl Rule {
         own_q_mgr: QMgrName,
     ) -> Result<Option<Put>, MissingQueue> {
         // The record stays only in a message that may be on its way to the gateway.
-        let is_local = |q_mgr| [QMgrName::BLANK, own_q_mgr].contains(&q_mgr);
-        let destination = letter.header.dest_q_mgr_name;
-        let needs_record = letter.trail().is_some_and(|trail| match &self.action {
-            Action::Retry => !is_local(destination) || trail.stage == Stage::UncheckedPut,
-            Action::Forward { q_mgr, .. } => {
-                trail.is_essential()
-                    || trail.is_changed() && !is_local(q_mgr.resolve(destination, letter.md.reply_to_q_mgr))
-            }
-            Action::Discard | Action::Ignore => false,
+        let is_local = [QMgrName::BLANK, own_q_mgr].contains(&letter.header.dest_q_mgr_name);
+        let needs_record = letter.trail().is_some_and(|trail| match self.action {
+            Action::Retry => !is_local || trail.stage == Stage::UncheckedPut,
+            _ => trail.is_essential() || trail.is_changed(),
         });
         let original = || if needs_record { letter.with_record() } else { letter.original() };
         let (queue, q_mgr, (md, data)) = match &self.action {

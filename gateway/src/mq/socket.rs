@@ -43,6 +43,7 @@ use crate::users::Users;
 /// The state shared by all connections of the MQ listener.
 #[derive(Debug)]
 pub(crate) struct MqServer {
+    pub(crate) hub: Option<Arc<dyn core::DeviceLookup>>,
     pub(crate) core: CoreHandle,
     /// The configuration for the protocol state machines.
     pub(crate) config: Arc<ServerConfig>,
@@ -543,6 +544,13 @@ impl Socket<'_> {
         verb: Verb,
         extras: Option<CallExtras>,
     ) -> Result<(), CloseReason> {
+        if let Some(hub) = &self.server.hub
+            && let Some(od) = core::redrive_target(&verb)
+            && let Err(error) =
+                Arc::clone(hub).prepare_redrive(od.object_name.into(), od.object_q_mgr_name).await
+        {
+            tracing::warn!(name = %od.object_q_mgr_name, %error, "cannot tell whether a put is for a device");
+        }
         let Some(state) = self.conversations.get(&conversation) else { return Ok(()) };
         let lane = match verb {
             Verb::Commit | Verb::Back | Verb::Disconnect | Verb::Close { .. } => Lane::Completion,

@@ -48,7 +48,8 @@ impl SourceTasks {
         let (mut tasks, mut sources) = (Self::default(), Sources::default());
         let (core, store, stop) = (&parts.core, parts.identity.store, &parts.tasks.stopping);
         let gateway = DeviceName::try_from(config.gateway.name)?;
-        let exits = |redrives| Exits::new(config, Arc::clone(chain), redrives);
+        let hub = shard.and_then(Shard::device_lookup);
+        let exits = |redrives| Exits::new(config, Arc::clone(chain), redrives).with_hub(hub.clone());
         let limits = |messages_max: u32, bytes_max: u64| BatchLimits {
             messages_max: messages_max as usize,
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),

@@ -1,6 +1,7 @@
 //! Runs a batch through the exit chain and determines each message's destination.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mq_wire::{Mqxqh, QMgrName, QName};
 use mqe::DeviceName;
@@ -12,8 +13,8 @@ use super::listener::{Interruption, SourceMessage};
 use super::returned::Resumed;
 use crate::clock;
 use crate::core::{
-    Command, Core, CoreHandle, Delivery, ExitAttempt, Lane, MessageKey, OutboxCommand, StateUse, Transfer,
-    has_same_tail, needed_capacity, to_mq_even_if_expired, trail_of, write_body_file,
+    Command, Core, CoreHandle, Delivery, DeviceLookup, ExitAttempt, Lane, MessageKey, OutboxCommand,
+    StateUse, Transfer, has_same_tail, needed_capacity, to_mq_even_if_expired, trail_of, write_body_file,
 };
 use crate::device::AddressingRules;
 use crate::settings::{Config, Segments};
@@ -32,6 +33,7 @@ pub(crate) struct Exits {
     pub(crate) redrives: bool,
     /// Whether another process may make the dead letter of a message.
     is_sharded: bool,
+    hub: Option<Arc<dyn DeviceLookup>>,
     pub(super) device_addressing: AddressingRules,
 }
 
@@ -54,8 +56,13 @@ impl Exits {
             separator: config.gateway.separator.char(),
             redrives,
             is_sharded: config.sharding.is_on(),
+            hub: None,
             device_addressing: AddressingRules::from_config(config),
         }
+    }
+
+    pub(crate) fn with_hub(self, hub: Option<Arc<dyn DeviceLookup>>) -> Self {
+        Self { hub, ..self }
     }
 
     pub(super) fn addressing(&self, q_mgr: QMgrName) -> AddressSettings {
@@ -77,21 +84,11 @@ impl Exits {
         for fetched in &mut fetched {
             self.read_record(core, fetched);
             let stage = self.stage_of(&mut fetched.message);
-            if self.redrives && stage != Stage::UncheckedPut {
-                let (_, to) = address::original_destination(&fetched.message);
-                let command = |responder| Command::Outbox {
-                    command: OutboxCommand::RedriveSource { q_mgr: to, responder },
-                };
-                match core.call(Lane::Control, command).await {
-                    // A dead letter for an outbox bypasses the exits, because a device's put has already run through them.
-                    Ok(Some(source)) => {
-                        let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
-                        message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
-                        fetched.routed = Some(Delivery::Outbox { source, message });
-                    }
-                    Ok(None) => {}
-                    Err(stopped) => return ResolvedChunk { interruption: Some(stopped.into()), ..resolved },
-                }
+            if self.redrives
+                && stage != Stage::UncheckedPut
+                && let Err(interruption) = Box::pin(self.route_to_outbox(core, q_mgr, fetched)).await
+            {
+                return ResolvedChunk { interruption: Some(interruption), ..resolved };
             }
             if fetched.routed.is_none() && stage == Stage::FromMq {
                 inbound.push(fetched.message.clone());
@@ -144,6 +141,36 @@ impl Exits {
             }
         }
         resolved
+    }
+
+    /// Routes a dead letter past the exits if it is for an outbox, because a device's put has already run through them.
+    async fn route_to_outbox(
+        &self,
+        core: &CoreHandle,
+        origin: QMgrName,
+        fetched: &mut SourceMessage,
+    ) -> Result<(), Interruption> {
+        let (queue, q_mgr) = address::original_destination(&fetched.message);
+        let command =
+            |responder| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, responder } };
+        let mut source = core.call(Lane::Control, command).await?;
+        // The lookup for the handler's put may have failed, or been lost in a restart.
+        if source.is_some()
+            && let Some(hub) = &self.hub
+        {
+            Arc::clone(hub).prepare_redrive(queue, q_mgr).await.map_err(|error| Interruption::Retry {
+                detail: format!("{q_mgr} may be a device, but member {error}"),
+                after: Duration::from_secs(1),
+            })?;
+            source = core.call(Lane::Control, command).await?;
+        }
+
+        if let Some(source) = source {
+            let mut message = Box::new(address::to_parkable(&fetched.message, origin));
+            message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
+            fetched.routed = Some(Delivery::Outbox { source, message });
+        }
+        Ok(())
     }
 
     /// Adds the transfers for a message that has run through the exits, and for those that they emitted.

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use memchr::memmem::Finder;
 use mq_wire::{DataDescription, Mqxqh, Reason};
 use mqe::DeviceName;
-use mqe_exits::{ChainOutcome, Direction, ExitMessage, Stage, Trail};
+use mqe_exits::{ChainOutcome, Direction, ExitMessage, Stage};
 
 use super::address::{self, AddressSettings};
 use super::exits::Exits;
@@ -72,7 +72,11 @@ impl Exits {
         let stage = message.trail().map(|trail| trail.stage).unwrap_or_default();
         // A put to the gateway's own name goes through its transmission queue.
         if stage == Stage::CheckedPut && self.names.contains(&address::original_destination(message).1) {
-            *message.trail_mut() = Trail::default();
+            let old = std::mem::take(message.trail_mut());
+            // A letter that was redirected there has had its changes already.
+            if old.address.is_some() {
+                message.trail_mut().changed_by = old.changed_by;
+            }
             return Stage::FromMq;
         }
         stage

@@ -311,7 +311,9 @@ fn put_that_an_exit_has_refused_must_pass_it() {
 fn changed_put_that_a_queue_has_refused_is_forwarded_without_another_change() {
     let gateway = start(&["[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'\n"]);
     let mut client = Client::connect_and_subscribe(&gateway, "DEV1", QoS::AtLeastOnce);
-    let mut forward = |target: &str| {
+    gateway.mqsc("DEFINE QREMOTE(TODEV) RNAME('Q%DEV2') RQMNAME(GATE1)");
+    gateway.mqsc("DEFINE QLOCAL(FAR) USAGE(XMITQ)");
+    let mut send_on = |command: &str| {
         client.send(mqtt::Packet::Publish(mqtt::publish(
             "devices/DEV1/out/DEV.UNKNOWN",
             QoS::AtMostOnce,
@@ -319,16 +321,17 @@ fn changed_put_that_a_queue_has_refused_is_forwarded_without_another_change() {
             "sale",
         )));
         wait_for_output(&gateway, "dead-letters list --json", "exclaim");
-        assert_shell(
-            &gateway,
-            &format!("printf 'WAIT(NO)\\nACTION(FWD) {target} HEADER(NO)\\n' | gw runmqdlq"),
-            true,
-            "",
-        );
+        assert_shell(&gateway, &format!("unset MQSERVER; {command}"), true, "");
     };
+    let forward = |target| format!("printf 'WAIT(NO)\\nACTION(FWD) {target} HEADER(NO)\\n' | gw runmqdlq");
 
-    forward("FWDQ(DEV.QUEUE.1)");
-    succeeds(&gateway, "queues browse DEV.QUEUE.1 --json >browsed && ! grep gateway.record browsed", "");
-    forward("FWDQ(Q%%DEV2) FWDQM(GATE1)");
-    assert_eq!(crate::written_bytes::pull(&gateway, "DEV2", 1), ["sale!"]);
+    for (target, queue) in [("FWDQ(DEV.QUEUE.1)", "DEV.QUEUE.1"), ("FWDQ(APP) FWDQM(FAR)", "FAR")] {
+        send_on(&forward(target));
+        let browsed = assert_shell(&gateway, &format!("unset MQSERVER; gw amqsbcg {queue}"), true, "sale!");
+        assert!(!browsed.contains("MQHRF2"), "{browsed}");
+    }
+    send_on(&forward("FWDQ(Q%%DEV2) FWDQM(GATE1)"));
+    send_on(&forward("FWDQ(TODEV)"));
+    send_on("gw dead-letters redirect --all --yes --to-queue TODEV");
+    assert_eq!(crate::written_bytes::pull(&gateway, "DEV2", 3), ["sale!"; 3]);
 }

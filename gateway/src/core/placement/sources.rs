@@ -219,9 +219,38 @@ impl Placement {
             && (is_gateway || self.is_device(q_mgr, stores) || self.addressing.default_source.is_some())
     }
 
+    /// Returns whether a route of the embedded queue manager ends at this gateway.
+    pub(in crate::core) fn leads_here(
+        &self,
+        q_mgr: QMgrName,
+        transmission_queue: QName,
+        stores: &Stores,
+    ) -> bool {
+        self.addressing.names.iter().any(|name| *name == q_mgr || name.0 == transmission_queue.0)
+            || DeviceName::try_from(q_mgr).is_ok_and(|name| stores.area.has_device(&name))
+    }
+
+    /// Returns the device that a queue manager without a route may be, if only the members can say.
+    pub(crate) fn unrouted_name(&self, queue: QName, q_mgr: QMgrName, stores: &Stores) -> Option<DeviceName> {
+        let outcome = stores.queue_manager.explain_route(queue, q_mgr).outcome;
+        self.possible_device(queue, q_mgr, stores)
+            .filter(|_| outcome == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR))
+    }
+
+    pub(crate) fn record_lookup(&mut self, name: DeviceName, exists: bool) {
+        if exists {
+            self.found_devices.insert(name);
+        } else {
+            self.found_devices.remove(&name);
+        }
+    }
+
     pub(super) fn is_device(&self, q_mgr: QMgrName, stores: &Stores) -> bool {
-        DeviceName::try_from(q_mgr)
-            .is_ok_and(|name| stores.area.has_device(&name) || self.may_enrol_anywhere(&name, stores))
+        DeviceName::try_from(q_mgr).is_ok_and(|name| {
+            stores.area.has_device(&name)
+                || self.found_devices.contains(&name)
+                || self.may_enrol_anywhere(&name, stores)
+        })
     }
 
     /// Returns the source whose outbox takes a retried dead letter for this queue manager, or `None` if it is

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use super::backend::Backend;
 use crate::admin::{BodyOptions, RelayedRequest};
-use crate::core::sharding::{MemberName, Whereabouts};
+use crate::core::sharding::MemberName;
 use crate::erased::{Erased, boxed};
 use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, Scope};
 use crate::sharding::{Client, Shard};
@@ -159,23 +159,7 @@ pub(super) async fn is_in_scope(shard: &Arc<Shard>, scope: &Scope, device: &str)
 
 /// Returns whether any member has a device or group. Fails if one that may have it does not respond.
 pub(super) async fn exists(shard: &Arc<Shard>, name: DeviceName) -> Result<bool, Problem> {
-    loop {
-        let topology = shard.topology();
-        let holders =
-            if name.is_class() { topology.in_order_of_moves() } else { topology.holders(Slot::of(&name)) };
-        for member in holders {
-            let found = Client::new(shard, member).lookup(&[name]).await;
-            if found
-                .map_err(|error| Problem::unavailable(format!("member {error}")))?
-                .contains(&Whereabouts::Known)
-            {
-                return Ok(true);
-            }
-        }
-        if shard.topology().version == topology.version {
-            return Ok(false);
-        }
-    }
+    shard.exists(name).await.map_err(|error| Problem::unavailable(format!("member {error}")))
 }
 
 /// The members, as one operator's request reaches them.

@@ -83,13 +83,16 @@ fn retry_finds_a_members_device_despite_a_default_source() {
     shards.add(1);
     let hub = &shards[0];
     let [sender, receiver] = one_of_each(&shards, &add_devices(&shards, 8));
-    succeeds(hub, &format!("devices disable {receiver} --intake refuse"), "");
-    let between = format!("POST /v1/devices/{sender}/queues/NEWS@{receiver}");
-    assert_eq!(http::call(hub, &between, &[], "between").status, 201);
-    wait_for_letters(&shards, 1);
-    succeeds(hub, &format!("devices enable {receiver}"), "");
-    succeeds(hub, &format!("dead-letters retry --device {receiver} --yes"), "1 dead letter queued");
-    assert_eq!(pull(&shards[1], &receiver, 1), ["between"]);
+    let retry = format!("gw dead-letters retry --device {receiver} --yes");
+    for (command, output) in [(&*retry, "1 dead letter queued"), ("unset MQSERVER; gw re-drive", "1 put")] {
+        succeeds(hub, &format!("devices disable {receiver} --intake refuse"), "");
+        let between = format!("POST /v1/devices/{sender}/queues/NEWS@{receiver}");
+        assert_eq!(http::call(hub, &between, &[], "between").status, 201);
+        wait_for_letters(&shards, 1);
+        succeeds(hub, &format!("devices enable {receiver}"), "");
+        assert_shell(hub, command, true, output);
+        assert_eq!(pull(&shards[1], &receiver, 1), ["between"]);
+    }
 }
 
 #[test]
