@@ -303,6 +303,8 @@ pub(crate) async fn start_core_with_store(
         redrive_arrived: Arc::clone(&redrive_notify),
         tasks: tasks.clone(),
         drains_local_queue: config.gateway.local,
+        transmission_queue: config.transmission_queue(),
+        extra_queues: config.extra_queue_patterns(),
         commands: Arc::clone(&command_arrived),
         run_requests: runs,
         channels,

@@ -20,8 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::departures::Departures;
-use mq_wire::QMgrName;
+use mq_wire::{QMgrName, QName};
 use mqe::DeviceName;
+use mqsc::Pattern;
 use store::UnitId;
 
 use self::permissions::DeviceRights;
@@ -39,6 +40,8 @@ pub(super) struct Addressing {
     /// The names under which the gateway is addressed. The first is its primary name.
     pub(super) names: Arc<[QMgrName]>,
     pub(super) drains_local_queue: bool,
+    pub(super) transmission_queue: QName,
+    pub(super) extra_queues: Arc<[Pattern]>,
     pub(super) outboxes: BTreeMap<String, Arc<OutboxShared>>,
     pub(super) default_source: Option<String>,
     pub(super) rights: Arc<DeviceRights>,

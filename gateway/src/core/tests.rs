@@ -95,6 +95,8 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         redrive_arrived: Arc::default(),
         tasks: Default::default(),
         drains_local_queue: true,
+        transmission_queue: "GATE1".parse().unwrap(),
+        extra_queues: Arc::default(),
         commands: Arc::default(),
         run_requests: mpsc::unbounded_channel().0,
         channels: mpsc::unbounded_channel().0,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-use mq_wire::QMgrName;
+use mq_wire::{QMgrName, QName};
 use mqe_exits::Rule;
+use mqsc::Pattern;
 use qmgr::RunRequest;
 use tokio::sync::{Notify, mpsc};
 
@@ -41,6 +42,9 @@ pub(crate) struct CoreContext {
     pub(crate) tasks: Supervisor,
     /// Whether the gateway's transmission queue in the embedded queue manager is drained.
     pub(crate) drains_local_queue: bool,
+    /// That queue, and the further ones that are drained with it.
+    pub(crate) transmission_queue: QName,
+    pub(crate) extra_queues: Arc<[Pattern]>,
     /// Notified when a command message arrives, or the command server must start or stop.
     pub(crate) commands: Arc<Notify>,
     /// Requests to start or stop listeners and services.
@@ -81,6 +85,8 @@ impl CoreContext {
         Addressing {
             names: Arc::clone(&self.names),
             drains_local_queue: self.drains_local_queue,
+            transmission_queue: self.transmission_queue,
+            extra_queues: Arc::clone(&self.extra_queues),
             outboxes: self.outboxes.clone(),
             default_source: self.default_source.clone(),
             rights: Arc::clone(&self.device_rights),

@@ -309,10 +309,14 @@ fn put_that_an_exit_has_refused_must_pass_it() {
 
 #[test]
 fn changed_put_that_a_queue_has_refused_is_forwarded_without_another_change() {
-    let gateway = start(&["[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'\n"]);
+    let gateway = start(&[
+        "[gateway]\nfurther_transmission_queues = ['DEV2']\n",
+        "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'exclaim'\n",
+    ]);
     let mut client = Client::connect_and_subscribe(&gateway, "DEV1", QoS::AtLeastOnce);
     gateway.mqsc("DEFINE QREMOTE(TODEV) RNAME('Q%DEV2') RQMNAME(GATE1)");
     gateway.mqsc("DEFINE QLOCAL(FAR) USAGE(XMITQ)");
+    gateway.mqsc("DEFINE QLOCAL(DEV2) USAGE(XMITQ)");
     let mut send_on = |command: &str| {
         client.send(mqtt::Packet::Publish(mqtt::publish(
             "devices/DEV1/out/DEV.UNKNOWN",
@@ -330,8 +334,9 @@ fn changed_put_that_a_queue_has_refused_is_forwarded_without_another_change() {
         let browsed = assert_shell(&gateway, &format!("unset MQSERVER; gw amqsbcg {queue}"), true, "sale!");
         assert!(!browsed.contains("MQHRF2"), "{browsed}");
     }
+    send_on(&forward("FWDQ(Q) FWDQM(DEV2)"));
     send_on(&forward("FWDQ(Q%%DEV2) FWDQM(GATE1)"));
     send_on(&forward("FWDQ(TODEV)"));
     send_on("gw dead-letters redirect --all --yes --to-queue TODEV");
-    assert_eq!(crate::written_bytes::pull(&gateway, "DEV2", 3), ["sale!"; 3]);
+    assert_eq!(crate::written_bytes::pull(&gateway, "DEV2", 4), ["sale!"; 4]);
 }

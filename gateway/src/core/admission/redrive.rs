@@ -105,7 +105,7 @@ fn remove_unused_record(verb: &mut Verb, placement: &Placement, stores: &Stores)
         {
             // A record that is not valid here may be that of a gateway which drains the transmission queue.
             RouteOutcome::Remote { q_mgr, transmission_queue, .. } => {
-                !placement.leads_here(q_mgr, transmission_queue, stores)
+                !placement.leads_here(q_mgr, transmission_queue)
                     && stores.seal.verify(&put.md, &put.body).is_some()
             }
             _ => true,

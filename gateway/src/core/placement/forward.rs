@@ -4,7 +4,6 @@ use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
 use mqe::area::EnqueueError;
 use mqe::result::{DeviceResult, is_result_queue};
 use mqe::{DeviceMessage, DeviceName};
-
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::Id;
 

@@ -220,14 +220,11 @@ impl Placement {
     }
 
     /// Returns whether a route of the embedded queue manager ends at this gateway.
-    pub(in crate::core) fn leads_here(
-        &self,
-        q_mgr: QMgrName,
-        transmission_queue: QName,
-        stores: &Stores,
-    ) -> bool {
-        self.addressing.names.iter().any(|name| *name == q_mgr || name.0 == transmission_queue.0)
-            || DeviceName::try_from(q_mgr).is_ok_and(|name| stores.area.has_device(&name))
+    pub(in crate::core) fn leads_here(&self, q_mgr: QMgrName, transmission_queue: QName) -> bool {
+        let addressing = &self.addressing;
+        addressing.names.contains(&q_mgr)
+            || transmission_queue == addressing.transmission_queue
+            || addressing.extra_queues.iter().any(|pattern| pattern.matches(transmission_queue.into()))
     }
 
     /// Returns the device that a queue manager without a route may be, if only the members can say.
