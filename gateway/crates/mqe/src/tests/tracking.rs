@@ -1,5 +1,6 @@
 //! Tests of delivery records, replacement and cancellation.
 
+mod current;
 mod model;
 
 use std::time::Duration;

@@ -85,6 +85,9 @@ impl Release {
 }
 
 impl Deferral {
+    /// The `last_epoch` once the version has been copied to the slots. It precedes every step.
+    pub(crate) const RELEASED: u64 = 0;
+
     /// Returns a deferral that lasts until the step `last_epoch` has ended, or until the version has been copied to those slots.
     pub fn new(slots: SlotSet, last_epoch: u64) -> Self {
         Self { slots, last_epoch }

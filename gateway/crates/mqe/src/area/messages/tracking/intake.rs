@@ -421,11 +421,13 @@ impl Messages {
         CopyRules { replaces, is_new, is_outdated }: CopyRules,
         tx: &mut Transaction,
     ) {
+        let ranking = if is_new { Some(record) } else { self.tracking.ranking_record(record, &to.name) };
+        let record = ranking.unwrap_or(record);
         let obsolete = self.obsolete_outcome(to, record).or(is_outdated.then_some(Outcome::Replaced));
         let is_replaceable = replaces
             && obsolete.is_none()
             && self.tracking.records.get(record).is_some_and(|record| self.is_replaceable(to, record));
-        let is_return = is_new && record != id;
+        let is_return = is_new && record != id || ranking.is_none();
         let copy =
             DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };

@@ -344,7 +344,7 @@ pub(super) struct DeviceCopy {
     pub(super) is_uncollected: bool,
     /// Whether the copy came back from the dead-letter queue or a peer, so that a later one stands for it.
     pub(super) has_returned: bool,
-    /// Whether this is such a later copy, which is ranked as a new message.
+    /// Whether it is ranked as a new message, as such a later copy is.
     pub(super) is_return: bool,
     pub(super) result: StoredResult,
 }

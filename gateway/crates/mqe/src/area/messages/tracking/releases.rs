@@ -81,7 +81,8 @@ impl Tracking {
             return;
         };
         let is_released = |deferral: &Deferral| {
-            record.scope.as_ref().is_none_or(|scope| deferral.slots.without(scope).is_empty())
+            deferral.last_epoch != Deferral::RELEASED
+                && record.scope.as_ref().is_none_or(|scope| deferral.slots.without(scope).is_empty())
         };
         let is_deferred = |id: &Id| {
             self.records.get(*id).is_some_and(|current| {
@@ -90,10 +91,27 @@ impl Tracking {
             })
         };
         if let Some(id) = self.kept.current.iter().copied().find(is_deferred) {
-            self.records
-                .change_extras(id, |extras| extras.kept.iter_mut().for_each(|kept| kept.deferral = None));
+            self.records.change_extras(id, |extras| {
+                if let Some(deferral) = extras.kept.as_mut().and_then(|kept| kept.deferral.as_mut()) {
+                    deferral.last_epoch = Deferral::RELEASED;
+                }
+            });
             self.kept.unchecked.insert(id);
         }
+    }
+
+    /// Returns the record at whose id a device's copy of an original is ranked, unless that has been deleted. In slots that were
+    /// moving, a current message has the place of its release to them, which came after their earlier messages.
+    pub(super) fn ranking_record(&self, original: Id, device: &DeviceName) -> Option<Id> {
+        let record = self.records.get(original)?;
+        let deferral = record.kept().and_then(|kept| kept.deferral.as_deref());
+        if !deferral.is_some_and(|it| it.last_epoch == Deferral::RELEASED && it.slots.covers(device)) {
+            return Some(original);
+        }
+
+        let later = self.records.with_msg_id(record.msg_id, original).skip(1);
+        let mut releases = later.filter(|(_, other)| other.wave() == record.wave()).map(|(id, _)| id);
+        releases.find(|id| self.selection(*id).map(|(version, _)| version) == record.version())
     }
 
     /// Leaves a version's failed copies out of the counts, because new ones will stand for them.
