@@ -306,6 +306,29 @@ fn commands_for_a_device_cover_its_scheduled_messages() {
     check_backlog(&start(&[LISTED]));
 }
 
+#[suite::long]
+#[test]
+fn hub_refuses_nothing_because_a_groups_message_waits() {
+    let config = &format!("[gateway]\nundelivered = 'discard-news'\n{LISTED}total_bytes_max = 30000\n");
+    let shards = Shards::start(GATEWAY, Layout { config, ..Layout::default() });
+    let hub = &shards[0];
+    succeeds(hub, "devices add SHOP1 SHOP2 && gw groups add north SHOP2", "");
+    let long = put(hub, "Q%/north", &"x".repeat(20_000), &at(now_ms() + 8_000));
+    wait_for_output(hub, "deliveries list --scheduled", &long);
+    assert_shell(
+        hub,
+        &format!("sed -i 's/= 30000/= 9000/' {} && gw reload", hub.config_file().display()),
+        true,
+        "",
+    );
+    hub.wait_until_problem("is due, but");
+
+    put(hub, "NEWS%SHOP1", "news", "");
+    wait_for_output(hub, "status", "NEWS%SHOP1");
+    succeeds(hub, &format!("messages set-aside {long}"), "");
+    assert_eq!(pull(hub, "SHOP1", 1), ["news"]);
+}
+
 #[test]
 fn hub_adds_the_scheduled_messages_of_a_members_device() {
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
