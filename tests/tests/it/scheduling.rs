@@ -270,9 +270,11 @@ fn due_message_that_a_hub_refuses_holds_up_no_device() {
         format!("sed -i \"s/^senders.*/senders = ['other']/\" {} && gw reload", hub.config_file().display());
     assert_shell(hub, &revoke, true, "");
 
-    wait_for_output(hub, "park list", "GATE1");
+    hub.wait_until_problem("PUT_INHIBITED");
     put(hub, "Q%S1", "later", "");
     assert_eq!(pull(hub, "S1", 1), ["later"]);
+    hub.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(ENABLED)");
+    wait_for_output(hub, "dead-letters list", "NOT_AUTHORIZED");
 }
 
 fn check_backlog(gateway: &Service) {
@@ -308,8 +310,8 @@ fn commands_for_a_device_cover_its_scheduled_messages() {
 
 #[suite::long]
 #[test]
-fn hub_refuses_nothing_because_a_groups_message_waits() {
-    let config = &format!("[gateway]\nundelivered = 'discard-news'\n{LISTED}total_bytes_max = 30000\n");
+fn rule_cannot_make_a_groups_message_wait_at_a_hub() {
+    let config = &format!("{STALLING}{LISTED}total_bytes_max = 30000\n");
     let shards = Shards::start(GATEWAY, Layout { config, ..Layout::default() });
     let hub = &shards[0];
     succeeds(hub, "devices add SHOP1 SHOP2 && gw groups add north SHOP2", "");
@@ -321,11 +323,9 @@ fn hub_refuses_nothing_because_a_groups_message_waits() {
         true,
         "",
     );
-    hub.wait_until_problem("is due, but");
+    wait_for_output(hub, "dead-letters list --json", &long);
 
     put(hub, "NEWS%SHOP1", "news", "");
-    wait_for_output(hub, "status", "NEWS%SHOP1");
-    succeeds(hub, &format!("messages set-aside {long}"), "");
     assert_eq!(pull(hub, "SHOP1", 1), ["news"]);
 }
 

@@ -290,22 +290,19 @@ impl Placement {
         unit.add_outbox_entry(&source, device, &entry).map(drop)
     }
 
-    /// Like [`Self::dead_letter_to_origin`], for a due message. At a hub it would hold up every device by waiting, so it is
-    /// parked if its letter is refused.
-    pub(in crate::core) fn dead_letter_due_message(
+    /// Takes the letter of a refused due message that must not wait, and returns whether it has. A hub does not know who is in
+    /// a group, so every device would wait with the message. The letter waits in its place, as a member's would.
+    pub(in crate::core) fn take_blocking_letter(
         &self,
-        to: &DeviceName,
+        to: DeviceName,
         origin: QMgrName,
-        letter: &DeadLetter,
+        letter: DeadLetter,
         unit: &mut Unit<'_>,
-    ) -> Result<(), Reason> {
-        match self.dead_letter_to_origin(Some(to), origin, letter.clone(), unit) {
-            Err(refused) if self.sharding.is_some() => {
-                let message = letter.to_message(letter.queue, origin, unit.turn.now.wall_ms);
-                self.fall_back(letter, message, refused, unit).map(drop)
-            }
-            outcome => outcome,
+    ) -> bool {
+        if self.sharding.is_some() {
+            send_letter(Some(to), origin, letter, unit);
         }
+        self.sharding.is_some()
     }
 
     /// Puts a dead letter in a unit, with the exception report if one is requested (MQRO_EXCEPTION). With

@@ -287,13 +287,11 @@ impl Placement {
             || self.routed_holds(due_ms.saturating_sub(1)).any(|ahead| self.must_follow(to, ahead, area))
     }
 
-    /// Returns whether a new message would wait for one that its own destination has refused. A hub cannot tell, because it
-    /// refuses only messages to groups, whose members it does not know.
+    /// Returns whether a new message would wait for one that its own destination has refused.
     pub(super) fn is_behind_refused(&self, to: DeviceName, area: &Area) -> bool {
-        self.sharding.is_none()
-            && self.order.stalls.iter().any(|(ahead, stall)| {
-                stall.is_refused && !self.may_pass(to, *ahead) && self.must_follow(to, *ahead, area)
-            })
+        self.order.stalls.iter().any(|(ahead, stall)| {
+            stall.is_refused && !self.may_pass(to, *ahead) && self.must_follow(to, *ahead, area)
+        })
     }
 
     /// Gives a group's message its time if it enters while devices are stalled, so that their copies are held.

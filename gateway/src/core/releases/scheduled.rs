@@ -87,7 +87,13 @@ impl Releases {
             .get_mut(&kept.id)
             .map(|question| (std::mem::replace(&mut question.state, QuestionState::Closed), &*question));
         if let Some((QuestionState::Answered(action), question)) = earlier {
-            return obey(action, question, kept, content, placement, unit);
+            let letter =
+                DeadLetter::for_device(content.original(), &to, question.reason, unit.turn.now.wall_ms)
+                    .explained(Some(question.why.clone()));
+            return match obey(action, &letter, kept, content, placement, unit) {
+                Err(_) if placement.take_blocking_letter(to, origin, letter, unit) => Ok(()),
+                outcome => outcome,
+            };
         }
         let (attempts, since) = earlier.map_or((1, unit.turn.now.instant), |(_, question)| {
             (question.attempts.saturating_add(1), question.since)
@@ -145,7 +151,7 @@ pub(super) fn forward(
 /// Applies the rule's action. Stopping has no source to stop, so the message waits.
 fn obey(
     action: UndeliveredAction,
-    question: &Question,
+    letter: &DeadLetter,
     kept: &KeptMessage,
     content: &Content,
     placement: &Placement,
@@ -154,22 +160,20 @@ fn obey(
     let to = kept.address;
     let origin = content.message.origin_qmgr;
     let wall_ms = unit.turn.now.wall_ms;
-    let wait = |reason, delay| Obstacle::Wait { reason, delay, refusal: Some(question.reason) };
-    let letter = DeadLetter::for_device(content.original(), &to, question.reason, wall_ms)
-        .explained(Some(question.why.clone()));
+    let wait = |reason, delay| Obstacle::Wait { reason, delay, refusal: Some(letter.reason) };
 
     match action {
-        UndeliveredAction::Retry(delay) => return Err(wait(question.reason, delay.max(RETRY_DELAY))),
-        UndeliveredAction::StopSource => return Err(wait(question.reason, RETRY_DELAY)),
+        UndeliveredAction::Retry(delay) => return Err(wait(letter.reason, delay.max(RETRY_DELAY))),
+        UndeliveredAction::StopSource => return Err(wait(letter.reason, RETRY_DELAY)),
         UndeliveredAction::Discard => {
             placement
-                .report_discard(&to, origin, &letter, unit)
+                .report_discard(&to, origin, letter, unit)
                 .map_err(|refused| wait(refused, RETRY_DELAY))?;
             unit.stores.area.discard_held_copy(kept.id);
             return Ok(());
         }
         UndeliveredAction::Park => {
-            let parked = if question.reason == Reason::UNKNOWN_REMOTE_Q_MGR {
+            let parked = if letter.reason == Reason::UNKNOWN_REMOTE_Q_MGR {
                 let stored = placement.store_here(to, &content.message, Intake::Park, unit);
                 stored
                     .map(|report| put_arrival_report(report, to, origin, placement, unit))
@@ -177,7 +181,7 @@ fn obey(
             } else {
                 let message = letter.to_message(letter.queue, origin, wall_ms);
                 placement
-                    .park_under_gateway_name(message, &question.why, unit)
+                    .park_under_gateway_name(message, letter.explanation.as_deref().unwrap_or_default(), unit)
                     .map(drop)
                     .map_err(|reason| Cause::new(RefusedBy::Gateway(reason), RefusalSource::Park))
             };
@@ -189,7 +193,7 @@ fn obey(
         _ => {}
     }
     placement
-        .dead_letter_due_message(&to, origin, &letter, unit)
+        .dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)
         .map_err(|refused| wait(refused, RETRY_DELAY))
 }
 

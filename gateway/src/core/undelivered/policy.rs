@@ -3,7 +3,7 @@
 //! | Custody | Temporary refusal | Permanent refusal | If the dead-letter queue refuses too |
 //! |---|---|---|---|
 //! | A source | its rule | its rule | parked, or else waits |
-//! | The schedule | waits | its rule | waits, but is parked at a hub |
+//! | The schedule | waits | its rule | waits; at a hub only its letter does |
 //! | Its sender | waits | refused, or a dead letter if its recipient is at fault | waits or is refused |
 //! | The gateway | waits if it can, or else a dead letter | a dead letter | parked, or else waits |
 
