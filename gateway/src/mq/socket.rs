@@ -517,6 +517,15 @@ impl Socket<'_> {
             Ok(converted) => converted,
             Err(reason) => return self.reply(call, Reply::failed(reason)),
         };
+        if let Some(hub) = &self.server.hub
+            && let Some(od) = core::redrive_target(&verb)
+            && let Err(error) =
+                Arc::clone(hub).prepare_redrive(od.object_name.into(), od.object_q_mgr_name).await
+        {
+            tracing::warn!(name = %od.object_q_mgr_name, %error, "cannot tell whether a put is for a device");
+            return self.reply(call, Reply::failed(Reason::CLUSTER_RESOLUTION_ERROR));
+        }
+
         let in_unit = state.begin_call(&verb);
         self.pending.insert(id, PendingCall { call, conversation, reply_context, in_unit });
         let data_bytes = convert::put_message(&verb).map_or(0, |(_, data)| data.len());
@@ -544,13 +553,6 @@ impl Socket<'_> {
         verb: Verb,
         extras: Option<CallExtras>,
     ) -> Result<(), CloseReason> {
-        if let Some(hub) = &self.server.hub
-            && let Some(od) = core::redrive_target(&verb)
-            && let Err(error) =
-                Arc::clone(hub).prepare_redrive(od.object_name.into(), od.object_q_mgr_name).await
-        {
-            tracing::warn!(name = %od.object_q_mgr_name, %error, "cannot tell whether a put is for a device");
-        }
         let Some(state) = self.conversations.get(&conversation) else { return Ok(()) };
         let lane = match verb {
             Verb::Commit | Verb::Back | Verb::Disconnect | Verb::Close { .. } => Lane::Completion,

@@ -1,9 +1,8 @@
 //! Runs a batch through the exit chain and determines each message's destination.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use mq_wire::{Mqxqh, QMgrName, QName};
+use mq_wire::{Mqxqh, QMgrName, QName, Reason};
 use mqe::DeviceName;
 use mqe::area::TotalLimits;
 use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage};
@@ -154,14 +153,16 @@ impl Exits {
         let command =
             |responder| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, responder } };
         let mut source = core.call(Lane::Control, command).await?;
-        // The lookup for the handler's put may have failed, or been lost in a restart.
+        // The lookup for the handler's put may have been lost in a restart.
         if source.is_some()
             && let Some(hub) = &self.hub
         {
-            Arc::clone(hub).prepare_redrive(queue, q_mgr).await.map_err(|error| Interruption::Retry {
-                detail: format!("{q_mgr} may be a device, but member {error}"),
-                after: Duration::from_secs(1),
-            })?;
+            if let Err(error) = Arc::clone(hub).prepare_redrive(queue, q_mgr).await {
+                let detail = format!("{q_mgr} may be a device, but member {error}");
+                fetched.routed =
+                    Some(Delivery::Undeliverable { reason: Reason::CLUSTER_RESOLUTION_ERROR, detail });
+                return Ok(());
+            }
             source = core.call(Lane::Control, command).await?;
         }
 

@@ -2,9 +2,11 @@
 
 use integration_tests::mqtt::{self, Client, Packet, QoS};
 use integration_tests::remote;
+use integration_tests::service::Service;
 
 use super::*;
 use crate::exits::set_aside::wait_for_blocking;
+use crate::returning::wait_for_output;
 
 /// Waits until the hub has this many dead letters.
 fn wait_for_letters(shards: &Shards, count: usize) {
@@ -72,8 +74,8 @@ fn operator_can_clear_the_message_that_holds_up_a_step() {
     assert_eq!(pull(hub, device, 1), ["held"]);
 }
 
-#[test]
-fn retry_finds_a_members_device_despite_a_default_source() {
+/// Starts a queue manager, and a hub with one member that has it as its default source.
+fn start_with_default_source() -> (Service, Shards) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})", hq.mq().port());
@@ -81,6 +83,44 @@ fn retry_finds_a_members_device_despite_a_default_source() {
     let config = "[devices]\nonboarding = 'listed'";
     let shards = Shards::start(GATEWAY, Layout { members: 1, config, hub_config, ..Layout::default() });
     shards.add(1);
+    (hq, shards)
+}
+
+#[suite::long]
+#[test]
+fn letter_for_a_stopped_member_does_not_block_the_redrive_queue() {
+    let (_hq, mut shards) = start_with_default_source();
+    let [near, far] = one_of_each(&shards, &add_devices(&shards, 8));
+    succeeds(&shards[0], &format!("devices disable {far} --intake refuse"), "");
+    let between = format!("POST /v1/devices/{near}/queues/NEWS@{far}");
+    assert_eq!(http::call(&shards[0], &between, &[], "between").status, 201);
+    wait_for_letters(&shards, 1);
+    succeeds(&shards[0], &format!("devices enable {far}"), "");
+
+    let redrive = "unset MQSERVER; gw re-drive";
+    shards.gateways[1].kill();
+    assert_shell(&shards[0], redrive, false, "CLUSTER_RESOLUTION_ERROR");
+
+    // The member now stops after the handler's put, and the hub forgets its answer.
+    shards.restart(1);
+    shards[0].mqsc("DEFINE QLOCAL(SYSTEM.MQE.REDRIVE.QUEUE) USAGE(XMITQ) GET(DISABLED)");
+    wait_for_output(&shards[0], &format!("devices show {far}"), "waiting");
+    assert_shell(&shards[0], redrive, true, "1 put");
+    shards.gateways[1].kill();
+    shards.gateways[0].kill();
+    shards.restart(0);
+    shards[0].mqsc("ALTER QLOCAL(SYSTEM.MQE.REDRIVE.QUEUE) GET(ENABLED)");
+    wait::until("the letter", TIMEOUT, || (shards[0].depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+
+    shards.restart(1);
+    wait_for_output(&shards[0], &format!("devices show {far}"), "waiting");
+    assert_shell(&shards[0], redrive, true, "1 put");
+    assert_eq!(pull(&shards[1], &far, 1), ["between"]);
+}
+
+#[test]
+fn retry_finds_a_members_device_despite_a_default_source() {
+    let (_hq, shards) = start_with_default_source();
     let hub = &shards[0];
     let [sender, receiver] = one_of_each(&shards, &add_devices(&shards, 8));
     let retry = format!("gw dead-letters retry --device {receiver} --yes");
