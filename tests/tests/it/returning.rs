@@ -166,6 +166,26 @@ fn copy_is_checked_again_but_not_changed_again() {
 }
 
 #[test]
+fn record_leaves_a_forwarded_message_with_its_dead_letter_header() {
+    let gateway = start(&[EXITS, DEVICES]);
+    succeeds(&gateway, "devices add OLD", "");
+    let forward = |header| {
+        return_stored(&gateway, &gateway);
+        let rule = format!("ACTION(FWD) FWDQ(DEV.QUEUE.1) HEADER({header})");
+        assert_shell(&gateway, &format!("printf 'WAIT(NO)\\n{rule}\\n' | gw runmqdlq"), true, "");
+    };
+
+    forward("YES");
+    assert_shell(&gateway, "printf 'WAIT(NO)\\nACTION(RETRY)\\n' | gw runmqdlq DEV.QUEUE.1", true, "");
+    expect_unpacked(&gateway, "OLD");
+
+    forward("NO");
+    gateway.mqsc("ALTER QLOCAL(DEV.QUEUE.1) PROPCTL(ALL)");
+    let mut connection = integration_tests::linked::app(&gateway);
+    assert_eq!(&crate::ibm_mq::receive(&mut connection, "DEV.QUEUE.1", 1)[0].data[..], b"firmware");
+}
+
+#[test]
 fn record_survives_the_park_area() {
     let gateway = start(&[EXITS, DEVICES]);
     succeeds(&gateway, "devices add OLD", "");

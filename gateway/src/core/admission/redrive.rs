@@ -85,7 +85,7 @@ pub(in crate::core) fn handle_mq_call(
     stores.queue_manager.divert(None);
 }
 
-/// Removes the record from the letter of a device's put that goes to an application. The handler sends it along, because it
+/// Removes the record from a letter that goes to an application. The handler sends it along, because it
 /// does not know where the destination leads.
 fn remove_unused_record(verb: &mut Verb, placement: &Placement, stores: &Stores) {
     let put = match verb {
@@ -95,17 +95,16 @@ fn remove_unused_record(verb: &mut Verb, placement: &Placement, stores: &Stores)
         }
         _ => return,
     };
-    let record = LetterRecord::read(DataDescription::from_md(&put.md), &put.body);
-    if record.is_none_or(|record| record.trail.stage != Stage::CheckedPut) {
-        return;
-    }
+    let Some(record) = LetterRecord::read(DataDescription::from_md(&put.md), &put.body) else { return };
 
     let is_unused =
         match stores.queue_manager.explain_route(put.od.object_name.into(), put.od.object_q_mgr_name).outcome
         {
-            // A record that is not valid here may be that of a gateway which drains the transmission queue.
+            // The other queue manager may route a message for a device back here. A record that is not valid here may be
+            // that of a gateway which drains the transmission queue.
             RouteOutcome::Remote { q_mgr, transmission_queue, .. } => {
-                !placement.leads_here(q_mgr, transmission_queue)
+                record.trail.stage == Stage::CheckedPut
+                    && !placement.leads_here(q_mgr, transmission_queue)
                     && stores.seal.verify(&put.md, &put.body).is_some()
             }
             _ => true,
