@@ -22,6 +22,7 @@ mod sections;
 mod setting;
 mod sharding;
 mod source;
+mod source_queues;
 mod store;
 mod tls;
 mod topics;
@@ -37,7 +38,6 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, QName};
 use mqe_exits::ExitSection;
-use mqsc::Pattern;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -61,6 +61,7 @@ pub use setting::Setting;
 pub use sharding::Sharding;
 pub(crate) use sharding::{HUB_SOURCE, MEMBERS_SOURCE, is_address_list};
 pub use source::SourceSection;
+pub(crate) use source_queues::SourceQueues;
 pub use store::StoreSection;
 pub(crate) use tls::TLS_RECORD_BYTES_MAX;
 pub use tls::Tls;
@@ -246,9 +247,10 @@ impl Config {
         self.gateway.transmission_queue.unwrap_or(QName(self.gateway.name.0))
     }
 
-    /// Returns the name patterns of the additional transmission queues that the gateway drains.
-    pub(crate) fn extra_queue_patterns(&self) -> Arc<[Pattern]> {
-        self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect()
+    /// Returns that queue, and the further ones that are drained with it.
+    pub(crate) fn source_queues(&self) -> SourceQueues {
+        let further = self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect();
+        SourceQueues { main: self.transmission_queue(), further }
     }
 
     /// Returns the source whose outbox receives device puts with no queue manager name, or `None` for the

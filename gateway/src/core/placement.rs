@@ -20,9 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::departures::Departures;
-use mq_wire::{QMgrName, QName};
+use mq_wire::QMgrName;
 use mqe::DeviceName;
-use mqsc::Pattern;
 use store::UnitId;
 
 use self::permissions::DeviceRights;
@@ -33,6 +32,7 @@ use crate::core::placement::order::EntryOrder;
 use crate::core::unit::Participant;
 use crate::core::unit::readers::OutboxShared;
 use crate::core::watch;
+use crate::settings::SourceQueues;
 
 /// The configured names, sources and rights by which destinations are resolved.
 #[derive(Debug)]
@@ -40,8 +40,7 @@ pub(super) struct Addressing {
     /// The names under which the gateway is addressed. The first is its primary name.
     pub(super) names: Arc<[QMgrName]>,
     pub(super) drains_local_queue: bool,
-    pub(super) transmission_queue: QName,
-    pub(super) extra_queues: Arc<[Pattern]>,
+    pub(super) source_queues: SourceQueues,
     pub(super) outboxes: BTreeMap<String, Arc<OutboxShared>>,
     pub(super) default_source: Option<String>,
     pub(super) rights: Arc<DeviceRights>,

@@ -42,6 +42,7 @@ use crate::clock::ClockReading;
 use crate::core::BatchLimits;
 use crate::core::Identity;
 use crate::core::{AdminCommand, MqCommand, ObjectCommand, SourceCommand};
+use crate::settings::SourceQueues;
 use crate::source::{self, AddressSettings};
 
 const APPLICATION: ConnId = ConnId(1);
@@ -95,8 +96,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
         redrive_arrived: Arc::default(),
         tasks: Default::default(),
         drains_local_queue: true,
-        transmission_queue: "GATE1".parse().unwrap(),
-        extra_queues: Arc::default(),
+        source_queues: SourceQueues::only("GATE1".parse().unwrap()),
         commands: Arc::default(),
         run_requests: mpsc::unbounded_channel().0,
         channels: mpsc::unbounded_channel().0,

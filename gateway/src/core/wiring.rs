@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-use mq_wire::{QMgrName, QName};
+use mq_wire::QMgrName;
 use mqe_exits::Rule;
-use mqsc::Pattern;
 use qmgr::RunRequest;
 use tokio::sync::{Notify, mpsc};
 
@@ -26,6 +25,7 @@ use crate::core::recovery::StateFactory;
 use crate::core::storage::durable::DurabilityNotifier;
 use crate::core::unit::readers::OutboxShared;
 use crate::core::watch;
+use crate::settings::SourceQueues;
 use crate::supervisor::Supervisor;
 
 /// The handles and settings that connect the core to other tasks.
@@ -43,8 +43,7 @@ pub(crate) struct CoreContext {
     /// Whether the gateway's transmission queue in the embedded queue manager is drained.
     pub(crate) drains_local_queue: bool,
     /// That queue, and the further ones that are drained with it.
-    pub(crate) transmission_queue: QName,
-    pub(crate) extra_queues: Arc<[Pattern]>,
+    pub(crate) source_queues: SourceQueues,
     /// Notified when a command message arrives, or the command server must start or stop.
     pub(crate) commands: Arc<Notify>,
     /// Requests to start or stop listeners and services.
@@ -85,8 +84,7 @@ impl CoreContext {
         Addressing {
             names: Arc::clone(&self.names),
             drains_local_queue: self.drains_local_queue,
-            transmission_queue: self.transmission_queue,
-            extra_queues: Arc::clone(&self.extra_queues),
+            source_queues: self.source_queues.clone(),
             outboxes: self.outboxes.clone(),
             default_source: self.default_source.clone(),
             rights: Arc::clone(&self.device_rights),

@@ -14,7 +14,7 @@ use crate::core::{BatchLimits, redrive_queue};
 use crate::net::Certificates;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
-use crate::settings::{Config, HUB_SOURCE, LOCAL_SOURCE};
+use crate::settings::{Config, HUB_SOURCE, LOCAL_SOURCE, SourceQueues};
 use crate::sharding::{HubQueue, Shard};
 use crate::source::{
     DesiredState, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
@@ -54,15 +54,14 @@ impl SourceTasks {
             messages_max: messages_max as usize,
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
         };
-        let local = |name, queues: (_, _), lock_owner, arrived: &Arc<_>| {
-            let control = SourceControl::new(name, &queues.0, SourceKind::Local, DesiredState::Run);
+        let local = |name, queues: SourceQueues, lock_owner, arrived: &Arc<_>| {
+            let control = SourceControl::new(name, &queues.main, SourceKind::Local, DesiredState::Run);
             let (q_mgr, bodies) = (config.queue_manager.name, parts.bodies.clone());
             Listener {
                 core: core.connection(),
                 queue: LocalQueue::new(
                     q_mgr,
-                    queues.0,
-                    queues.1,
+                    queues,
                     lock_owner,
                     bodies,
                     Arc::clone(arrived),
@@ -77,12 +76,8 @@ impl SourceTasks {
             }
         };
         if config.gateway.local {
-            let listener = local(
-                LOCAL_SOURCE,
-                (config.transmission_queue(), config.extra_queue_patterns()),
-                LOCAL_LOCK_OWNER,
-                &parts.message_arrived,
-            );
+            let listener =
+                local(LOCAL_SOURCE, config.source_queues(), LOCAL_LOCK_OWNER, &parts.message_arrived);
             sources.add(Arc::clone(&listener.control));
             tasks.local_listeners.push(listener);
         }
@@ -138,7 +133,7 @@ impl SourceTasks {
         }
         let redrive = local(
             REDRIVE_SOURCE,
-            (redrive_queue(), Arc::default()),
+            SourceQueues::only(redrive_queue()),
             REDRIVE_LOCK_OWNER,
             &parts.redrive_notify,
         );

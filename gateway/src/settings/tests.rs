@@ -277,7 +277,7 @@ fn parses_extra_transmission_queue_patterns() {
     };
     let (config, problems) = read(r#"["DEV*", "WEST"]"#);
     assert_eq!(problems, []);
-    let value: Vec<String> = config.extra_queue_patterns().iter().map(ToString::to_string).collect();
+    let value: Vec<String> = config.source_queues().further.iter().map(ToString::to_string).collect();
     assert_eq!(value, ["DEV*", "WEST"]);
     for (names, expected_error) in [
         (r#"["*"]"#, "specify a name prefix"),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use mq_wire::{Coding, DecodeError, FormatName, Mqmd, QMgrName, QName, Reader, Reason};
 use mqe_exits::{Direction, Origin};
-use mqsc::Pattern;
 use qmgr::{LockOwner, QueuePosition, QueueView};
 use store::StoreError;
 use tokio::sync::{Notify, oneshot};
@@ -19,6 +18,7 @@ use crate::core::{
     BatchLimits, BodyBudget, Command, Core, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey,
     QueueEntry, SourceCommand, Transfer, TransferResult,
 };
+use crate::settings::SourceQueues;
 
 /// The interval at which an idle source polls its queue, which shows that it is alive.
 const POLL_EVERY: Duration = Duration::from_secs(10);
@@ -27,8 +27,7 @@ const POLL_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct LocalQueue {
     q_mgr: QMgrName,
-    queue: QName,
-    extra_queues: Arc<[Pattern]>,
+    queues: SourceQueues,
     origin: Origin,
     lock_owner: LockOwner,
     bodies: BodyBudget,
@@ -45,18 +44,16 @@ pub(crate) struct LocalQueue {
 impl LocalQueue {
     pub(crate) fn new(
         q_mgr: QMgrName,
-        queue: QName,
-        extra_queues: Arc<[Pattern]>,
+        queues: SourceQueues,
         lock_owner: LockOwner,
         bodies: BodyBudget,
         message_arrived: Arc<Notify>,
         control: Arc<SourceControl>,
     ) -> Self {
-        let origin = Origin::new(&queue.to_string(), Direction::FromMq).local();
+        let origin = Origin::new(&queues.main.to_string(), Direction::FromMq).local();
         Self {
             q_mgr,
-            queue,
-            extra_queues,
+            queues,
             origin,
             lock_owner,
             bodies,
@@ -73,7 +70,8 @@ impl LocalQueue {
     }
 
     async fn lock(&self, limits: BatchLimits) -> Result<Vec<LockedBody>, Interruption> {
-        let (queue, lock_owner, extra_queues) = (self.queue, self.lock_owner, Arc::clone(&self.extra_queues));
+        let SourceQueues { main: queue, further: extra_queues } = self.queues.clone();
+        let lock_owner = self.lock_owner;
         let lock = |responder| {
             Command::Source(SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder })
         };
@@ -90,14 +88,12 @@ impl LocalQueue {
     }
 
     async fn queues_with_messages(&self) -> Result<Vec<QName>, Interruption> {
-        let main_queue = self.queue;
-        let patterns = Arc::clone(&self.extra_queues);
-        if patterns.is_empty() {
-            return Ok(vec![main_queue]);
+        let queues = self.queues.clone();
+        if queues.further.is_empty() {
+            return Ok(vec![queues.main]);
         }
         let is_drained = move |view: &QueueView| {
-            view.name == main_queue
-                || view.transmission && patterns.iter().any(|pattern| pattern.matches(view.name.into()))
+            view.name == queues.main || view.transmission && queues.contains(view.name)
         };
         let list = move |core: &Core| {
             core.stores
@@ -121,7 +117,7 @@ impl LocalQueue {
                 Ok(message) => fetched.push(message),
                 // The unreadable message stays locked, so that it does not block the others.
                 Err(error) => {
-                    let description = format!("message {id} on {}: {error}", self.queue);
+                    let description = format!("message {id} on {}: {error}", self.queues.main);
                     core.send(Lane::Control, Command::Damaged { id, description }).await?;
                 }
             }

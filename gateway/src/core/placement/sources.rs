@@ -221,10 +221,7 @@ impl Placement {
 
     /// Returns whether a route of the embedded queue manager ends at this gateway.
     pub(in crate::core) fn leads_here(&self, q_mgr: QMgrName, transmission_queue: QName) -> bool {
-        let addressing = &self.addressing;
-        addressing.names.contains(&q_mgr)
-            || transmission_queue == addressing.transmission_queue
-            || addressing.extra_queues.iter().any(|pattern| pattern.matches(transmission_queue.into()))
+        self.addressing.names.contains(&q_mgr) || self.addressing.source_queues.contains(transmission_queue)
     }
 
     /// Returns the device that a queue manager without a route may be, if only the members can say.

@@ -7,7 +7,6 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::{Ccsid, FormatName, Mqmd, Mqxqh, QMgrName, QName};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin};
-use mqsc::{Name, Pattern};
 use qmgr::RouteOutcome;
 
 use super::exit_calls::{Detail, EMITTED_SHOWN_MAX, describe_call};
@@ -16,7 +15,7 @@ use crate::core::describe_gateway_queue_route;
 use crate::core::{Core, CoreHandle, Delivery, copy_for_exits};
 use crate::device::{AddressingRules, wrap_message};
 use crate::schema::{MessageDirection, Problem, RouteReport, RouteRequest};
-use crate::settings::{Config, LOCAL_SOURCE};
+use crate::settings::{Config, LOCAL_SOURCE, SourceQueues};
 use crate::source::{AddressSettings, resolve_delivery};
 
 /// The context that is needed to explain a route.
@@ -27,10 +26,7 @@ pub(in crate::service) struct RouteContext {
     names: Arc<[QMgrName]>,
     /// The name of the embedded queue manager.
     q_mgr: QMgrName,
-    /// The gateway's transmission queue in the embedded queue manager.
-    queue: QName,
-    /// The patterns of additional transmission queues that the gateway drains.
-    extra_queues: Arc<[Pattern]>,
+    pub(super) source_queues: SourceQueues,
     sources: Vec<String>,
     device_rules: AddressingRules,
     /// The links to the members, at a running hub.
@@ -44,8 +40,7 @@ impl RouteContext {
             chain,
             names: config.gateway_names(),
             q_mgr: config.queue_manager.name,
-            queue: config.transmission_queue(),
-            extra_queues: config.extra_queue_patterns(),
+            source_queues: config.source_queues(),
             sources: config.source_names(),
             device_rules: AddressingRules::from_config(config),
             hub: None,
@@ -56,11 +51,6 @@ impl RouteContext {
         Self { hub: shard.filter(|shard| shard.is_hub()), ..self }
     }
 
-    /// Returns whether the gateway drains this transmission queue of the embedded queue manager.
-    pub(super) fn is_source_queue(&self, queue: QName) -> bool {
-        queue == self.queue || self.extra_queues.iter().any(|pattern| pattern.matches(Name::from(queue)))
-    }
-
     /// Returns the origin of a message from a source, or by default from the first one.
     pub(super) fn origin(
         &self,
@@ -68,7 +58,7 @@ impl RouteContext {
         new: fn(&str, Direction) -> Origin,
     ) -> Result<Origin, Problem> {
         match source.or(self.sources.first().map(String::as_str)).filter(|name| *name != LOCAL_SOURCE) {
-            None => Ok(new(&self.queue.to_string(), Direction::FromMq).local()),
+            None => Ok(new(&self.source_queues.main.to_string(), Direction::FromMq).local()),
             Some(name) if self.sources.iter().any(|known| known == name) => Ok(new(name, Direction::FromMq)),
             Some(name) => {
                 let sources = self.sources.join(", ");
@@ -111,7 +101,7 @@ impl RouteContext {
         let mut steps = found.steps;
         let (queue, q_mgr) = match found.outcome {
             RouteOutcome::Remote { queue, q_mgr, transmission_queue }
-                if self.is_source_queue(transmission_queue) =>
+                if self.source_queues.contains(transmission_queue) =>
             {
                 steps.push(format!(
                     "The gateway drains {transmission_queue}: the message is for {queue} at {q_mgr}."

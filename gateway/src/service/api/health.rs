@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use mqsc::{Name, Pattern};
-
 use crate::core::sharding::Queue;
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, Certificates, DESCRIPTORS};
 use crate::schema::{
     CertificateHealth, HealthReport, ProblemKind, Remedy, StalledSource, StatusReport, human,
 };
-use crate::settings::Config;
+use crate::settings::{Config, SourceQueues};
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
 
@@ -32,9 +30,7 @@ pub(in crate::service) struct HealthMonitor {
     certificates: Arc<Certificates>,
     /// Whether the local source is enabled.
     local_source_enabled: bool,
-    /// The main transmission queue that the local source drains. `extra_queues` matches its other queues.
-    transmission_queue: String,
-    extra_queues: Arc<[Pattern]>,
+    source_queues: SourceQueues,
     /// The queues that the gateway's names resolve to.
     gateway_queues: Vec<String>,
     /// Each counter's latest value, and when that value was first seen.
@@ -51,8 +47,7 @@ impl HealthMonitor {
             sources,
             certificates,
             local_source_enabled: config.gateway.local,
-            transmission_queue: config.transmission_queue().to_string(),
-            extra_queues: config.extra_queue_patterns(),
+            source_queues: config.source_queues(),
             gateway_queues: config.gateway_names().iter().map(ToString::to_string).collect(),
             counters: Mutex::default(),
         }
@@ -176,10 +171,8 @@ impl HealthMonitor {
         let unread = status.queues.iter().filter(|queue| queue.depth > 0 && queue.open_input == 0);
         let mut listed = 0;
         for queue in unread.filter(|queue| queue.name != redrive) {
-            let name = Name::from(mq_wire::QName(mq_wire::Chars::truncated(&queue.name)));
-            let is_source_queue = queue.name == self.transmission_queue
-                || self.extra_queues.iter().any(|further| further.matches(name));
-            let remedy = match (is_source_queue, self.local_source_enabled) {
+            let name = mq_wire::QName(mq_wire::Chars::truncated(&queue.name));
+            let remedy = match (self.source_queues.contains(name), self.local_source_enabled) {
                 (true, false) => "set [gateway] local = true",
                 (false, _) if self.gateway_queues.contains(&queue.name) => {
                     "list it in [gateway] further_transmission_queues with local = true"

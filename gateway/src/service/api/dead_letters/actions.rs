@@ -250,7 +250,7 @@ impl<'a> Batch<'a> {
             }
             // Such a message has no transmission header, or it would name its destination.
             RetryRoute::QueueManager(RouteOutcome::Local { queue })
-                if self.backend.routing.is_source_queue(queue) =>
+                if self.backend.routing.source_queues.contains(queue) =>
             {
                 Err(Problem::refused(format!(
                     "{queue} is a transmission queue; redirect the message to a device"

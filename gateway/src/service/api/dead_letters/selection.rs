@@ -221,7 +221,7 @@ impl<'a> Selection<'a> {
         Ok(match self.cursor.core.query(move |core| core.retry_route(queue, q_mgr)).await? {
             RetryRoute::QueueManager(RouteOutcome::Remote { queue, q_mgr, transmission_queue })
                 if self.gateway_names.contains(&q_mgr)
-                    || self.backend.routing.is_source_queue(transmission_queue) =>
+                    || self.backend.routing.source_queues.contains(transmission_queue) =>
             {
                 Destination { queue, q_mgr, route: RetryRoute::Gateway }
             }
