@@ -62,17 +62,14 @@ pub(super) struct Submission {
     /// Counts a long payload against the memory budget for as long as the connection keeps it.
     #[expect(dead_code, reason = "it is released when it is dropped")]
     pub(super) reservation: Option<Arc<MemoryReservation>>,
-    /// The digest of the put's destination and data.
-    pub(super) fingerprint: u32,
 }
 
 impl Submission {
     pub(super) fn native(request: RequestId, put: Put) -> Self {
         Self {
             request,
-            fingerprint: fingerprint_of(&put),
+            options: DevicePutOptions { fingerprint: fingerprint_of(&put), ..DevicePutOptions::default() },
             put,
-            options: DevicePutOptions::default(),
             refusal: None,
             remote_refusal: None,
             is_unreceived: false,
@@ -105,7 +102,7 @@ pub(super) enum Numbering {
 
 impl NewPut {
     /// Returns the id for the exits. It includes the content, because a device that is enrolled again reuses its numbers.
-    fn stable_id(&self, fingerprint: u32) -> StableId {
+    fn stable_id(&self) -> StableId {
         let (incarnation, number) = match self.numbering {
             Numbering::Incarnation(incarnation) => {
                 (&incarnation.0.to_be_bytes()[..], self.submission.put.sequence.0)
@@ -116,7 +113,7 @@ impl NewPut {
             self.device.trimmed(),
             incarnation,
             &number.to_be_bytes(),
-            &fingerprint.to_be_bytes(),
+            &self.submission.options.fingerprint.to_be_bytes(),
         ])
     }
 }
@@ -139,8 +136,8 @@ pub(super) async fn submit_and_compare(
     server: &DeviceServer,
     puts: Vec<Submission>,
 ) -> Result<Vec<Option<Repeat>>, Stopped> {
-    let identify = |Submission { request, put, is_unreceived, fingerprint, .. }: &Submission| {
-        (*request, put.sequence, (!is_unreceived).then(|| PutDigest::new(*fingerprint)))
+    let identify = |Submission { request, put, is_unreceived, options, .. }: &Submission| {
+        (*request, put.sequence, (!is_unreceived).then(|| PutDigest::new(options.fingerprint)))
     };
     let arrived = puts.iter().map(identify).collect();
     let (checks, incarnation) = core
@@ -214,19 +211,16 @@ async fn prepare(
             submission: Submission { request, put, options, refusal, remote_refusal, .. },
             ..
         } = new;
-        let fingerprint = new.submission.fingerprint;
         let body = match refusal.or(*remote_refusal) {
             Some(reason) => Err(reason),
             None => wrap_for_exits(device, put, names, now_ms).map(|(body, wrapped)| {
                 // A result is for the gateway itself, so the exits do not see it.
-                messages.extend(
-                    (!is_result_queue(&put.queue))
-                        .then(|| wrapped.with_stable_id(new.stable_id(fingerprint))),
-                );
+                messages
+                    .extend((!is_result_queue(&put.queue)).then(|| wrapped.with_stable_id(new.stable_id())));
                 body
             }),
         };
-        let options = DevicePutOptions { fingerprint, ..options.clone() };
+        let options = options.clone();
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
     let mut outcomes = attempt.process(core.exit_state(), &server.chain, messages).await;

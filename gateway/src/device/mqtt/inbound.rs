@@ -162,25 +162,17 @@ impl InboundPublishes {
                 self.next.0 += u64::from(known.is_none());
                 let claim = claimed.map(|id| (id, PacketIdClaim::new(sequence, digest)));
                 self.packet_id_claims.extend(claim);
+                let native = Submission::native(RequestId(0), Put { sequence, ..put });
                 let options = DevicePutOptions {
-                    exits: Default::default(),
                     packet_id_claim: claim,
                     correlation,
                     dead_letter_on_refusal: !self.refusal_mode.has_reason_code(qos),
-                    refused_body: None,
-                    fingerprint: 0,
-                    is_set_aside: false,
                     no_dead_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
                     close_on_refusal: self.refusal_mode.disconnects(qos),
+                    ..native.options
                 };
-                let (request, put) = (RequestId(0), Put { sequence, ..put });
                 State::Pending(
-                    Submission {
-                        options,
-                        refusal,
-                        reservation: charge.map(Arc::new),
-                        ..Submission::native(request, put)
-                    },
+                    Submission { options, refusal, reservation: charge.map(Arc::new), ..native },
                     false,
                 )
             }
