@@ -125,10 +125,6 @@ impl Model<'_> {
         };
         self.scenario.has(Sharding)
             && self.timelines.iter().any(|other| other.periods_in(Location::Outbox).any(is_routed))
-            || ahead.any(|other| {
-                other.recipients().len() > 1
-                    || self.may_be_refused_at_source(other)
-                    || self.may_fill_gateway(other)
-            })
+            || ahead.any(|other| self.may_be_refused_at_source(other) || self.may_fill_gateway(other))
     }
 }
