@@ -122,6 +122,8 @@ impl MessageKey {
 pub(crate) enum Delivery {
     /// Stores the message for a device.
     Device { device: DeviceName, message: Box<DeviceMessage> },
+    /// Stores a due message for a member's device that has refused it, because it has nowhere else to wait.
+    Overflow { device: DeviceName, message: Box<DeviceMessage> },
     /// Parks the message until the device is known.
     Park { device: DeviceName, message: Box<DeviceMessage>, reason: Reason, detail: String },
     /// Adds a retried dead letter to a source's outbox.

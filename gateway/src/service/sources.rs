@@ -125,7 +125,7 @@ impl SourceTasks {
                 control,
                 exits: exits(false),
                 waiting: Waiting::default(),
-                undelivered: UndeliveredHandler::new(Arc::clone(rule), gateway),
+                undelivered: UndeliveredHandler::for_hub_source(Arc::clone(rule), gateway),
                 // The hub limits a batch.
                 limits: limits(u32::MAX, u64::MAX),
                 stop: stop.clone(),

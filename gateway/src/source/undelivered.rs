@@ -33,6 +33,8 @@ pub(crate) struct UndeliveredHandler {
     rule: Arc<Rule>,
     /// The name under which messages that match no device are parked.
     gateway: DeviceName,
+    /// Whether the source is a member's queue at its hub.
+    drains_hub: bool,
     /// The messages refused since the last batch was moved, keyed by MsgId and part, which survive a retry. A
     /// remote batch can have several, each with its own attempt count.
     retries: HashMap<(MsgId, u32), RetryState>,
@@ -59,7 +61,18 @@ struct TriedFallbacks {
 
 impl UndeliveredHandler {
     pub(crate) fn new(rule: Arc<Rule>, gateway: DeviceName) -> Self {
-        Self { rule, gateway, retries: HashMap::new(), tried: HashMap::new(), waits_for_exit: false }
+        Self {
+            rule,
+            gateway,
+            drains_hub: false,
+            retries: HashMap::new(),
+            tried: HashMap::new(),
+            waits_for_exit: false,
+        }
+    }
+
+    pub(crate) fn for_hub_source(rule: Arc<Rule>, gateway: DeviceName) -> Self {
+        Self { drains_hub: true, ..Self::new(rule, gateway) }
     }
 
     /// Returns whether a message is waiting for a retry.
@@ -143,6 +156,12 @@ impl UndeliveredHandler {
             _ => self.rule.decide(undelivered).await,
         };
         let (reason, detail) = (refused.reason, &refused.detail);
+        let waits = matches!(action, UndeliveredAction::Retry(_) | UndeliveredAction::StopSource);
+        if waits && let Some(delivery) = self.instead_of_waiting(&transfer.delivery, refused) {
+            tracing::warn!(source, %queue, %q_mgr, %reason, why = detail, "due message cannot wait in the member's queue");
+            return Ok(delivery);
+        }
+
         match action {
             UndeliveredAction::Retry(after) => {
                 let detail =
@@ -169,6 +188,25 @@ impl UndeliveredHandler {
                     _ => Ok(Delivery::DeadLetter(reason)),
                 }
             }
+        }
+    }
+
+    /// Returns where a due message goes that would otherwise hold up a member's other devices. A member has no schedule, so the
+    /// message waits at its device. Only a limit of the whole member leaves it where it is.
+    fn instead_of_waiting(&self, delivery: &Delivery, refused: &RefusedMessage) -> Option<Delivery> {
+        if !self.drains_hub || refused.temporary {
+            return None;
+        }
+
+        let reason = refused.reason;
+        match delivery.clone() {
+            Delivery::Device { message, .. } if !message.is_scheduled() => None,
+            Delivery::Device { device, message } if reason == Reason::UNKNOWN_REMOTE_Q_MGR => {
+                Some(Delivery::Park { device, message, reason, detail: refused.detail.clone() })
+            }
+            Delivery::Device { device, message } => Some(Delivery::Overflow { device, message }),
+            Delivery::Overflow { .. } => Some(Delivery::DeadLetter(reason)),
+            _ => None,
         }
     }
 

@@ -277,6 +277,25 @@ fn due_message_that_a_hub_refuses_holds_up_no_device() {
     wait_for_output(hub, "dead-letters list", "NOT_AUTHORIZED");
 }
 
+#[test]
+fn due_message_that_a_member_refuses_holds_up_no_other_device() {
+    let config = &format!("{STALLING}{LISTED}messages_max = 1\n");
+    let shards = Shards::start(GATEWAY, Layout { config, ..Layout::default() });
+    let hub = &shards[0];
+    succeeds(hub, "devices add FULL SHUT FREE && gw devices disable SHUT --intake refuse", "");
+    put(hub, "Q%FULL", "0", "");
+    let due_ms = now_ms() + 2_000;
+    for (number, device) in (1..).zip(["FULL", "SHUT", "NEW", "FULL", "FREE"]) {
+        put(hub, &format!("Q%{device}"), &number.to_string(), &at(due_ms + number));
+    }
+
+    assert_eq!(pull(hub, "FREE", 1), ["5"]);
+    succeeds(hub, "devices enable SHUT && gw park release NEW", "");
+    assert_eq!(pull(hub, "FULL", 3), ["0", "1", "4"]);
+    assert_eq!(pull(hub, "SHUT", 1), ["2"]);
+    assert_eq!(pull(hub, "NEW", 1), ["3"]);
+}
+
 fn check_backlog(gateway: &Service) {
     succeeds(
         gateway,

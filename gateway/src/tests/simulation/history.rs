@@ -191,6 +191,7 @@ pub(super) enum Event {
     Stall {
         id: String,
         blocks: Blocked,
+        reason: Reason,
     },
     /// The operator successfully ran a command that `status` gave.
     Remedy(String),

@@ -225,7 +225,9 @@ impl Placement {
                     .map_err(refusal)?;
                 (Disposition::Parked, true)
             }
-            (Delivery::Device { device, message }, _) if !unit.stores.area.owns(device) => {
+            (Delivery::Device { device, message } | Delivery::Overflow { device, message }, _)
+                if !unit.stores.area.owns(device) =>
+            {
                 send_reroute(*device, message, before_exits.as_deref(), false, unit);
                 (Disposition::Moved, false)
             }
@@ -235,10 +237,17 @@ impl Placement {
                 send_to_hub(lane_of(None), &to_entry(None, &message), &note, unit);
                 (Disposition::Parked, false)
             }
-            (Delivery::Device { device, message } | Delivery::Park { device, message, .. }, _) => {
-                let intake = match (&transfer.delivery, note) {
-                    (Delivery::Park { .. }, _) => Intake::Park,
-                    (_, Routed::Direct { is_retry: true, .. }) => Intake::Retry,
+            (
+                Delivery::Device { device, message }
+                | Delivery::Overflow { device, message }
+                | Delivery::Park { device, message, .. },
+                _,
+            ) => {
+                let is_retry = matches!(note, Routed::Direct { is_retry: true, .. });
+                let intake = match transfer.delivery {
+                    Delivery::Park { .. } => Intake::Park,
+                    Delivery::Overflow { .. } => Intake::Overflow { is_retry },
+                    _ if is_retry => Intake::Retry,
                     _ => Intake::Deliver,
                 };
                 let is_live = message.to_mq(unit.turn.now.wall_ms).is_some();

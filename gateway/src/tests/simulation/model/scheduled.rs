@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use mq_wire::{MsgId, Reason};
+
 use super::Model;
 use super::timeline::{Period, SYNC_TIME_MAX};
+use crate::schema::Blocked;
+use crate::tests::simulation::application::id;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Event, Location};
 use crate::tests::simulation::scenario::ROAMING_DEVICE;
@@ -18,6 +22,7 @@ impl Model<'_> {
         for message in self.scenario.messages.iter().filter(|message| message.recipients().len() == 1) {
             let device = message.recipients().start;
             let Some(due) = message.not_before else { continue };
+            self.check_spares_member(message);
             let Some(held) = self.timeline(message).periods_in(Location::DeviceStore).next() else {
                 continue;
             };
@@ -40,6 +45,21 @@ impl Model<'_> {
                 self.check_emptied(message, held, due);
             }
         }
+    }
+
+    /// Checks that a message which its own device refused did not hold up a whole member.
+    fn check_spares_member(&mut self, message: &Message) {
+        let own_id = MsgId(id(b'M', message.number)).to_string();
+        let has_blocked = self.global.iter().any(|entry| {
+            matches!(&entry.event, Event::Stall { id, blocks: Blocked::Source, reason }
+                if *id == own_id && [Reason::Q_FULL, Reason::PUT_INHIBITED].contains(reason))
+        });
+        let may_block = !self.scenario.has(Sharding) || self.may_fill_gateway(message);
+        self.require(
+            message,
+            !has_blocked || may_block,
+            "it was scheduled, and held up its member's other devices",
+        );
     }
 
     /// Checks that a message left its gateway when the operator sent it after its device.

@@ -131,8 +131,8 @@ impl Operator<'_> {
     }
 
     fn record_stalls(&self, blocking: &[BlockingMessage]) {
-        for BlockingMessage { id, blocks, .. } in blocking {
-            let stall = Event::Stall { id: id.clone(), blocks: *blocks };
+        for BlockingMessage { id, blocks, reason, .. } in blocking {
+            let stall = Event::Stall { id: id.clone(), blocks: *blocks, reason: Reason(*reason) };
             if !self.host.run.history().entries.iter().any(|entry| entry.event == stall) {
                 self.host.run.record_global(stall);
             }

@@ -37,8 +37,8 @@ pub struct PayloadLimits {
 /// The way by which a message arrives, which decides the limits that apply to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// From a source, a device or an operator.
-    New { is_retry: bool },
+    /// From a source, a device or an operator. An overflow is subject only to the gateway's limits.
+    New { is_retry: bool, is_overflow: bool },
     /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it.
     Copy { original: Id, is_early: bool },
     /// From the previous gateway of a device that has moved here.
@@ -47,6 +47,14 @@ pub(crate) enum Route {
     Moved,
     /// From a lost history of the store, in which it was acknowledged.
     Merged,
+}
+
+impl Route {
+    pub(crate) const ORDINARY: Self = Self::New { is_retry: false, is_overflow: false };
+
+    pub(super) fn is_overflow(self) -> bool {
+        matches!(self, Self::New { is_overflow: true, .. })
+    }
 }
 
 /// A checked message. Admit it before anything else changes.

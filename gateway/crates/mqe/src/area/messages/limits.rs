@@ -90,7 +90,10 @@ impl Messages {
         }
         // If a disabled device refused the messages that move with it, the move could never finish and the device could not
         // be enabled.
-        if plan.route != Route::Moved && !to.access_state().access.takes_messages() {
+        if plan.route != Route::Moved
+            && !plan.route.is_overflow()
+            && !to.access_state().access.takes_messages()
+        {
             return Err(EnqueueError::Disabled { device: to.name });
         }
         let policy = to.policy(&self.settings.classes);
@@ -245,7 +248,10 @@ impl Messages {
         if displaces && room.overflow.is_some() && self.must_survive(to, plan, &room.freed) {
             displaces = self.survives_displacement(to, plan, &room.freed)?;
         }
-        let refusal = if displaces {
+        let would_displace_itself = self.displaces(to) && !displaces;
+        let refusal = if plan.route.is_overflow() && !would_displace_itself {
+            None
+        } else if displaces {
             self.class_limit_error(to, bytes, room.freed.class.plus(in_transit))
         } else {
             room.overflow.clone()
@@ -265,7 +271,7 @@ impl Messages {
     /// an older version, and a retry would lose its dead letter.
     fn must_survive(&self, to: &Recipient, plan: &Plan<'_>, freed: &Freed) -> bool {
         match plan.route {
-            Route::New { is_retry: true } => !plan.is_outdated(),
+            Route::New { is_retry: true, .. } => !plan.is_outdated(),
             Route::New { .. } | Route::Copy { .. } if self.supersedes_undelivered(to, plan) => true,
             _ => !freed.replaced.is_empty(),
         }

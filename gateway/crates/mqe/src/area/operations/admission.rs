@@ -36,6 +36,8 @@ pub enum Intake {
     Park,
     /// See [`Area::merge_message`].
     Merge,
+    /// Like `Deliver` or `Retry`, even if the device or its class is full, or the device refuses new messages.
+    Overflow { is_retry: bool },
 }
 
 /// A message that has passed every check. Apply it before any other change to the area.
@@ -78,10 +80,11 @@ impl Area {
         if to.is_group() && intake != Intake::Merge {
             self.groups.check_sender(device, message.descriptor.user_identifier)?;
         }
-        let route = if intake == Intake::Merge {
-            Route::Merged
-        } else {
-            Route::New { is_retry: matches!(intake, Intake::Retry | Intake::Redirect) }
+        let route = match intake {
+            Intake::Deliver | Intake::Park => Route::ORDINARY,
+            Intake::Retry | Intake::Redirect => Route::New { is_retry: true, is_overflow: false },
+            Intake::Overflow { is_retry } => Route::New { is_retry, is_overflow: true },
+            Intake::Merge => Route::Merged,
         };
         let plan = match self.messages.plan(now, (&self.registry, to), (message, envelope), route, unit) {
             // These limits are checked last.

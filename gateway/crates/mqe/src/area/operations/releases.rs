@@ -336,8 +336,7 @@ impl Area {
         let found = self.registry.find(&address).filter(|found| found.is_group());
         let new = found.is_none().then(|| self.registry.propose(address, Kind::Group));
         let to = new.as_ref().or(found).ok_or(EnqueueError::UnknownClass { address })?;
-        let plan =
-            self.messages.plan_unchecked(now, (&self.registry, to), message, Route::New { is_retry: false });
+        let plan = self.messages.plan_unchecked(now, (&self.registry, to), message, Route::ORDINARY);
         Ok(Admission { number: to.number, new, plan })
     }
 }

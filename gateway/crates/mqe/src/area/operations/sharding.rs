@@ -148,7 +148,7 @@ impl Area {
             }
             return Ok(false);
         }
-        let route = Route::New { is_retry: false };
+        let route = Route::ORDINARY;
         let admission = self.plan_accepted(now, (address, Intake::Deliver), message, route, None)?;
         self.apply(now, admission.with_scope(scope), unit, batch);
         Ok(true)

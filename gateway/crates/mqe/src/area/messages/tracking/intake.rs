@@ -331,7 +331,7 @@ impl Messages {
         let held = self.tracking.held_record(message.descriptor.msg_id, to.name);
         let was_held = held.is_some();
         // A held copy, or the dead letter of one, has its group's options.
-        if route == (Route::New { is_retry: false }) && !is_returning && !was_held {
+        if matches!(route, Route::New { is_retry: false, .. }) && !is_returning && !was_held {
             options.check_address(to.name)?;
         }
 
@@ -349,7 +349,7 @@ impl Messages {
             {
                 record.link(copy_of, held);
             }
-            let is_outdated = route == Route::New { is_retry: true }
+            let is_outdated = matches!(route, Route::New { is_retry: true, .. })
                 && (self.has_later_version(to, &record)
                     || self
                         .tracking
