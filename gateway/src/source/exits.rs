@@ -81,11 +81,11 @@ impl Exits {
         let mut resolved = ResolvedChunk::default();
         let mut inbound = Vec::new();
         for fetched in &mut fetched {
-            self.read_record(core, fetched);
+            let as_put = self.read_record(core, fetched);
             let stage = self.stage_of(&mut fetched.message);
             if self.redrives
                 && stage != Stage::UncheckedPut
-                && let Err(interruption) = Box::pin(self.route_to_outbox(core, q_mgr, fetched)).await
+                && let Err(interruption) = Box::pin(self.route_to_outbox(core, q_mgr, fetched, as_put)).await
             {
                 return ResolvedChunk { interruption: Some(interruption), ..resolved };
             }
@@ -148,6 +148,7 @@ impl Exits {
         core: &CoreHandle,
         origin: QMgrName,
         fetched: &mut SourceMessage,
+        with_record: Option<ExitMessage>,
     ) -> Result<(), Interruption> {
         let (queue, q_mgr) = address::original_destination(&fetched.message);
         let command =
@@ -167,7 +168,10 @@ impl Exits {
         }
 
         if let Some(source) = source {
-            let mut message = Box::new(address::to_parkable(&fetched.message, origin));
+            // That queue manager may route it back here.
+            let with_record = with_record.map(|message| message.in_place_of(&fetched.message));
+            let mut message =
+                Box::new(address::to_parkable(with_record.as_ref().unwrap_or(&fetched.message), origin));
             message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
             fetched.routed = Some(Delivery::Outbox { source, message });
         }

@@ -29,19 +29,19 @@ pub(super) enum Resumed {
 }
 
 impl Exits {
-    /// Moves the record of a message that a handler has put from its properties into its trail.
-    pub(super) fn read_record(&self, core: &CoreHandle, fetched: &mut SourceMessage) {
+    /// Moves the record of a message that a handler has put from its properties into its trail. Returns the message as it was,
+    /// if it needs the record wherever it goes next.
+    pub(super) fn read_record(&self, core: &CoreHandle, fetched: &mut SourceMessage) -> Option<ExitMessage> {
         static FOLDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(b"<gateway"));
         let payload = fetched.message.payload().unwrap_or_default();
         if fetched.routed.is_some()
             || FOLDER.find(&payload[..payload.len().min(SEARCHED_BYTES_MAX)]).is_none()
         {
-            return;
+            return None;
         }
-        let Some((header, body)) = split_xqh(fetched.message.clone()) else { return };
-        if LetterRecord::read(DataDescription::from_md(&header.msg_desc), &body).is_none() {
-            return;
-        }
+        let as_put = fetched.message.clone();
+        let (header, body) = split_xqh(as_put.clone())?;
+        LetterRecord::read(DataDescription::from_md(&header.msg_desc), &body)?;
 
         let record = core.seal().verify(&header.msg_desc, &body);
         let (msg_desc, body) = without_record(header.msg_desc.clone(), body);
@@ -53,7 +53,8 @@ impl Exits {
             &[&body],
         );
 
-        let Some(LetterRecord { reason, queue, q_mgr, mut trail, .. }) = record else { return };
+        let LetterRecord { reason, queue, q_mgr, mut trail, .. } = record?;
+        let is_essential = trail.is_essential();
         let has_own_address = queue == header.remote_q_name.to_string()
             && (q_mgr == header.remote_q_mgr_name.to_string()
                 || self.names.contains(&header.remote_q_mgr_name));
@@ -65,6 +66,7 @@ impl Exits {
             trail.changed_by.append(&mut trail.copy_changed_by);
         }
         fetched.message.set_retry(trail, Reason(reason));
+        is_essential.then_some(as_put)
     }
 
     /// Returns which exits a message needs.

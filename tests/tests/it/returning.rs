@@ -138,6 +138,13 @@ fn letter_returns_through_a_remote_source_after_a_restart() {
     return_stored(&gateway, &hq);
     succeeds(&hq, "dead-letters retry --all --yes", "");
     expect_unpacked(&gateway, "OLD");
+
+    hq.mqsc("DEFINE QREMOTE(DEV.BACK) RNAME('UPDATES%OLD') RQMNAME(GATE1)");
+    assert_shell(&gateway, "echo -n firmware | gzip | gw send OLD UPDATES", true, "");
+    return_backlog(&gateway, &gateway);
+    let rule = format!("ACTION(FWD) FWDQ(DEV.BACK) FWDQM({}) HEADER(NO)", hq.names().0);
+    assert_shell(&gateway, &format!("unset MQSERVER; printf 'WAIT(NO)\\n{rule}\\n' | gw runmqdlq"), true, "");
+    expect_unpacked(&gateway, "OLD");
 }
 
 #[test]
