@@ -110,7 +110,9 @@ fn letter_for_a_stopped_member_does_not_block_the_redrive_queue() {
     shards.gateways[0].kill();
     shards.restart(0);
     shards[0].mqsc("ALTER QLOCAL(SYSTEM.MQE.REDRIVE.QUEUE) GET(ENABLED)");
-    wait::until("the letter", TIMEOUT, || (shards[0].depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+    wait_for_letters(&shards, 1);
+    fails(&shards[0], "dead-letters retry --all --yes", "1 failed");
+    succeeds(&shards[0], &format!("dead-letters redirect --all --to-device {near} --dry-run"), "");
 
     shards.restart(1);
     wait_for_output(&shards[0], &format!("devices show {far}"), "waiting");

@@ -332,7 +332,11 @@ impl<'a> Batch<'a> {
                 return Err(Problem::refused("its header names no queue; redirect it, and name a queue"));
             }
             (None, _, Some(letter)) => {
-                self.selection.resolve(letter.header.dest_q_name, letter.header.dest_q_mgr_name).await?
+                match self.selection.resolve(letter.header.dest_q_name, letter.header.dest_q_mgr_name).await {
+                    Ok(destination) => destination,
+                    Err(_) if self.to_device.is_some() => Destination::possible_device(&letter.header),
+                    Err(problem) => return Err(Problem::refused(problem.detail)),
+                }
             }
         };
         let Some(device) = self.to_device else { return Ok(original) };

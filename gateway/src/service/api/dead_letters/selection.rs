@@ -178,11 +178,14 @@ impl<'a> Selection<'a> {
         };
         letter.message_id = md.msg_id.to_string();
         letter.payload_bytes = Message::from_stored(&md, &bytes, 0).data_length();
+        let mut is_certain = true;
         if let Some(parsed) = ParsedDeadLetter::parse(md, bytes) {
             let header = &parsed.header;
             let ((name, meaning), since) =
                 (describe_reason(header.reason), (header.put_date.text(), header.put_time.text()));
-            let destination = self.resolve(header.dest_q_name, header.dest_q_mgr_name).await?;
+            let resolved = self.resolve(header.dest_q_name, header.dest_q_mgr_name).await;
+            is_certain = resolved.is_ok();
+            let destination = resolved.unwrap_or_else(|_| Destination::possible_device(header));
             letter = DeadLetter {
                 reason: Some(header.reason.0),
                 reason_name: name.into(),
@@ -207,7 +210,7 @@ impl<'a> Selection<'a> {
             }
         }
         let (letter, mut cache) = (Arc::new(letter), self.backend.dead_letters.lock());
-        if cache.len() < CACHED_MAX {
+        if is_certain && cache.len() < CACHED_MAX {
             cache.insert(message.entry.id, Arc::clone(&letter));
         }
         Ok(letter)
@@ -306,4 +309,11 @@ fn parse_reason(text: &str) -> Result<i32, Problem> {
         || Reason::from_name(text).map(|reason| reason.0).or_else(|| (0..FEEDBACK_END).find(is_named));
     let invalid = || Problem::invalid("reason", format!("{text:?} is not a reason such as 2053 or Q_FULL"));
     text.parse().ok().or_else(named).ok_or_else(invalid)
+}
+
+impl Destination {
+    /// Returns the destination of a letter whose queue manager may be a device of a member that does not respond.
+    pub(super) fn possible_device(header: &mq_wire::Mqdlh) -> Self {
+        Self { queue: header.dest_q_name, q_mgr: header.dest_q_mgr_name, route: RetryRoute::Gateway }
+    }
 }
