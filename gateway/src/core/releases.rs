@@ -14,7 +14,7 @@ use self::blocking::Blocking;
 use self::scheduled::Question;
 use mq_wire::{MsgId, Reason};
 use mqe::DeviceMessage;
-use mqe::area::{Area, Scheduled};
+use mqe::area::{Area, CopyState, Scheduled};
 use mqe::area::{EnqueueError, KeptMessage, RolloutStep};
 use mqe_exits::Rule;
 use store::{BodyRef, Id, SharedBody};
@@ -382,8 +382,12 @@ impl Releases {
             }
             Work::Send => {
                 let set_aside = self.blocking.set_aside_if_requested(kept, content, placement, unit);
-                let outcome =
-                    if set_aside { Ok(()) } else { self.send_scheduled(kept, content, placement, unit) };
+                let outcome = if set_aside {
+                    scheduled::record_refused(kept, content, CopyState::DeadLettered, unit);
+                    Ok(())
+                } else {
+                    self.send_scheduled(kept, content, placement, unit)
+                };
                 outcome.inspect_err(|obstacle| self.blocking.record(kept, content, obstacle, unit.turn))?;
                 None
             }

@@ -90,6 +90,7 @@ impl HubQueue {
                 device: pulled.entry.device,
                 origin: pulled.entry.message.origin_qmgr,
                 before_exits: original.clone().map(Box::new),
+                scheduled: pulled.entry.message.is_scheduled().then(|| pulled.entry.message.clone().into()),
             };
             (pulled.id, note)
         });

@@ -192,7 +192,7 @@ impl UndeliveredHandler {
     }
 
     /// Returns where a due message goes that would otherwise hold up a member's other devices. A member has no schedule, so the
-    /// message waits at its device. Only a limit of the whole member leaves it where it is.
+    /// message waits at its device. It stays where it is if the member is full, or if `drop-oldest` would displace it.
     fn instead_of_waiting(&self, delivery: &Delivery, refused: &RefusedMessage) -> Option<Delivery> {
         if !self.drains_hub || refused.temporary {
             return None;
@@ -205,7 +205,7 @@ impl UndeliveredHandler {
                 Some(Delivery::Park { device, message, reason, detail: refused.detail.clone() })
             }
             Delivery::Device { device, message } => Some(Delivery::Overflow { device, message }),
-            Delivery::Overflow { .. } => Some(Delivery::DeadLetter(reason)),
+            Delivery::Overflow { .. } if reason != Reason::Q_FULL => Some(Delivery::DeadLetter(reason)),
             _ => None,
         }
     }

@@ -40,11 +40,12 @@ fn waiting_messages_keep_their_order_and_hold_up_no_other_device() {
         put(&gateway, "Q%FULL", &number.to_string(), &at(due_ms + 300 * number));
     }
     put(&gateway, "Q%/all", "news", &at(due_ms + 1_500));
+    put(&gateway, "Q%FULL", "5", &at(due_ms + 1_500));
     assert_shell(&gateway, &format!("seq 1100 | gw amqsput Q%MANY GATE1 {}", at(due_ms)), true, "");
 
     wait_for_output(&gateway, "messages list FREE", "waiting");
     gateway.wait_until_problem("is due, but");
-    assert_eq!(pull(&gateway, "FULL", 6), ["0", "1", "2", "3", "4", "news"]);
+    assert_eq!(pull(&gateway, "FULL", 7), ["0", "1", "2", "3", "4", "news", "5"]);
 }
 
 #[test]
@@ -255,8 +256,7 @@ fn due_message_of_a_stopped_member_holds_up_no_other_member() {
 #[suite::long]
 #[test]
 fn due_message_that_a_hub_refuses_holds_up_no_device() {
-    let config = "[[group]]\nname = 'north'\npattern = 'N*'\nsenders = ['*']\n";
-    let shards = Shards::start(GATEWAY, Layout { members: 0, config, ..Layout::default() });
+    let shards = Shards::start(GATEWAY, Layout { config: NORTH, ..Layout::default() });
     let hub = &shards[0];
     assert_shell(
         hub,
@@ -266,9 +266,7 @@ fn due_message_that_a_hub_refuses_holds_up_no_device() {
     );
     put(hub, "Q%/north", "due", &at(now_ms() + 8_000));
     wait_for_output(hub, "deliveries list --scheduled", "/north");
-    let revoke =
-        format!("sed -i \"s/^senders.*/senders = ['other']/\" {} && gw reload", hub.config_file().display());
-    assert_shell(hub, &revoke, true, "");
+    set_senders(hub, "other");
 
     hub.wait_until_problem("PUT_INHIBITED");
     put(hub, "Q%S1", "later", "");
@@ -294,6 +292,45 @@ fn due_message_that_a_member_refuses_holds_up_no_other_device() {
     assert_eq!(pull(hub, "FULL", 3), ["0", "1", "4"]);
     assert_eq!(pull(hub, "SHUT", 1), ["2"]);
     assert_eq!(pull(hub, "NEW", 1), ["3"]);
+}
+
+const NORTH: &str = "[[group]]\nname = 'north'\npattern = 'N*'\nsenders = ['*']\n";
+
+fn set_senders(gateway: &Service, user: &str) {
+    let edit = format!("sed -i \"s/^senders.*/senders = ['{user}']/\" {}", gateway.config_file().display());
+    assert_shell(gateway, &format!("{edit} && gw reload"), true, "");
+}
+
+fn check_records_of_refusals(gateway: &Service) {
+    succeeds(gateway, "devices add N1 && gw devices disable N1 --intake refuse", "");
+    let options = format!("{} --property mqe_summary=true --reply-to DEV.QUEUE.2", at(now_ms() + 10_000));
+    let addresses = ["N1", "/north"];
+    let [cancelled, wanted] = ["cancelled", "wanted"]
+        .map(|text| addresses.map(|to| put(gateway, &format!("Q%{to}"), text, &options)));
+    wait_for_output(gateway, "deliveries list --scheduled", &wanted[1]);
+    set_senders(gateway, "other");
+    wait::until("the summaries and letters", Duration::from_secs(60), || {
+        ["DEV.QUEUE.2", "DEV.DEAD.LETTER.QUEUE"].iter().all(|queue| gateway.depth(queue) == 4).then_some(())
+    });
+    let summaries = assert_shell(gateway, "gw amqsget DEV.QUEUE.2 --wait 0", true, "");
+    assert_eq!(summaries.matches(r#""dead_lettered":1"#).count(), 4, "{summaries}");
+
+    set_senders(gateway, "*");
+    for id in &cancelled {
+        succeeds(gateway, &format!("deliveries cancel {id}"), "");
+    }
+    succeeds(gateway, "devices enable N1 && gw dead-letters retry --all --yes && gw send N1 Q last", "");
+    assert_eq!(pull(gateway, "N1", 3), ["wanted", "wanted", "last"]);
+    for id in wanted.iter().chain(&cancelled) {
+        wait_for_output(gateway, &format!("deliveries show {id} --json | tr -d ' '"), r#""dead_lettered":0"#);
+    }
+}
+
+#[suite::long]
+#[test]
+fn refused_due_message_is_counted_and_can_be_cancelled() {
+    check_records_of_refusals(&start(&[NORTH]));
+    check_records_of_refusals(&Shards::start(GATEWAY, Layout { config: NORTH, ..Layout::default() })[0]);
 }
 
 fn check_backlog(gateway: &Service) {

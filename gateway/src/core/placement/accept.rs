@@ -73,6 +73,11 @@ impl Placement {
         }
 
         let is_early = treatment != Treatment::Ordinary && message.not_before_ms() > Some(now.wall_ms);
+        // The members have no record of a message that the hub has refused, so the hub's schedule withdraws it.
+        if self.sharding.is_some() && !is_early && unit.stores.area.is_refused_and_cancelled(to, message) {
+            return self.hold(to, message, before_exits, Some(now.wall_ms), unit).map(|()| None);
+        }
+
         let follower_ms = match sender {
             Sender::Schedule { .. } => None,
             _ if is_early => None,

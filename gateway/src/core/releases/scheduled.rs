@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use mq_wire::{Mqxqh, QMgrName, Reason, ReportOptions};
-use mqe::area::{Intake, KeptMessage, Scheduled};
+use mqe::area::{CopyState, Intake, KeptMessage, Scheduled};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Direction, ExitMessage, Origin, Rule, UndeliveredAction, UndeliveredMessage};
 use qmgr::ReportKind;
@@ -78,7 +78,14 @@ impl Releases {
         if kept.due_ms == Some(Scheduled::RETURNED_MS) {
             let letter =
                 DeadLetter::for_device(content.original(), &to, Reason::Q_DELETED, unit.turn.now.wall_ms);
-            return Ok(placement.dead_letter_to_origin(Some(&to), origin, letter, unit)?);
+            placement.dead_letter_to_origin(Some(&to), origin, letter, unit)?;
+            record_refused(kept, content, CopyState::DeadLettered, unit);
+            return Ok(());
+        }
+
+        if unit.stores.area.is_refused_and_cancelled(to, &content.message) {
+            record_refused(kept, content, CopyState::Cancelled, unit);
+            return Ok(());
         }
 
         // The attempt that only fetches the rule's answer is not a further refusal.
@@ -90,10 +97,16 @@ impl Releases {
             let letter =
                 DeadLetter::for_device(content.original(), &to, question.reason, unit.turn.now.wall_ms)
                     .explained(Some(question.why.clone()));
-            return match obey(action, &letter, kept, content, placement, unit) {
-                Err(_) if placement.take_blocking_letter(to, origin, letter, unit) => Ok(()),
-                outcome => outcome,
+            let outcome = match obey(action, &letter, kept, content, placement, unit) {
+                Err(_) if placement.take_blocking_letter(to, origin, letter, unit) => {
+                    Some(CopyState::DeadLettered)
+                }
+                outcome => outcome?,
             };
+            if let Some(state) = outcome {
+                record_refused(kept, content, state, unit);
+            }
+            return Ok(());
         }
         let (attempts, since) = earlier.map_or((1, unit.turn.now.instant), |(_, question)| {
             (question.attempts.saturating_add(1), question.since)
@@ -108,6 +121,7 @@ impl Releases {
             unit,
         ) {
             Ok(report) => {
+                unit.stores.area.forget_refusal(to, &message);
                 put_arrival_report(report, to, origin, placement, unit);
                 return Ok(());
             }
@@ -148,7 +162,8 @@ pub(super) fn forward(
     Ok(())
 }
 
-/// Applies the rule's action. Stopping has no source to stop, so the message waits.
+/// Applies the rule's action, and returns the message's outcome unless it is parked for its device. Stopping has no source to
+/// stop, so the message waits.
 fn obey(
     action: UndeliveredAction,
     letter: &DeadLetter,
@@ -156,7 +171,7 @@ fn obey(
     content: &Content,
     placement: &Placement,
     unit: &mut Unit<'_>,
-) -> Result<(), Obstacle> {
+) -> Result<Option<CopyState>, Obstacle> {
     let to = kept.address;
     let origin = content.message.origin_qmgr;
     let wall_ms = unit.turn.now.wall_ms;
@@ -170,10 +185,11 @@ fn obey(
                 .report_discard(&to, origin, letter, unit)
                 .map_err(|refused| wait(refused, RETRY_DELAY))?;
             unit.stores.area.discard_held_copy(kept.id);
-            return Ok(());
+            return Ok(Some(CopyState::Discarded));
         }
         UndeliveredAction::Park => {
-            let parked = if letter.reason == Reason::UNKNOWN_REMOTE_Q_MGR {
+            let is_unknown = letter.reason == Reason::UNKNOWN_REMOTE_Q_MGR;
+            let parked = if is_unknown {
                 let stored = placement.store_here(to, &content.message, Intake::Park, unit);
                 stored
                     .map(|report| put_arrival_report(report, to, origin, placement, unit))
@@ -185,7 +201,7 @@ fn obey(
                     .map(drop)
                     .map_err(|reason| Cause::new(RefusedBy::Gateway(reason), RefusalSource::Park))
             };
-            let Err(cause) = parked else { return Ok(()) };
+            let Err(cause) = parked else { return Ok((!is_unknown).then_some(CopyState::DeadLettered)) };
             if Fallbacks::default().decide(Custody::Schedule, cause) == Verdict::Wait {
                 return Err(wait(cause.reason, RETRY_DELAY));
             }
@@ -194,7 +210,8 @@ fn obey(
     }
     placement
         .dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)
-        .map_err(|refused| wait(refused, RETRY_DELAY))
+        .map_err(|refused| wait(refused, RETRY_DELAY))?;
+    Ok(Some(CopyState::DeadLettered))
 }
 
 /// As at a source, a report that has no place is dropped.
@@ -208,4 +225,15 @@ fn put_arrival_report(
     if let Some(report) = report {
         _ = placement.put_report(Some(&to), origin, &report, unit);
     }
+}
+
+/// Counts a held message as ended without a copy.
+pub(super) fn record_refused(kept: &KeptMessage, content: &Content, state: CopyState, unit: &mut Unit<'_>) {
+    unit.stores.area.record_refused(
+        kept.address,
+        &content.message,
+        state,
+        &mut unit.record,
+        &mut unit.turn.batch,
+    );
 }

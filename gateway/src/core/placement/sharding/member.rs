@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mq_wire::{Chars, Mqmd, MsgId, QMgrName, QName, Reason};
-use mqe::area::Intake;
+use mqe::area::{CopyState, Intake};
 use mqe::outbox::{Capacity, OutboxEntry, OutboxError, device_lane};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,8 @@ pub(crate) struct RoutedNote {
     pub(crate) origin: QMgrName,
     /// The message as it was, if the exits have changed it.
     pub(crate) before_exits: Option<Box<DeviceMessage>>,
+    /// The message, if the hub has held it until its time.
+    pub(crate) scheduled: Option<Box<DeviceMessage>>,
 }
 
 /// Whether a member has a device.
@@ -152,10 +154,15 @@ impl Placement {
     fn apply_entry(
         &self,
         transfer: &Transfer,
-        RoutedNote { note, device, origin, before_exits }: &RoutedNote,
+        RoutedNote { note, device, origin, before_exits, scheduled }: &RoutedNote,
         unit: &mut Unit<'_>,
     ) -> Result<Disposition, Refusal> {
         let refusal = |error| Refusal::from_undelivered(&error, RefusalSource::Destination);
+        let record_refused = |state, unit: &mut Unit<'_>| {
+            device.zip(scheduled.as_deref()).is_some_and(|(to, message)| {
+                unit.stores.area.record_refused(to, message, state, &mut unit.record, &mut unit.turn.batch)
+            })
+        };
         let (disposition, is_stored) = match (&transfer.delivery, note) {
             (Delivery::Queue { message }, &Routed::Cancel { subject, is_operators, stub }) => {
                 apply_cancellation(subject.0, is_operators, message, stub, unit);
@@ -235,7 +242,7 @@ impl Placement {
                 let message = DeviceMessage { origin_qmgr: *origin, ..DeviceMessage::clone(message) };
                 let note = Upstream::Park { reason: reason.0, detail: detail.clone() };
                 send_to_hub(lane_of(None), &to_entry(None, &message), &note, unit);
-                (Disposition::Parked, false)
+                (Disposition::Parked, record_refused(CopyState::DeadLettered, unit))
             }
             (
                 Delivery::Device { device, message }
@@ -278,7 +285,7 @@ impl Placement {
             (Delivery::Discard(reason), _) => {
                 let letter = dead_letter(&transfer.original, None, *reason);
                 send_report(*device, *origin, &RequestedReport::exception(&letter), unit);
-                (Disposition::Discarded, false)
+                (Disposition::Discarded, record_refused(CopyState::Discarded, unit))
             }
             (Delivery::DeadLetter(reason), _) => {
                 let mut letter = dead_letter(&transfer.original, None, *reason);
@@ -286,7 +293,7 @@ impl Placement {
                 let disposition = Disposition::for_dead_letter(&letter);
                 // The hub has the queue, and its refusal must not hold up this member's other devices.
                 send_letter(*device, *origin, letter, unit);
-                (disposition, false)
+                (disposition, record_refused(CopyState::DeadLettered, unit))
             }
             _ => {
                 return Err(Refusal::undeliverable(

@@ -54,7 +54,8 @@ impl Model<'_> {
             matches!(&entry.event, Event::Stall { id, blocks: Blocked::Source, reason }
                 if *id == own_id && [Reason::Q_FULL, Reason::PUT_INHIBITED].contains(reason))
         });
-        let may_block = !self.scenario.has(Sharding) || self.may_fill_gateway(message);
+        let may_block =
+            !self.scenario.has(Sharding) || self.may_fill_gateway(message) || self.may_be_displaced(message);
         self.require(
             message,
             !has_blocked || may_block,

@@ -11,6 +11,7 @@ mod moved;
 mod options;
 mod record;
 mod records;
+mod refused;
 mod releases;
 mod replace;
 mod requests;

@@ -1,11 +1,12 @@
 //! The messages that wait for their time, as a part of their devices' backlogs.
 
-use store::{Batch, Id, UnitId};
+use store::{Batch, Commit, Id, UnitId};
 
 use super::{MessageState, MessageView};
 use crate::area::Area;
 use crate::area::common::{EnqueueError, TrackingError};
-use crate::area::messages::{Counter, DeliveryView, Scheduled, Transaction};
+use crate::area::messages::{CopyState, Counter, DeliveryView, Scheduled, Transaction};
+use crate::area::registry::Kind;
 use crate::{DeviceMessage, DeviceName, Now};
 
 #[doc(hidden)]
@@ -70,6 +71,36 @@ impl Area {
     pub fn has_room_for_follower(&self, message: &DeviceMessage) -> bool {
         let bytes = (message.envelope().len() + message.payload.len()) as u64;
         self.messages.tracking().has_room_for_follower(bytes, self.settings.total_bytes_max)
+    }
+
+    /// Records in `commit` the outcome of a due message that has not entered, and returns whether it now has a record for that.
+    /// Call it before [`Self::complete_step`].
+    pub fn record_refused(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        state: CopyState,
+        commit: &mut Commit,
+        batch: &mut Batch,
+    ) -> bool {
+        if to.is_class() && self.registry.find(&to).is_none() {
+            self.create(self.registry.propose(to, Kind::Group), batch);
+        }
+
+        let mut tx = Transaction::continuing(commit);
+        let is_recorded = self.messages.record_refused(&self.registry, to, message, state, &mut tx, batch);
+        *commit = self.messages.save(tx, None);
+        is_recorded
+    }
+
+    /// Returns whether a message is the dead letter of such a one, and has been cancelled since.
+    pub fn is_refused_and_cancelled(&self, to: DeviceName, message: &DeviceMessage) -> bool {
+        self.messages.tracking().is_refused_and_cancelled(&self.registry, to, message)
+    }
+
+    /// Stops counting the refusal of a message that has entered after all.
+    pub fn forget_refusal(&mut self, to: DeviceName, message: &DeviceMessage) {
+        self.messages.forget_refusal(&self.registry, to, message);
     }
 
     /// Records that the undelivered rule discards a held message, if that is a member's copy. Call it before [`Self::complete_step`].

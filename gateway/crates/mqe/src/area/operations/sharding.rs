@@ -137,6 +137,7 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<bool, EnqueueError> {
+        self.messages.forget_refusal(&self.registry, address, message);
         if !self.has_member_in(&address, &scope) {
             // It still replaces the group's current message.
             if self.has_kept() {

@@ -19,6 +19,7 @@ pub(super) struct Extras {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) not_before_ms: Option<u64>,
     /// For a scheduled message that has returned with its device: its first id here, which orders it among those with its time.
+    /// A held copy has that of its group's message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rank: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -61,6 +61,7 @@ impl Messages {
     ) {
         if let Some((new, record)) = plan.record.as_mut().zip(self.tracking.records.get(original)) {
             new.record.link(CopyOf { original: original.as_u64(), number: number.0, shares_body }, record);
+            new.record.extras.get_or_insert_default().rank = self.tracking.first_id(record);
         }
     }
 

@@ -177,7 +177,12 @@ impl Tracking {
         })
     }
 
-    fn insert_record(&mut self, id: Id, NewRecord { record, reply, .. }: NewRecord, commit: &mut Commit) {
+    pub(super) fn insert_record(
+        &mut self,
+        id: Id,
+        NewRecord { record, reply, .. }: NewRecord,
+        commit: &mut Commit,
+    ) {
         let first = if self.is_sharded { id } else { FIRST_ID };
         self.requests.add_summary(record.msg_id, first, reply, commit);
         record.extras.iter().for_each(|extras| self.kept.insert(id, record.address, extras));
@@ -496,8 +501,9 @@ impl Messages {
         let may_return = !is_sharded || (record.origin == Origin::Local && !record.is_copying);
         if may_return && let Some((at, other)) = self.tracking.departed_copy(registry, to.number, &record) {
             record.is_cancelled |= other.is_cancelled;
+            let is_first_entry = self.tracking.is_refusal(at, other);
             self.tracking.records.update(at, |copy| copy.has_returned = true);
-            if !record.is_copying {
+            if !record.is_copying && !is_first_entry {
                 if is_sharded {
                     // The hub waits for a part, although it has no new copy.
                     self.tracking.requests.add_summary(record.msg_id, id, reply, commit);

@@ -26,7 +26,7 @@ impl Record {
 
 impl Tracking {
     /// Returns the id under which a message was first stored here, if that record still exists.
-    fn first_id(&self, record: &Record) -> Option<u64> {
+    pub(super) fn first_id(&self, record: &Record) -> Option<u64> {
         let mut earlier = self.records.with_msg_id(record.msg_id, FIRST_ID);
         earlier
             .find(|(_, old)| old.address == record.address && old.put_at == record.put_at)
@@ -35,7 +35,7 @@ impl Tracking {
 
     /// Stops counting a message as moved, if it is now held here again. A cancelled one keeps its record, which withdraws it.
     pub(super) fn count_as_returned(&mut self, registry: &Registry, held: &Record) {
-        if held.extras.as_ref().is_some_and(|extras| extras.rank.is_some())
+        if held.extras.as_ref().is_some_and(|extras| extras.rank.is_some() && extras.copy_of.is_none())
             && let Some(number) = registry.device_number(&held.address)
             && let Some((at, departed)) = self.departed_copy(registry, number, held)
             && !departed.is_cancelled

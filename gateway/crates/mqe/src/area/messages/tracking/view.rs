@@ -9,6 +9,7 @@ use super::Tracking;
 use super::record::{CopyCounts, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record};
 use super::requests::DueSummary;
 use super::results::ResultState;
+use super::schedule::Scheduled;
 use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Rollout, TrackingError, Version, WaveCounts};
 use crate::area::messages::Messages;
@@ -250,7 +251,8 @@ impl DeliveryView {
         let results = &extras.results;
         let has_begun = extras.rollout.as_ref().is_some_and(|it| it.released() > 0 || it.ending().is_some());
         if extras.copy_of.is_none() {
-            self.not_before_ms = self.not_before_ms.or(extras.not_before_ms);
+            self.not_before_ms =
+                self.not_before_ms.filter(|ms| *ms != Scheduled::RETURNED_MS).or(extras.not_before_ms);
             self.is_scheduled |= extras.is_held() && extras.not_before_ms.is_some() && !has_begun;
         }
         self.is_current |= record.kept().is_some_and(|kept| kept.is_current);

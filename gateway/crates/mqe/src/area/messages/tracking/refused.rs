@@ -1,0 +1,108 @@
+//! Accounts for a held message that is refused when it is due.
+//!
+//! It gets the record that it would have had on entering, with one copy that was never written. Its summary then names its
+//! address, and a cancellation reaches its dead letter.
+
+use bytes::Bytes;
+use store::{Batch, Id, NewMessage};
+
+use super::Tracking;
+use super::intake::NewRecord;
+use super::options::Options;
+use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
+use super::requests::reply_envelope;
+use crate::area::common::DeviceNumber;
+use crate::area::messages::{Messages, Transaction};
+use crate::area::registry::Registry;
+use crate::{DeviceMessage, DeviceName};
+
+impl Tracking {
+    /// Returns whether a dead-lettered copy stands for a whole message that never entered.
+    pub(super) fn is_refusal(&self, at: CopyRef, record: &Record) -> bool {
+        record.copy_of().is_none() && self.records.copy(at).is_none()
+    }
+
+    fn refusal_of(
+        &self,
+        registry: &Registry,
+        to: DeviceName,
+        message: &DeviceMessage,
+    ) -> Option<(CopyRef, &Record)> {
+        let number = number_of(to, registry);
+        self.records.departed(message.descriptor.msg_id, DeviceNumber::NONE..=number).next()?;
+        let new = Record::new(to, message, Options::read(message).ok()?, Origin::Local, 0);
+        self.departed_copy(registry, number, &new)
+            .filter(|(at, old)| old.address == to && self.is_refusal(*at, old))
+    }
+
+    pub(crate) fn is_refused_and_cancelled(
+        &self,
+        registry: &Registry,
+        to: DeviceName,
+        message: &DeviceMessage,
+    ) -> bool {
+        self.refusal_of(registry, to, message).is_some_and(|(_, record)| record.is_cancelled)
+    }
+}
+
+impl Messages {
+    /// Returns whether it has added a record.
+    pub(crate) fn record_refused(
+        &mut self,
+        registry: &Registry,
+        to: DeviceName,
+        message: &DeviceMessage,
+        state: CopyState,
+        tx: &mut Transaction,
+        batch: &mut Batch,
+    ) -> bool {
+        let held = self.tracking.held_record(message.descriptor.msg_id, to);
+        let Ok(options) = Options::read(message) else { return false };
+        if !self.tracking.is_enabled() || held.and_then(Record::copy_of).is_some() {
+            return false;
+        }
+
+        let reply = if options.wants_summary { reply_envelope(message) } else { Bytes::new() };
+        let mut record = Record::new(to, message, options, Origin::Local, self.now.wall_ms);
+        record.is_copying = false;
+        let number = number_of(to, registry);
+        // A retry that is refused again counts once.
+        if let Some((at, earlier)) = self.tracking.departed_copy(registry, number, &record) {
+            record.is_cancelled = earlier.is_cancelled;
+            self.tracking.records.update(at, |copy| copy.has_returned = true);
+        }
+        let id = unused_id(number, tx, batch);
+        self.tracking.insert_record(id, NewRecord::new(record, reply), tx);
+        self.tracking.records.append(id, None, DeviceCopy { number, state, ..DeviceCopy::default() });
+        true
+    }
+
+    /// Stops counting the refusal of a message whose dead letter has returned.
+    pub(crate) fn forget_refusal(&mut self, registry: &Registry, to: DeviceName, message: &DeviceMessage) {
+        if let Some((at, _)) = self.tracking.refusal_of(registry, to, message) {
+            self.tracking.records.update(at, |copy| copy.has_returned = true);
+        }
+    }
+}
+
+fn number_of(address: DeviceName, registry: &Registry) -> DeviceNumber {
+    registry.find(&address).map_or(DeviceNumber::NONE, |found| found.number)
+}
+
+/// Returns an id for a record. The store gives ids only to messages, so the unit writes an empty one and deletes it.
+fn unused_id(number: DeviceNumber, tx: &mut Transaction, batch: &mut Batch) -> Id {
+    let stored = batch.message(NewMessage {
+        unit: tx.unit,
+        owner: number.owner(),
+        order: None,
+        priority: 0,
+        persistent: true,
+        expiry_ms: 0,
+        tags: [0; 2],
+        envelope: Bytes::new(),
+        body: Bytes::new(),
+        file: None,
+    });
+    tx.delete(stored.id, stored.place);
+    stored.id
+}
