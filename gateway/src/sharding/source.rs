@@ -85,12 +85,15 @@ impl HubQueue {
         let originals = originals
             .map_err(|error| CallError::Refused(format!("cannot read the hub's entries: {error:#}")))?;
         let notes = entries.iter().zip(&originals).map(|(pulled, original)| {
+            let message = &pulled.entry.message;
+            let was_accepted = message.is_scheduled()
+                || matches!(pulled.note, Routed::Direct { is_retry: true, stub: Some(_), .. });
             let note = RoutedNote {
                 note: pulled.note.clone(),
                 device: pulled.entry.device,
                 origin: pulled.entry.message.origin_qmgr,
                 before_exits: original.clone().map(Box::new),
-                scheduled: pulled.entry.message.is_scheduled().then(|| pulled.entry.message.clone().into()),
+                accepted: was_accepted.then(|| message.clone().into()),
             };
             (pulled.id, note)
         });

@@ -236,13 +236,13 @@ fn all_seeds_satisfy_model() {
     }
 }
 
-/// A message that is scheduled after a move, an overdue one that is too large to hold, a later version behind a held wave, a
-/// retry behind a due message, a discarded due message whose report has no place, a quick move back, a restart while a group
-/// passes a device, and a wave beside a prepared version.
+/// A message that is scheduled after a move, a redirected one that a member refuses, an overdue one that is too large to hold, a
+/// later version behind a held wave, a retry behind a due message, a discarded due message whose report has no place, a quick move
+/// back, a restart while a group passes a device, and a wave beside a prepared version.
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
-    for seed in [187, 345, 366, 946, 1496, 1587, 2221, 2568] {
+    for seed in [187, 261, 345, 366, 946, 1496, 1587, 2221, 2568] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();
         assert_eq!(first.map(|violation| violation.text), None, "seed {seed}");

@@ -61,8 +61,8 @@ pub(crate) struct RoutedNote {
     pub(crate) origin: QMgrName,
     /// The message as it was, if the exits have changed it.
     pub(crate) before_exits: Option<Box<DeviceMessage>>,
-    /// The message, if the hub has held it until its time.
-    pub(crate) scheduled: Option<Box<DeviceMessage>>,
+    /// The message, if a refusal needs a record because the gateway has accepted it before.
+    pub(crate) accepted: Option<Box<DeviceMessage>>,
 }
 
 /// Whether a member has a device.
@@ -154,12 +154,12 @@ impl Placement {
     fn apply_entry(
         &self,
         transfer: &Transfer,
-        RoutedNote { note, device, origin, before_exits, scheduled }: &RoutedNote,
+        RoutedNote { note, device, origin, before_exits, accepted }: &RoutedNote,
         unit: &mut Unit<'_>,
     ) -> Result<Disposition, Refusal> {
         let refusal = |error| Refusal::from_undelivered(&error, RefusalSource::Destination);
         let record_refused = |state, unit: &mut Unit<'_>| {
-            device.zip(scheduled.as_deref()).is_some_and(|(to, message)| {
+            device.zip(accepted.as_deref()).is_some_and(|(to, message)| {
                 unit.stores.area.record_refused(to, message, state, &mut unit.record, &mut unit.turn.batch)
             })
         };

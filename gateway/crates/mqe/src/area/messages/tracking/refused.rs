@@ -1,4 +1,4 @@
-//! Accounts for a held message that is refused when it is due.
+//! Accounts for a held message that is refused when it is due, or for a redirected one that a member refuses.
 //!
 //! It gets the record that it would have had on entering, with one copy that was never written. Its summary then names its
 //! address, and a cancellation reaches its dead letter.
@@ -68,6 +68,9 @@ impl Messages {
         let number = number_of(to, registry);
         // A retry that is refused again counts once.
         if let Some((at, earlier)) = self.tracking.departed_copy(registry, number, &record) {
+            if !self.tracking.is_refusal(at, earlier) {
+                return false;
+            }
             record.is_cancelled = earlier.is_cancelled;
             self.tracking.records.update(at, |copy| copy.has_returned = true);
         }
