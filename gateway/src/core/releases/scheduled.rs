@@ -121,7 +121,6 @@ impl Releases {
             unit,
         ) {
             Ok(report) => {
-                unit.stores.area.forget_refusal(to, &message);
                 put_arrival_report(report, to, origin, placement, unit);
                 return Ok(());
             }

@@ -98,11 +98,6 @@ impl Area {
         self.messages.tracking().is_refused_and_cancelled(&self.registry, to, message)
     }
 
-    /// Stops counting the refusal of a message that has entered after all.
-    pub fn forget_refusal(&mut self, to: DeviceName, message: &DeviceMessage) {
-        self.messages.forget_refusal(&self.registry, to, message);
-    }
-
     /// Records that the undelivered rule discards a held message, if that is a member's copy. Call it before [`Self::complete_step`].
     pub fn discard_held_copy(&mut self, id: Id) {
         self.messages.discard_held_copy(id);

@@ -255,7 +255,11 @@ impl Tracking {
         new: &Record,
     ) -> Option<(CopyRef, &Record)> {
         let mut departed = self.departed_copies(registry, number, new.msg_id);
-        departed.find(|(_, old)| old.queue == new.queue && old.put_at == new.put_at && old.key == new.key)
+        departed.find(|(at, old)| {
+            // A refusal may have no device number, so only its address tells a retry from a redirect.
+            let is_redirected = old.address != new.address && self.is_refusal(*at, old);
+            old.queue == new.queue && old.put_at == new.put_at && old.key == new.key && !is_redirected
+        })
     }
 
     /// Returns a message's dead-lettered and moved copies: first this device's, then those of removed devices, because
@@ -382,6 +386,7 @@ impl Messages {
                     };
                     self.finish(held, Outcome::Copying, tx);
                     self.tracking.count_as_returned(registry, &new.record);
+                    self.tracking.count_as_held_again(registry, &new.record);
                     self.tracking.insert_record(id, *new, tx);
                     self.keep(id);
                 }

@@ -31,8 +31,17 @@ impl Tracking {
         let number = number_of(to, registry);
         self.records.departed(message.descriptor.msg_id, DeviceNumber::NONE..=number).next()?;
         let new = Record::new(to, message, Options::read(message).ok()?, Origin::Local, 0);
-        self.departed_copy(registry, number, &new)
-            .filter(|(at, old)| old.address == to && self.is_refusal(*at, old))
+        self.departed_copy(registry, number, &new).filter(|(at, old)| self.is_refusal(*at, old))
+    }
+
+    /// Stops counting the refusal of a message that is held again. A cancelled one keeps its record, which withdraws it.
+    pub(super) fn count_as_held_again(&mut self, registry: &Registry, held: &Record) {
+        if let Some((at, old)) = self.departed_copy(registry, number_of(held.address, registry), held)
+            && self.is_refusal(at, old)
+            && !old.is_cancelled
+        {
+            self.records.update(at, |copy| copy.has_returned = true);
+        }
     }
 
     pub(crate) fn is_refused_and_cancelled(
