@@ -2,7 +2,7 @@
 //! sharded gateway, the versions that it has had.
 
 use bytes::{Buf, BufMut, Bytes};
-use store::{Batch, NewMessage};
+use store::{Batch, Id, NewMessage};
 
 use super::intake::NewRecord;
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
@@ -133,26 +133,12 @@ impl Messages {
             }
             let text =
                 new.record.extras.as_mut().and_then(|extras| extras.failures.pop()).unwrap_or_default();
-            // A record needs the id of a message, so an empty one is written and deleted in one unit.
-            let unit = *tx.unit.get_or_insert_with(|| batch.new_unit());
-            let placed = batch.message(NewMessage {
-                unit: Some(unit),
-                owner: to.number.owner(),
-                order: None,
-                priority: 0,
-                persistent: true,
-                expiry_ms: 0,
-                tags: [0; 2],
-                envelope: Bytes::new(),
-                body: Bytes::new(),
-                file: None,
-            });
-            tx.delete(placed.id, placed.place);
+            let id = unused_id(to.number, tx, batch);
             // An uncounted copy is not the return of one that has moved away.
             let record = if copy.has_returned {
-                Some(self.tracking.join_or_insert_record(placed.id, new, tx))
+                Some(self.tracking.join_or_insert_record(id, new, tx))
             } else {
-                self.add_record(registry, to, placed.id, new, tx)
+                self.add_record(registry, to, id, new, tx)
             };
             let Some(record) = record else { continue };
             if copy.result.text_index().is_some() {
@@ -185,4 +171,23 @@ impl Messages {
     fn takes_count_along(&self, copy: DeviceCopy) -> bool {
         !copy.has_returned && (self.tracking.is_sharded || copy.result.state() != Some(ResultState::Applied))
     }
+}
+
+/// Returns an id for a record. The store gives ids only to messages, so the unit writes an empty one and deletes it.
+pub(super) fn unused_id(number: DeviceNumber, tx: &mut Transaction, batch: &mut Batch) -> Id {
+    let unit = *tx.unit.get_or_insert_with(|| batch.new_unit());
+    let stored = batch.message(NewMessage {
+        unit: Some(unit),
+        owner: number.owner(),
+        order: None,
+        priority: 0,
+        persistent: true,
+        expiry_ms: 0,
+        tags: [0; 2],
+        envelope: Bytes::new(),
+        body: Bytes::new(),
+        file: None,
+    });
+    tx.delete(stored.id, stored.place);
+    stored.id
 }

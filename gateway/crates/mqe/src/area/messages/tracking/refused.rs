@@ -4,9 +4,10 @@
 //! address, and a cancellation reaches its dead letter.
 
 use bytes::Bytes;
-use store::{Batch, Id, NewMessage};
+use store::Batch;
 
 use super::Tracking;
+use super::handover::unused_id;
 use super::intake::NewRecord;
 use super::options::Options;
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
@@ -17,9 +18,10 @@ use crate::area::registry::Registry;
 use crate::{DeviceMessage, DeviceName};
 
 impl Tracking {
-    /// Returns whether a dead-lettered copy stands for a whole message that never entered.
+    /// Returns whether a copy stands for the dead letter of a whole message that never entered.
     pub(super) fn is_refusal(&self, at: CopyRef, record: &Record) -> bool {
-        record.copy_of().is_none() && self.records.copy(at).is_none()
+        let is_letter = self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::DeadLettered);
+        is_letter && record.copy_of().is_none() && self.records.copy(at).is_none()
     }
 
     fn refusal_of(
@@ -99,22 +101,4 @@ impl Messages {
 
 fn number_of(address: DeviceName, registry: &Registry) -> DeviceNumber {
     registry.find(&address).map_or(DeviceNumber::NONE, |found| found.number)
-}
-
-/// Returns an id for a record. The store gives ids only to messages, so the unit writes an empty one and deletes it.
-fn unused_id(number: DeviceNumber, tx: &mut Transaction, batch: &mut Batch) -> Id {
-    let stored = batch.message(NewMessage {
-        unit: tx.unit,
-        owner: number.owner(),
-        order: None,
-        priority: 0,
-        persistent: true,
-        expiry_ms: 0,
-        tags: [0; 2],
-        envelope: Bytes::new(),
-        body: Bytes::new(),
-        file: None,
-    });
-    tx.delete(stored.id, stored.place);
-    stored.id
 }
