@@ -253,7 +253,8 @@ impl Placement {
                 let is_retry = matches!(note, Routed::Direct { is_retry: true, .. });
                 let intake = match transfer.delivery {
                     Delivery::Park { .. } => Intake::Park,
-                    Delivery::Overflow { .. } => Intake::Overflow { is_retry },
+                    Delivery::Overflow { .. } if is_retry => Intake::OverflowRetry,
+                    Delivery::Overflow { .. } => Intake::Overflow,
                     _ if is_retry => Intake::Retry,
                     _ => Intake::Deliver,
                 };

@@ -36,8 +36,10 @@ pub enum Intake {
     Park,
     /// See [`Area::merge_message`].
     Merge,
-    /// Like `Deliver` or `Retry`, even if the device or its class is full, or the device refuses new messages.
-    Overflow { is_retry: bool },
+    /// Like `Deliver`, even if the device or its class is full, or the device refuses new messages.
+    Overflow,
+    /// The same, for a dead letter.
+    OverflowRetry,
 }
 
 /// A message that has passed every check. Apply it before any other change to the area.
@@ -83,7 +85,8 @@ impl Area {
         let route = match intake {
             Intake::Deliver | Intake::Park => Route::ORDINARY,
             Intake::Retry | Intake::Redirect => Route::New { is_retry: true, is_overflow: false },
-            Intake::Overflow { is_retry } => Route::New { is_retry, is_overflow: true },
+            Intake::Overflow => Route::New { is_retry: false, is_overflow: true },
+            Intake::OverflowRetry => Route::New { is_retry: true, is_overflow: true },
             Intake::Merge => Route::Merged,
         };
         let plan = match self.messages.plan(now, (&self.registry, to), (message, envelope), route, unit) {
