@@ -383,7 +383,7 @@ impl Releases {
             Work::Send => {
                 let set_aside = self.blocking.set_aside_if_requested(kept, content, placement, unit);
                 let outcome = if set_aside {
-                    scheduled::record_refused(kept, content, CopyState::DeadLettered, unit);
+                    placement.record_refused(kept.address, message, CopyState::DeadLettered, unit);
                     Ok(())
                 } else {
                     self.send_scheduled(kept, content, placement, unit)

@@ -87,7 +87,11 @@ impl HubQueue {
         let notes = entries.iter().zip(&originals).map(|(pulled, original)| {
             let message = &pulled.entry.message;
             let was_accepted = message.is_scheduled()
-                || matches!(pulled.note, Routed::Direct { is_retry: true, stub: Some(_), .. });
+                || matches!(
+                    pulled.note,
+                    Routed::Direct { is_retry: true, stub: Some(_), .. }
+                        | Routed::Direct { was_held: true, .. }
+                );
             let note = RoutedNote {
                 note: pulled.note.clone(),
                 device: pulled.entry.device,

@@ -19,7 +19,7 @@ use mqe_exits::{Rule, UndeliveredAction, UndeliveredMessage};
 use super::address;
 use super::listener::Interruption;
 use crate::clock;
-use crate::core::{Custody, Fallbacks, Verdict};
+use crate::core::{Bypass, Custody, Fallbacks, Verdict};
 use crate::core::{Delivery, MessageKey, RefusedMessage, Transfer, has_same_tail, is_control_queue};
 
 /// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
@@ -157,7 +157,7 @@ impl UndeliveredHandler {
         };
         let (reason, detail) = (refused.reason, &refused.detail);
         let waits = matches!(action, UndeliveredAction::Retry(_) | UndeliveredAction::StopSource);
-        if waits && let Some(delivery) = self.instead_of_waiting(&transfer.delivery, refused) {
+        if waits && let Some(delivery) = self.bypass(transfer, refused) {
             tracing::warn!(source, %queue, %q_mgr, %reason, why = detail, "due message cannot wait in the member's queue");
             return Ok(delivery);
         }
@@ -191,23 +191,23 @@ impl UndeliveredHandler {
         }
     }
 
-    /// Returns where a due message goes that would otherwise hold up a member's other devices. A member has no schedule, so the
-    /// message waits at its device. It stays where it is if the member is full, or if `drop-oldest` would displace it.
-    fn instead_of_waiting(&self, delivery: &Delivery, refused: &RefusedMessage) -> Option<Delivery> {
-        if !self.drains_hub || refused.temporary {
+    /// Returns the delivery of a due message that must not wait in a member's queue.
+    fn bypass(&mut self, transfer: &Transfer, refused: &RefusedMessage) -> Option<Delivery> {
+        let (Delivery::Device { device, message } | Delivery::Overflow { device, message }) =
+            transfer.delivery.clone()
+        else {
+            return None;
+        };
+        if !self.drains_hub || !message.is_scheduled() || device.is_class() {
             return None;
         }
 
         let reason = refused.reason;
-        match delivery.clone() {
-            Delivery::Device { message, .. } if !message.is_scheduled() => None,
-            Delivery::Device { device, message } if reason == Reason::UNKNOWN_REMOTE_Q_MGR => {
-                Some(Delivery::Park { device, message, reason, detail: refused.detail.clone() })
-            }
-            Delivery::Device { device, message } => Some(Delivery::Overflow { device, message }),
-            Delivery::Overflow { .. } if reason != Reason::Q_FULL => Some(Delivery::DeadLetter(reason)),
-            _ => None,
-        }
+        Some(match self.tried.get_mut(&transfer.key)?.fallbacks.bypass(refused.cause())? {
+            Bypass::Overflow => Delivery::Overflow { device, message },
+            Bypass::Park => Delivery::Park { device, message, reason, detail: refused.detail.clone() },
+            Bypass::DeadLetter => Delivery::DeadLetter(reason),
+        })
     }
 
     /// Returns why a message is undelivered, also if the latest refusal is that of its dead letter, report or parking.

@@ -529,3 +529,36 @@ fn scheduled_messages_return_to_their_places() {
     wait_for_output(old, "messages list SHOP1", "waiting");
     assert_eq!(pull(old, "SHOP1", 2), ["first", "second"]);
 }
+
+#[test]
+fn due_message_beyond_a_members_total_holds_up_no_other_device() {
+    let config = &format!("{LISTED}total_bytes_max = 100000\n");
+    let shards = Shards::start(GATEWAY, Layout { config, ..Layout::default() });
+    let hub = &shards[0];
+    let long = "x".repeat(60_000);
+    succeeds(hub, "devices add AWAY FREE", "");
+    put(hub, "Q%AWAY", &long, "");
+    let due_ms = now_ms() + 2_000;
+    put(hub, "Q%AWAY", &long, &at(due_ms));
+    put(hub, "Q%FREE", "due", &at(due_ms + 1));
+
+    assert_eq!(pull(hub, "FREE", 1), ["due"]);
+    put(hub, "Q%FREE", "later", "");
+    assert_eq!(pull(hub, "FREE", 1), ["later"]);
+    assert_eq!(pull(hub, "AWAY", 2), [long.as_str(); 2]);
+}
+
+#[test]
+fn cancelled_letter_is_not_scheduled_again() {
+    let gateway = start(&[LISTED]);
+    succeeds(&gateway, "devices add SHOP1", "");
+    let id = put(&gateway, "Q%SHOP1", "cancelled", &at(now_ms() + 3_600_000));
+    wait_for_output(&gateway, "deliveries list --scheduled", &id);
+    succeeds(&gateway, "devices remove SHOP1 --mode return --yes", "");
+    wait_for_output(&gateway, "dead-letters list", "SHOP1");
+
+    succeeds(&gateway, &format!("devices add SHOP1 && gw deliveries cancel {id}"), "");
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    succeeds(&gateway, &format!("deliveries show {id} --json | tr -d ' '"), r#""cancelled":1"#);
+    succeeds(&gateway, "devices remove SHOP1 --yes", "");
+}

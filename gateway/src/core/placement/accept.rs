@@ -73,14 +73,13 @@ impl Placement {
         }
 
         let is_early = treatment != Treatment::Ordinary && message.not_before_ms() > Some(now.wall_ms);
-        // The members have no record of a message that the hub has refused, so the hub's schedule withdraws it.
-        if self.sharding.is_some() && !is_early && unit.stores.area.is_refused_and_cancelled(to, message) {
-            return self.hold(to, message, before_exits, Some(now.wall_ms), unit).map(|()| None);
-        }
-
         let follower_ms = match sender {
             Sender::Schedule { .. } => None,
             _ if is_early => None,
+            // Only the hub's own store has the record of this refusal, and of any cancellation since.
+            _ if self.sharding.is_some() && unit.stores.area.was_refused(to, message) => {
+                Some(self.order.earliest_time(now.wall_ms))
+            }
             Sender::DeadLetterQueue => self.time_behind_due(to, message, now.wall_ms, unit),
             _ => self.time_as_follower(to, message, unit),
         };

@@ -231,7 +231,7 @@ impl EntryOrder {
         self.uncommitted.retain(|(.., other)| *other != unit);
     }
 
-    fn earliest_time(&self, put_ms: u64) -> u64 {
+    pub(super) fn earliest_time(&self, put_ms: u64) -> u64 {
         put_ms.max(self.floor_ms).max(Scheduled::RETURNED_MS + 1)
     }
 

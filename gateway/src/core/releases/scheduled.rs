@@ -79,12 +79,7 @@ impl Releases {
             let letter =
                 DeadLetter::for_device(content.original(), &to, Reason::Q_DELETED, unit.turn.now.wall_ms);
             placement.dead_letter_to_origin(Some(&to), origin, letter, unit)?;
-            record_refused(kept, content, CopyState::DeadLettered, unit);
-            return Ok(());
-        }
-
-        if unit.stores.area.is_refused_and_cancelled(to, &content.message) {
-            record_refused(kept, content, CopyState::Cancelled, unit);
+            placement.record_refused(to, &content.message, CopyState::DeadLettered, unit);
             return Ok(());
         }
 
@@ -104,7 +99,7 @@ impl Releases {
                 outcome => outcome?,
             };
             if let Some(state) = outcome {
-                record_refused(kept, content, state, unit);
+                placement.record_refused(to, &content.message, state, unit);
             }
             return Ok(());
         }
@@ -224,15 +219,4 @@ fn put_arrival_report(
     if let Some(report) = report {
         _ = placement.put_report(Some(&to), origin, &report, unit);
     }
-}
-
-/// Counts a held message as ended without a copy.
-pub(super) fn record_refused(kept: &KeptMessage, content: &Content, state: CopyState, unit: &mut Unit<'_>) {
-    unit.stores.area.record_refused(
-        kept.address,
-        &content.message,
-        state,
-        &mut unit.record,
-        &mut unit.turn.batch,
-    );
 }

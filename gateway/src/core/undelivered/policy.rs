@@ -58,11 +58,21 @@ pub(crate) enum Verdict {
     DeadLetter,
 }
 
+/// Where a due message goes that would otherwise hold up a member's other devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Bypass {
+    /// Its device's queue, beyond the limits.
+    Overflow,
+    Park,
+    DeadLetter,
+}
+
 /// The fallbacks that have refused a message.
 #[derive(Debug, Default)]
 pub(crate) struct Fallbacks {
     has_tried_park: bool,
     has_tried_dead_letter: bool,
+    has_tried_overflow: bool,
 }
 
 impl Cause {
@@ -99,6 +109,18 @@ impl Custody {
 }
 
 impl Fallbacks {
+    /// Decides on a due message that a member's rule would have wait. A member has no schedule, so the message waits at its
+    /// device. `None` means that it has no other place.
+    pub(crate) fn bypass(&mut self, cause: Cause) -> Option<Bypass> {
+        match cause.reason {
+            reason if cause.is_temporary && reason != Reason::Q_SPACE_NOT_AVAILABLE => None,
+            Reason::UNKNOWN_REMOTE_Q_MGR => Some(Bypass::Park),
+            _ if !std::mem::replace(&mut self.has_tried_overflow, true) => Some(Bypass::Overflow),
+            _ if cause.is_temporary => None,
+            _ => Some(Bypass::DeadLetter),
+        }
+    }
+
     /// Decides on the next refusal of a message: by its destination, or by the fallback of the previous verdict.
     pub(crate) fn decide(&mut self, custody: Custody, cause: Cause) -> Verdict {
         let is_first = cause.refused_by == RefusalSource::Destination;

@@ -191,3 +191,40 @@ fn put_stops_being_reported_after_a_pause_of_the_sources() {
         (!hub.status()["problems"].to_string().contains("blocks device")).then_some(())
     });
 }
+
+#[test]
+fn records_of_dead_letters_move_with_their_slots() {
+    let shards = start(1, "[devices]\nonboarding = 'listed'");
+    let hub = &shards[0];
+    let devices = add_devices(&shards, 40);
+    let mut moving = devices.iter().filter(|device| shards.owner(device) == 1);
+    let refusing = moving.next().unwrap();
+    let removed = moving.next().unwrap();
+    succeeds(
+        hub,
+        &format!("groups add pilot {refusing} {removed} && gw devices disable {refusing} --intake refuse"),
+        "",
+    );
+    let ids = ["before", "after", "wanted"].map(|text| crate::delivery::put(hub, "NEWS%/pilot", text, ""));
+    wait_for_letters(&shards, 3);
+    succeeds(hub, &format!("devices remove {removed} --mode return --yes"), "");
+    wait_for_letters(&shards, 6);
+
+    succeeds(
+        hub,
+        &format!("deliveries cancel {} && gw members drain {}", ids[0], integration_tests::shards::name(1)),
+        "",
+    );
+    succeeds(
+        hub,
+        &format!("deliveries cancel {} && gw devices enable {refusing} && gw devices add {removed}", ids[1]),
+        "",
+    );
+    succeeds(hub, "dead-letters retry --all --yes", "");
+    for device in [refusing, removed] {
+        assert_eq!(pull(hub, device, 1), ["wanted"]);
+    }
+    for (id, state) in ids.iter().zip(["cancelled", "cancelled", "delivered"]) {
+        wait_for_output(hub, &format!("deliveries show {id} --json | tr -d ' '"), &format!(r#""{state}":2"#));
+    }
+}

@@ -29,6 +29,7 @@ use last_seen::LastSeen;
 pub(crate) use login::Authentication;
 pub use login::LoginClientInfo;
 use login::LoginPeriod;
+pub(crate) use ownership::Departure;
 use ownership::Ownership;
 pub use ownership::SlotRules;
 pub(crate) use passwords::Password;

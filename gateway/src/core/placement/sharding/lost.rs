@@ -34,6 +34,7 @@ impl Placement {
             return Ok(Some(match parse_note(note)? {
                 Upstream::Receipt { .. }
                 | Upstream::Part(_)
+                | Upstream::LetterRecords
                 | Upstream::Vacated { .. }
                 | Upstream::Announced { .. } => false,
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),
@@ -74,6 +75,7 @@ impl Placement {
             }
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
+            Routed::LetterRecords => return Ok(Some(false)),
             Routed::Cancel { subject, is_operators, .. } => {
                 let note = Routed::Cancel { subject, is_operators, stub: None };
                 topology

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use mq_wire::{Chars, Mqmd, MsgId, QMgrName, QName, Reason};
 use mqe::area::{CopyState, Intake};
 use mqe::outbox::{Capacity, OutboxEntry, OutboxError, device_lane};
+use mqe::slots::SlotSet;
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 use store::{Commit, Id, UnitId};
@@ -225,6 +226,13 @@ impl Placement {
                 send_receipt(*stub, is_stored && !is_unknown, refused, unit);
                 return Ok(Disposition::Moved);
             }
+            (Delivery::Queue { message }, Routed::LetterRecords) => {
+                if !unit.stores.area.import_letters(&message.payload, &mut unit.record, &mut unit.turn.batch)
+                {
+                    tracing::error!("cannot read the delivery records of dead letters from another member");
+                }
+                return Ok(Disposition::Moved);
+            }
             (Delivery::Device { device, message }, Routed::Parked) => {
                 unit.stores
                     .area
@@ -380,6 +388,9 @@ impl Placement {
         };
 
         let mut unit = Unit::begin(stores, turn);
+        if mark == Mark::Vacated && step.moves_letter_records && !step.is_vacated {
+            send_letter_records(&step.slots, &mut unit);
+        }
         send_to_hub(lane, &to_entry(None, &empty_message()), &note, &mut unit);
         unit.commit(self);
         self.sharding.iter_mut().for_each(|sharding| _ = sharding.sent_marks.insert(mark));
@@ -448,6 +459,13 @@ pub(in crate::core::placement) fn send_reroute(
     let mut entry = to_entry(Some(device), message);
     let original = before_exits.and_then(|original| Original::attach(&mut entry, original));
     send_to_hub(REROUTE_LANE, &entry, &Upstream::Reroute { is_parked, original }, unit);
+}
+
+fn send_letter_records(slots: &SlotSet, unit: &mut Unit<'_>) {
+    for payload in unit.stores.area.export_letters(slots, &mut unit.record) {
+        let entry = to_entry(None, &DeviceMessage { payload, ..empty_message() });
+        send_to_hub(REROUTE_LANE, &entry, &Upstream::LetterRecords, unit);
+    }
 }
 
 /// Sends a parked message for another device. It precedes this member's part of the summary, so that the hub waits for

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_wire::{MsgId, Reason};
-use mqe::area::{CopyCounts, DueSummary};
+use mqe::area::{CopyCounts, CopyState, DueSummary};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
@@ -410,6 +410,25 @@ impl Placement {
             merges.delayed.get_or_insert((now + RETRY_DELAY, BTreeSet::new())).1.insert(key);
         }
         Some((key.0.0, outcome))
+    }
+
+    /// Counts a held message as ended without a copy.
+    pub(in crate::core) fn record_refused(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        state: CopyState,
+        unit: &mut Unit<'_>,
+    ) {
+        let area = &mut unit.stores.area;
+        let is_recorded = area.record_refused(to, message, state, &mut unit.record, &mut unit.turn.batch);
+        // A follower's ticket has requested no summary.
+        if is_recorded
+            && area.wants_summary(message)
+            && let Some(sharding) = &mut self.sharding
+        {
+            sharding.merges.await_summary(message.descriptor.msg_id, sharding.name, &mut unit.record);
+        }
     }
 
     /// Returns whether a member has yet to confirm that it has a message with a ticket, or its cancellation.

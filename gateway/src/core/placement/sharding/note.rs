@@ -34,9 +34,18 @@ pub(crate) enum Routed {
     #[default]
     Plain,
     /// Any other message for the entry's device.
-    Direct { is_retry: bool, is_from_device: bool, stub: Option<Stub> },
+    Direct {
+        is_retry: bool,
+        is_from_device: bool,
+        /// Whether it comes from the hub's schedule, and so has a record there.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        was_held: bool,
+        stub: Option<Stub>,
+    },
     /// A message that was parked at the previous owner of its slot.
     Parked,
+    /// The records of dead letters from the previous owner of their slots, as the entry's data.
+    LetterRecords,
     /// A message for those members of the entry's group that are in `scope`.
     Group {
         #[serde(with = "slot_set")]
@@ -90,6 +99,8 @@ pub(crate) enum Upstream {
         #[serde(default)]
         original: Option<Original>,
     },
+    /// The records of dead letters for the new owner of their slots, as the entry's data.
+    LetterRecords,
     /// A parked message that an operator has given to the entry's device.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
@@ -127,7 +138,7 @@ impl Routed {
             | Self::Hold { stub, .. }
             | Self::Request { stub, .. } => Some(*stub),
             Self::Changed { note, .. } => note.stub(),
-            Self::Plain | Self::Parked => None,
+            Self::Plain | Self::Parked | Self::LetterRecords => None,
         }
     }
 }

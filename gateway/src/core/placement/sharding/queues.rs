@@ -36,8 +36,8 @@ pub(super) struct Lane {
     /// Whether the entry waits for the end of that step.
     pub(super) is_held: bool,
     pub(super) is_cancellation: bool,
-    /// Whether it is a parked message that is moving with its slot.
-    pub(super) is_parked: bool,
+    /// Whether it is a parked message or a dead letter's record from the old owner.
+    pub(super) moves_with_slot: bool,
 }
 
 /// An entry that its receiver has applied, with the reason if that was to refuse it to its waiting device.
@@ -100,7 +100,7 @@ impl Lane {
             epoch: key >> 3,
             is_held: key & 1 != 0,
             is_cancellation: key & 2 != 0,
-            is_parked: key & 4 != 0,
+            moves_with_slot: key & 4 != 0,
         }
     }
 
@@ -108,7 +108,7 @@ impl Lane {
         self.epoch << 3
             | u64::from(self.is_held)
             | u64::from(self.is_cancellation) << 1
-            | u64::from(self.is_parked) << 2
+            | u64::from(self.moves_with_slot) << 2
     }
 }
 

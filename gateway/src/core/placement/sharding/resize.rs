@@ -84,6 +84,8 @@ pub(crate) struct MemberStatus {
     pub(crate) digests: BTreeMap<String, String>,
     /// Its counts for each rollout that continues.
     pub(crate) rollouts: Vec<(Version, DeliveryReport)>,
+    /// Whether it understands `Routed::LetterRecords`, which 0.1.14 does not.
+    pub(crate) takes_letter_records: bool,
     /// When the hub asked for this status.
     #[serde(skip)]
     pub(crate) asked_at: Option<Instant>,
@@ -133,6 +135,7 @@ impl Placement {
             obstacle: (storage.store.room() == DiskSpace::Short).then(|| "its disk is full".to_owned()),
             is_empty: devices + usage.messages + stores.area.parked_totals().0 + queued + pending == 0,
             rollouts,
+            takes_letter_records: true,
             ..MemberStatus::default()
         })
     }
@@ -406,7 +409,7 @@ fn has_phase_ended(sharding: &Sharding, step: &Step, stores: &Stores) -> bool {
     let have_version = members.iter().all(|member| sharding.status_since(*member, step.since).is_some());
     match step.phase {
         Phase::Closing => have_version && members.into_iter().all(is_settled),
-        Phase::Moving => step.is_vacated && !has_lane(step.to, &|lane| lane.is_parked),
+        Phase::Moving => step.is_vacated && !has_lane(step.to, &|lane| lane.moves_with_slot),
         Phase::Opening => have_version && step.is_announced,
     }
 }
@@ -449,6 +452,7 @@ fn plan_step(sharding: &Sharding, topology: &Topology, now_ms: u64) -> Option<St
             since: topology.version + 1,
             is_vacated: false,
             is_announced: false,
+            moves_letter_records: sharding.status_since(to, 0)?.takes_letter_records,
         })
     })
 }

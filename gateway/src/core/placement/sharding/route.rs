@@ -96,12 +96,13 @@ impl Placement {
         let destination = self.topology().destination(Slot::of(&to)).ok_or(EnqueueError::NotRouting)?;
         let is_retry = sender.intake() == Intake::Retry;
         let is_from_device = matches!(sender, Sender::Device(_));
-        let note = |stub| Routed::Direct { is_retry, is_from_device, stub };
+        let was_held = matches!(sender, Sender::Schedule { .. });
+        let note = |stub| Routed::Direct { is_retry, is_from_device, was_held, stub };
         if answer.is_some() {
             let entries = [(destination, |stub| note(Some(stub)).with_original(original))];
             self.route_with_ticket(msg_id, Ticket::new(answer), entries, entry, unit);
         } else {
-            let note = if !is_retry && !is_from_device { Routed::Plain } else { note(None) };
+            let note = if sender == Sender::Application { Routed::Plain } else { note(None) };
             self.add_routed(destination, entry, &note.with_original(original), unit);
         }
         Ok(())
@@ -223,7 +224,7 @@ impl Placement {
             epoch: self.sharding.as_ref()?.topology.epoch,
             is_held,
             is_cancellation: matches!(note, Routed::Cancel { .. }),
-            is_parked: *note == Routed::Parked,
+            moves_with_slot: matches!(note, Routed::Parked | Routed::LetterRecords),
         };
         let queue = Queue::To(member).name();
         unit.stores

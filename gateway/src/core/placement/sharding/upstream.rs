@@ -12,7 +12,7 @@ use store::DiskSpace;
 
 use super::member::send_to_hub;
 use super::merge::Answer;
-use super::note::Upstream;
+use super::note::{Routed, Upstream};
 use super::queues::{HUB_QUEUE, Refused};
 use super::route::Sender;
 use super::topology::{MemberName, StoreTag};
@@ -198,8 +198,8 @@ impl Placement {
         }
         // Any entry other than a put is already a report or dead letter, so only an operator ends its wait.
         let can_wait = upstream.set_aside.is_none();
-        let has_fallback =
-            upstream.is_put() || !can_wait && !matches!(upstream.note, Upstream::Receipt { .. });
+        let has_fallback = upstream.is_put()
+            || !can_wait && !matches!(upstream.note, Upstream::Receipt { .. } | Upstream::LetterRecords);
         if !has_fallback || (Custody::Gateway { can_wait }).decide(refusal) == Verdict::Wait {
             return Err(reason);
         }
@@ -309,6 +309,12 @@ impl Placement {
             }
             Upstream::Reroute { is_parked, original } => {
                 self.reroute(&upstream.entry, original.as_ref(), *is_parked, unit);
+                Ok(())
+            }
+            Upstream::LetterRecords => {
+                if let Some(step) = self.topology().step.as_ref().filter(|step| step.from == member) {
+                    self.add_routed((step.to, false), &upstream.entry, &Routed::LetterRecords, unit);
+                }
                 Ok(())
             }
             Upstream::Redirect => {

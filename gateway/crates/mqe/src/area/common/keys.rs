@@ -37,6 +37,7 @@
 //! | `di` | records and cancellations of a prepared unit, whose commit removes the key |
 //! | `ds` | empty; present in the store of a member of a sharded gateway, so that older programs refuse it |
 //! | `dn` number | a device that has left with its slot: the time, and its name |
+//! | `dn` number 1 | the same for one that was removed from a member |
 //! | `dE` | accumulated counters of removed and unknown devices |
 //! | `dI` | identities of the store, each with the first start that used it |
 //! | `dN` | the next device number |

@@ -37,7 +37,7 @@ pub struct PayloadLimits {
 /// The way by which a message arrives, which decides the limits that apply to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// From a source, a device or an operator. An overflow is subject only to the gateway's limits.
+    /// From a source, a device or an operator. An overflow has a limit of its own.
     New { is_retry: bool, is_overflow: bool },
     /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it.
     Copy { original: Id, is_early: bool },
@@ -201,7 +201,7 @@ impl Messages {
             // Another store has accepted the message with these options.
             record => record.ok().flatten(),
         };
-        plan.room = self.find_room(now, to, &plan)?;
+        plan.room = self.find_room(now, registry, to, &plan)?;
         Ok(plan)
     }
 

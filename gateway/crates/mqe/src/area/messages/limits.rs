@@ -58,7 +58,7 @@ pub(super) struct Room {
     /// Whether the recipient's expired messages must end first.
     needs_expiry: bool,
     /// The limit that only the displacement of other messages will restore.
-    overflow: Option<EnqueueError>,
+    exceeded: Option<EnqueueError>,
 }
 
 impl Messages {
@@ -78,6 +78,7 @@ impl Messages {
     pub(super) fn find_room(
         &self,
         now: Now,
+        registry: &Registry,
         to: &Recipient,
         plan: &Plan<'_>,
     ) -> Result<Option<Room>, EnqueueError> {
@@ -115,7 +116,7 @@ impl Messages {
         }
         // A device's limits do not apply while it is being moved (exactly-once.md#moving-a-device).
         let is_moving = to.is_held() && to.role() != Role::Away;
-        let room = if is_moving { None } else { Some(self.find_own_room(now, to, plan, bytes)?) };
+        let room = if is_moving { None } else { Some(self.find_own_room(now, registry, to, plan, bytes)?) };
         let mut excluded = room.as_ref().map_or_else(Usage::default, |room| room.freed.total);
         if passes_transit(to, plan) {
             excluded = excluded.plus(self.totals.all_in_transit());
@@ -125,9 +126,11 @@ impl Messages {
             excluded = excluded.plus(self.totals.of(Category::Groups));
         }
         // The messages that wait for an early copy may be the ones that fill the gateway.
-        if !matches!(plan.route, Route::Copy { is_early: true, .. }) && !self.may_exceed_total(plan) {
-            self.check_total_limits(bytes, plan.shared_bytes(), excluded)?;
+        if matches!(plan.route, Route::Copy { is_early: true, .. }) || self.may_exceed_total(plan) {
+            return Ok(room);
         }
+        self.check_total_limits(bytes, plan.shared_bytes(), excluded)
+            .or_else(|_| self.check_beside_overflow(plan, bytes, excluded))?;
         Ok(room)
     }
 
@@ -143,8 +146,8 @@ impl Messages {
         if room.needs_expiry {
             self.expire_messages(to, STEP_MAX, now, tx);
         }
-        if room.freed.device.messages == 0 || room.needs_expiry || room.overflow.is_some() {
-            self.report_queue_level(to, plan.length(), room.overflow.as_ref(), notices);
+        if room.freed.device.messages == 0 || room.needs_expiry || room.exceeded.is_some() {
+            self.report_queue_level(to, plan.length(), room.exceeded.as_ref(), notices);
         }
         // A copy replaces older ones at once.
         if let Some(unit) = plan.unit
@@ -190,7 +193,8 @@ impl Messages {
         // An obsolete message in doubt must not displace the one that replaces it.
         let in_doubt = self.mailboxes[number].in_doubt().map(|doubt| doubt.entry);
         let obsolete = in_doubt.filter(|entry| self.is_obsolete(to, entry.id));
-        let excluded = Usage::of_entries(self.uncommitted_of(number).chain(obsolete));
+        let excluded = Usage::of_entries(self.uncommitted_of(number).chain(obsolete))
+            .plus(self.tracking.overflow_of(number));
         let mut tx = Transaction::default();
         for displaced in 0.. {
             let usage = self.limited_usage(number).minus(excluded);
@@ -223,6 +227,7 @@ impl Messages {
     fn find_own_room(
         &self,
         now: Now,
+        registry: &Registry,
         to: &Recipient,
         plan: &Plan<'_>,
         bytes: u64,
@@ -232,29 +237,33 @@ impl Messages {
         } else {
             Usage::default()
         };
-        let limit_error = |freed: &Freed| {
-            self.device_limit_error(to, bytes, freed.device)
-                .or_else(|| self.class_limit_error(to, bytes, freed.class.plus(in_transit)))
+        let is_in_class = |number| registry.get(number).is_some_and(|other| other.class() == to.class());
+        let class_error = |freed: &Freed| {
+            let excluded = freed.class.plus(in_transit);
+            self.class_limit_error(to, bytes, excluded)?;
+            self.class_limit_error(to, bytes, excluded.plus(self.tracking.overflow(is_in_class)))
         };
+        let limit_error =
+            |freed: &Freed| self.device_limit_error(to, bytes, freed.device).or_else(|| class_error(freed));
         let mut room = Room { freed: self.freed(to, plan, &[]), ..Room::default() };
-        room.overflow = limit_error(&room.freed);
-        room.needs_expiry = room.overflow.is_some() && self.may_expire_for_room(to, now);
+        room.exceeded = limit_error(&room.freed);
+        room.needs_expiry = room.exceeded.is_some() && self.may_expire_for_room(to, now);
         if room.needs_expiry {
             let expired = Vec::from_iter(self.mailboxes[to.number].queue.expired(now.wall_ms).take(STEP_MAX));
             room.freed = self.freed(to, plan, &expired);
-            room.overflow = limit_error(&room.freed);
+            room.exceeded = limit_error(&room.freed);
         }
         let mut displaces = self.displaces(to) && bytes <= to.policy(&self.settings.classes).bytes_max;
-        if displaces && room.overflow.is_some() && self.must_survive(to, plan, &room.freed) {
+        if displaces && room.exceeded.is_some() && self.must_survive(to, plan, &room.freed) {
             displaces = self.survives_displacement(to, plan, &room.freed)?;
         }
-        let would_displace_itself = self.displaces(to) && !displaces;
-        let refusal = if plan.route.is_overflow() && !would_displace_itself {
+
+        let refusal = if plan.route.is_overflow() {
             None
         } else if displaces {
-            self.class_limit_error(to, bytes, room.freed.class.plus(in_transit))
+            class_error(&room.freed)
         } else {
-            room.overflow.clone()
+            room.exceeded.clone()
         };
         let has_expired_offloaded = room.needs_expiry && self.offloaded.has_expired(to.number, now.wall_ms);
         match refusal {
@@ -373,6 +382,21 @@ impl Messages {
             return Err(EnqueueError::TooMany { messages });
         }
         Ok(())
+    }
+
+    /// Like [`Self::check_total_limits`], with the overflow in a total of the same size.
+    fn check_beside_overflow(
+        &self,
+        plan: &Plan<'_>,
+        bytes: u64,
+        excluded: Usage,
+    ) -> Result<(), EnqueueError> {
+        let mut overflow = self.tracking.overflow(|_| true);
+        if plan.route.is_overflow() && overflow.bytes + bytes <= self.settings.total_bytes_max {
+            return Ok(());
+        }
+        overflow.bytes = overflow.bytes.min(self.settings.total_bytes_max);
+        self.check_total_limits(bytes, plan.shared_bytes(), excluded.plus(overflow))
     }
 
     /// Issues a notice if a queue has crossed a water mark since its last one.

@@ -36,7 +36,7 @@ pub enum Intake {
     Park,
     /// See [`Area::merge_message`].
     Merge,
-    /// Like `Deliver`, even if the device or its class is full, or the device refuses new messages.
+    /// Like `Deliver`, even if the device, its class or the gateway is full, or the device refuses new messages.
     Overflow,
     /// The same, for a dead letter.
     OverflowRetry,

@@ -10,7 +10,7 @@ use store::Batch;
 use crate::area::Area;
 use crate::area::common::{AreaEffect, DeviceNumber, NoticeKind, OnboardError, refuse_after_durable};
 use crate::area::messages::{Outcome, Transaction};
-use crate::area::registry::{Access, AccessState, EnrolError, Kind, Recipient, Role};
+use crate::area::registry::{Access, AccessState, Departure, EnrolError, Kind, Recipient, Role};
 use crate::frame::ErrorCode;
 use crate::{DeviceName, Now, RequestId};
 
@@ -63,7 +63,11 @@ impl Area {
             let messages = self.messages.offloaded().summary(number).messages as usize;
             return Err(OnboardError::HasMessages { device: *device, messages });
         }
-        self.delete_device(number, Transaction::default(), batch, out);
+        let mut tx = Transaction::default();
+        if self.messages.is_sharded() {
+            self.registry.add_former(number, Departure::Removed, self.messages.now().wall_ms, &mut tx);
+        }
+        self.delete_device(number, tx, batch, out);
         self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");
         Ok(())
     }

@@ -131,9 +131,6 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<bool, EnqueueError> {
-        if self.messages.is_sharded() {
-            self.messages.forget_refusal(&self.registry, address, message);
-        }
         let selection = self.groups.select((&address, &scope), release, &self.registry, &self.messages);
         let record = || {
             self.messages.release_record(

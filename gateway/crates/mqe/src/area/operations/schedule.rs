@@ -93,9 +93,9 @@ impl Area {
         is_recorded
     }
 
-    /// Returns whether a message is the dead letter of such a one, and has been cancelled since.
-    pub fn is_refused_and_cancelled(&self, to: DeviceName, message: &DeviceMessage) -> bool {
-        self.messages.tracking().is_refused_and_cancelled(&self.registry, to, message)
+    /// Returns whether a message is the dead letter of such a one.
+    pub fn was_refused(&self, to: DeviceName, message: &DeviceMessage) -> bool {
+        self.messages.tracking().was_refused(&self.registry, to, message)
     }
 
     /// Records that the undelivered rule discards a held message, if that is a member's copy. Call it before [`Self::complete_step`].

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use mq_wire::MsgId;
 use store::{Batch, Commit, UnitId};
 
@@ -13,7 +14,7 @@ use crate::area::common::{
     AreaEffect, DeviceNumber, EnqueueError, PendingReport, TrackingError, jitter_ms, keys,
 };
 use crate::area::messages::{Outcome, Route, Transaction, Usage};
-use crate::area::registry::{Access, Role, SlotRules};
+use crate::area::registry::{Access, Departure, Role, SlotRules};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::peer::MovedRecord;
 use crate::slots::SlotSet;
@@ -95,6 +96,23 @@ impl Area {
         cursor.is_none() && leaving.is_empty() && !self.messages.reports().has_any(PendingReport::Again)
     }
 
+    /// Hands over the records of the dead letters in these slots with `commit`. Returns pages for [`Self::import_letters`].
+    #[doc(hidden)]
+    pub fn export_letters(&mut self, slots: &SlotSet, commit: &mut Commit) -> Vec<Bytes> {
+        let pages = self.messages.export_letters(&self.registry, slots);
+        *commit = self.messages.save(Transaction::continuing(commit), None);
+        pages
+    }
+
+    /// Takes over the records of a page with `commit`. Returns `false` if some are unreadable.
+    #[doc(hidden)]
+    pub fn import_letters(&mut self, page: &[u8], commit: &mut Commit, batch: &mut Batch) -> bool {
+        let mut tx = Transaction::continuing(commit);
+        let is_whole = self.messages.import_letters(&self.registry, page, &mut tx, batch);
+        *commit = self.messages.save(tx, None);
+        is_whole
+    }
+
     /// Returns the MsgIds whose summaries are pending.
     #[doc(hidden)]
     pub fn pending_summaries(&self) -> impl Iterator<Item = MsgId> {
@@ -137,7 +155,6 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<bool, EnqueueError> {
-        self.messages.forget_refusal(&self.registry, address, message);
         if !self.has_member_in(&address, &scope) {
             // It still replaces the group's current message.
             if self.has_kept() {
@@ -236,7 +253,7 @@ impl Area {
             && self.may_retire(&name, RemovalMode::Refuse, false) == Ok(None)
         {
             let mut tx = Transaction::default();
-            self.registry.add_former(number, name, now.wall_ms, &mut tx);
+            self.registry.add_former(number, Departure::Moved, now.wall_ms, &mut tx);
             // The freeze has closed its connections.
             self.delete_device(number, tx, batch, &mut Vec::new());
         }

@@ -1,4 +1,4 @@
-//! The slots that a member of a sharded gateway owns, and the names of the devices that have left with theirs.
+//! The slots that a member of a sharded gateway owns, and the names of the devices that it no longer has.
 
 use std::collections::BTreeMap;
 
@@ -37,12 +37,29 @@ impl SlotRules {
     }
 }
 
+/// How a device has left a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Departure {
+    Moved,
+    Removed,
+}
+
+impl Departure {
+    fn key(self, number: DeviceNumber) -> Vec<u8> {
+        let mut key = keys::former_name(number);
+        if self == Self::Removed {
+            key.extend(1_u32.to_be_bytes());
+        }
+        key
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     /// `None` unless the gateway is sharded.
     rules: Option<Box<SlotRules>>,
     /// The devices that have left, each with the time. Delivery records still refer to their numbers.
-    former: BTreeMap<DeviceNumber, (u64, DeviceName)>,
+    former: BTreeMap<(DeviceNumber, Departure), (u64, DeviceName)>,
 }
 
 impl Registry {
@@ -69,30 +86,38 @@ impl Registry {
     }
 
     pub(crate) fn former_name(&self, number: DeviceNumber) -> Option<DeviceName> {
-        self.ownership.former.get(&number).map(|(_, name)| *name)
+        self.ownership.former.get(&(number, Departure::Moved)).map(|(_, name)| *name)
+    }
+
+    /// Returns the name of a recipient, or of a device that has recently moved or been removed.
+    pub(crate) fn last_name(&self, number: DeviceNumber) -> Option<DeviceName> {
+        let removed = self.ownership.former.get(&(number, Departure::Removed)).map(|(_, name)| *name);
+        self.get(number).map(|device| device.name).or(self.former_name(number)).or(removed)
     }
 
     pub(crate) fn add_former(
         &mut self,
         number: DeviceNumber,
-        name: DeviceName,
+        departure: Departure,
         now_ms: u64,
         commit: &mut Commit,
     ) {
-        self.ownership.former.insert(number, (now_ms, name));
-        commit.set(keys::former_name(number), [&now_ms.to_be_bytes(), name.trimmed()].concat());
+        let name = self[number].name;
+        self.ownership.former.insert((number, departure), (now_ms, name));
+        commit.set(departure.key(number), [&now_ms.to_be_bytes(), name.trimmed()].concat());
     }
 
     /// Forgets up to `max` of the devices that left before this time, and returns how many.
     pub(crate) fn prune_former(&mut self, before_ms: u64, max: usize, commit: &mut Commit) -> usize {
         let old = self.ownership.former.extract_if(.., |_, (left_ms, _)| *left_ms < before_ms);
-        old.take(max).map(|(number, _)| commit.remove(keys::former_name(number))).count()
+        old.take(max).map(|((number, departure), _)| commit.remove(departure.key(number))).count()
     }
 
     pub(crate) fn recover_former(&mut self, key: &[u8], mut value: &[u8]) -> Option<()> {
-        let (number, _) = keys::parse_numbered(key)?;
+        let (number, suffix) = keys::parse_numbered(key)?;
+        let departure = if suffix == 0 { Departure::Moved } else { Departure::Removed };
         let left_ms = value.try_get_u64().ok()?;
-        self.ownership.former.insert(number, (left_ms, DeviceName::from_stored(value)?));
+        self.ownership.former.insert((number, departure), (left_ms, DeviceName::from_stored(value)?));
         Some(())
     }
 }

@@ -1,6 +1,8 @@
 //! The part of a delivery record that only scheduled and retained messages, rollouts and requests for results have. It is
 //! stored as MessagePack.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::held_copies::CopyOf;
@@ -38,6 +40,12 @@ pub(super) struct Extras {
     /// Whether its copies have moved here from a member that owed no summary for them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_summarized: bool,
+    /// The device of a dead letter's copy that has moved here with its slot, if no device had that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) absent_device: Option<DeviceName>,
+    /// The positions of the copies that were stored beyond the limits.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) overflow: BTreeSet<u32>,
     #[serde(skip)]
     pub(super) results: ResultTotals,
 }

@@ -4,6 +4,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use store::{Batch, Id, NewMessage};
 
+use super::Tracking;
 use super::intake::NewRecord;
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::results::{ResultState, StoredResult};
@@ -42,18 +43,36 @@ impl ImportedDeliveries {
                 ));
             } else {
                 let result = StoredResult(bytes.try_get_u32().ok()?);
-                let length = bytes.try_get_u32().ok()? as usize;
-                let reply = Bytes::copy_from_slice(bytes.split_off(..length)?);
                 let copy = DeviceCopy {
                     state: CopyState::Delivered,
                     result,
                     has_returned: kind == UNCOUNTED_RESULT,
                     ..DeviceCopy::default()
                 };
-                imported.results.push((NewRecord::new(Record::read(&mut bytes)?, reply), copy));
+                imported.results.push((read_moving_record(&mut bytes)?, copy));
             }
         }
         Some(imported)
+    }
+}
+
+impl Tracking {
+    /// Returns the record that a finished copy gets at its next gateway or member.
+    pub(super) fn moving_record(&self, at: CopyRef, record: &Record, is_counted: bool) -> NewRecord {
+        let is_in_fleet = is_counted && self.is_sharded;
+        let reply = self
+            .requests
+            .summary_reply(record.msg_id, at.record)
+            .filter(|_| is_in_fleet && !record.is_summarized());
+        let mut moved =
+            Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
+        let extras = moved.extras.get_or_insert_default();
+        extras.result_s = record.result_s();
+        extras.failures.extend(self.failure_text(at).map(Into::into));
+        extras.is_summarized = self.is_sharded && reply.is_none();
+        extras.version = record.version().filter(|_| is_in_fleet);
+        extras.wave = record.wave().filter(|_| is_in_fleet);
+        NewRecord::new(moved, reply.cloned().unwrap_or_default())
     }
 }
 
@@ -74,25 +93,9 @@ impl Messages {
         for (at, copy) in self.moving_results(number).into_iter().rev() {
             let Some(record) = tracking.records.get(at.record) else { continue };
             let is_counted = self.takes_count_along(copy);
-            let is_in_fleet = is_counted && tracking.is_sharded;
-            let reply = tracking
-                .requests
-                .summary_reply(record.msg_id, at.record)
-                .filter(|_| is_in_fleet && !record.is_summarized());
-            let reply = reply.map_or(&[][..], |reply| reply);
-            let mut moved =
-                Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
-            let extras = moved.extras.get_or_insert_default();
-            extras.result_s = record.result_s();
-            extras.failures.extend(tracking.failure_text(at).map(Into::into));
-            extras.is_summarized = tracking.is_sharded && reply.is_empty();
-            extras.version = record.version().filter(|_| is_in_fleet);
-            extras.wave = record.wave().filter(|_| is_in_fleet);
             out.put_u8(if is_counted { RESULT } else { UNCOUNTED_RESULT });
             out.put_u32(copy.result.0);
-            out.put_u32(reply.len() as u32);
-            out.put_slice(reply);
-            out.put_slice(&moved.to_bytes());
+            write_moving_record(&tracking.moving_record(at, record, is_counted), &mut out);
         }
         out
     }
@@ -171,6 +174,18 @@ impl Messages {
     fn takes_count_along(&self, copy: DeviceCopy) -> bool {
         !copy.has_returned && (self.tracking.is_sharded || copy.result.state() != Some(ResultState::Applied))
     }
+}
+
+pub(super) fn write_moving_record(moving: &NewRecord, out: &mut Vec<u8>) {
+    out.put_u32(moving.reply.len() as u32);
+    out.put_slice(&moving.reply);
+    out.put_slice(&moving.record.to_bytes());
+}
+
+pub(super) fn read_moving_record(bytes: &mut &[u8]) -> Option<NewRecord> {
+    let length = bytes.try_get_u32().ok()? as usize;
+    let reply = Bytes::copy_from_slice(bytes.split_off(..length)?);
+    Some(NewRecord::new(Record::read(bytes)?, reply))
 }
 
 /// Returns an id for a record. The store gives ids only to messages, so the unit writes an empty one and deletes it.

@@ -8,6 +8,7 @@ use super::Tracking;
 use super::credit::Credits;
 use super::extras::Extras;
 use super::options::Options;
+use super::overflow::Overflow;
 use super::record::{
     CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, put_packed, read_id, read_msg_id, read_packed,
 };
@@ -38,6 +39,8 @@ pub(crate) struct NewRecord {
     pub(crate) is_returning: bool,
     /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
     pub(crate) is_outdated: bool,
+    /// Whether it is stored beyond the limits. Its unit is never prepared, so this is not stored.
+    pub(super) is_overflow: bool,
     /// The result that a moving device has reported before its confirmation. Not stored.
     pub(super) early_result: Option<DeviceResult>,
 }
@@ -47,6 +50,7 @@ pub(crate) struct StagedUnit {
     changes: Vec<Staged>,
     is_prepared: bool,
     pub(super) credits: Credits,
+    pub(super) overflow: Overflow,
 }
 
 #[derive(Debug)]
@@ -74,7 +78,14 @@ pub(super) enum Staged {
 
 impl NewRecord {
     pub(super) fn new(record: Record, reply: Bytes) -> Self {
-        Self { record, reply, is_returning: false, is_outdated: false, early_result: None }
+        Self {
+            record,
+            reply,
+            is_returning: false,
+            is_outdated: false,
+            is_overflow: false,
+            early_result: None,
+        }
     }
 }
 
@@ -153,6 +164,9 @@ impl Tracking {
         new: Box<NewRecord>,
         unit: UnitId,
     ) {
+        if new.is_overflow {
+            self.staged.entry(unit).or_default().overflow.count(number, entry.length(), true);
+        }
         self.stage(Staged::Message { id: entry.id, number, length: entry.length(), new }, unit);
     }
 
@@ -256,8 +270,10 @@ impl Tracking {
     ) -> Option<(CopyRef, &Record)> {
         let mut departed = self.departed_copies(registry, number, new.msg_id);
         departed.find(|(at, old)| {
-            // A refusal may have no device number, so only its address tells a retry from a redirect.
-            let is_redirected = old.address != new.address && self.is_refusal(*at, old);
+            // The copy may have no device, so only its address tells a retry from a redirect.
+            let needs_address = self.is_refusal(*at, old)
+                || old.is_cancelled && !old.address.is_class() && !new.address.is_class();
+            let is_redirected = needs_address && old.address != new.address;
             old.queue == new.queue && old.put_at == new.put_at && old.key == new.key && !is_redirected
         })
     }
@@ -271,11 +287,14 @@ impl Tracking {
         msg_id: MsgId,
     ) -> impl Iterator<Item = (CopyRef, &Record)> {
         let older = self.records.departed(msg_id, DeviceNumber::NONE..=number).take(DEPARTED_SEARCH_MAX);
-        let removed = older.filter(|(other, ..)| registry.get(*other).is_none());
+        let may_be_own = move |name| registry.get(number).is_none_or(|device| device.name == name);
+        let removed = older.filter(move |(other, _, record)| {
+            registry.get(*other).is_none() && record.absent_device().is_none_or(may_be_own)
+        });
         let departed =
             self.records.departed(msg_id, number..=number).chain(removed).map(|(_, at, record)| (at, record));
         // A copy that has left with its slot is counted at its new member, even if that is this one again.
-        let has_moved = |at| self.records.copy(at).is_some_and(|(_, copy)| copy.state == CopyState::Moved);
+        let has_moved = |at| self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Moved);
         departed.filter(move |(at, _)| !(self.is_sharded && has_moved(*at)))
     }
 }
@@ -364,7 +383,12 @@ impl Messages {
                         .tracking
                         .departed_copy(registry, to.number, &record)
                         .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
-            Box::new(NewRecord { is_returning, is_outdated, ..NewRecord::new(record, reply) })
+            Box::new(NewRecord {
+                is_returning,
+                is_outdated,
+                is_overflow: route.is_overflow(),
+                ..NewRecord::new(record, reply)
+            })
         }))
     }
 
@@ -385,10 +409,12 @@ impl Messages {
                         continue;
                     };
                     self.finish(held, Outcome::Copying, tx);
-                    self.tracking.count_as_returned(registry, &new.record);
-                    self.tracking.count_as_held_again(registry, &new.record);
+                    let is_cancelled = self.tracking.on_held_again(registry, &new.record);
                     self.tracking.insert_record(id, *new, tx);
                     self.keep(id);
+                    if is_cancelled {
+                        self.cancel_record(now, registry, id, tx);
+                    }
                 }
                 Staged::Message { id, number, length, mut new } => {
                     // A salvaged store may lack the device.
@@ -405,7 +431,11 @@ impl Messages {
                     let is_travelling = to.is_held() && new.record.is_early();
                     let replaces = !is_expired && !is_travelling;
                     let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
+                    let is_overflow = new.is_overflow;
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
+                        if is_overflow {
+                            self.tracking.mark_overflow(record);
+                        }
                         self.add_copy(to, record, (id, length), rules, tx);
                         if let Some((result, at)) = early_result.zip(self.tracking.records.find(id)) {
                             self.tracking.set_result(at, &result);

@@ -52,7 +52,9 @@ impl Tracking {
             address,
             is_early: record.is_early(),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
-            awaits_summary: self.is_sharded && self.requests.summary_covers(msg_id, at.record),
+            awaits_summary: self.is_sharded
+                && !record.is_summarized()
+                && self.requests.summary_covers(msg_id, at.record),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
             result: match self.records.copy_at(at)?.result.state() {
                 Some(ResultState::Applied) => Some(DeviceResult::Applied),
@@ -74,6 +76,7 @@ impl Tracking {
         let found = newest.find(|(id, old)| {
             identity(old) == identity(new)
                 && old.key == new.key
+                && old.absent_device() == new.absent_device()
                 && (new.is_summarized() || self.requests.summary_covers(new.msg_id, *id) == awaits_summary)
         });
         found.map(|(id, _)| id)
@@ -107,6 +110,7 @@ impl Messages {
         let message = plan.message;
         let origin = if plan.route == Route::Forwarded { Origin::Forwarded } else { Origin::Imported };
         let options = Options::read(message).unwrap_or_default();
+        let is_summarized = self.tracking.is_sharded && options.wants_summary && !moved.awaits_summary;
         let mut record = Record {
             is_copying: false,
             is_cancelled: moved.is_cancelled,
@@ -116,6 +120,9 @@ impl Messages {
             let extras = record.extras.get_or_insert_default();
             extras.version = Some(Version(version));
             extras.wave = wave;
+        }
+        if is_summarized {
+            record.extras.get_or_insert_default().is_summarized = true;
         }
         let early_result = moved.result.clone();
         let reply = if moved.awaits_summary { reply_envelope(message) } else { Bytes::new() };

@@ -7,6 +7,7 @@ use mq_wire::MsgId;
 use store::{Commit, Id};
 
 use super::extras::Extras;
+use super::overflow::Overflow;
 use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record, read_id};
 use super::replace::Slot;
 use crate::area::common::{DeviceNumber, keys};
@@ -35,6 +36,7 @@ pub(super) struct Records {
     pub(super) reporting: BTreeSet<(DeviceNumber, CopyRef)>,
     /// The copies whose result is awaited, by their deadline in Unix seconds.
     pub(super) deadlines: BTreeSet<(u32, CopyRef)>,
+    pub(super) overflow: Overflow,
     /// Whether the store has the key that older programs refuse.
     pub(super) has_extras_key: bool,
     /// Deleted records that still have stored copies. The record is `None` after a restart.
@@ -179,6 +181,13 @@ impl Records {
     ) -> impl Iterator<Item = (DeviceNumber, CopyRef, &Record)> {
         let range = (msg_id, *numbers.start(), CopyRef::MIN)..=(msg_id, *numbers.end(), CopyRef::MAX);
         self.may_return.range(range).filter_map(|(_, number, at)| Some((*number, *at, self.get(at.record)?)))
+    }
+
+    pub(super) fn dead_lettered(&self) -> impl Iterator<Item = (DeviceNumber, CopyRef, &Record)> {
+        self.may_return.iter().filter_map(|(_, number, at)| {
+            self.copy_at(*at).filter(|copy| copy.state == CopyState::DeadLettered)?;
+            Some((*number, *at, self.get(at.record)?))
+        })
     }
 
     pub(super) fn insert(&mut self, id: Id, record: Record) {
@@ -351,6 +360,11 @@ impl Records {
                 .deadline_s()
                 .into_iter()
                 .for_each(|due| set_member(&mut self.deadlines, (due, at), is_added));
+        }
+        if copy.state.is_pending()
+            && record.extras.as_ref().is_some_and(|it| it.overflow.contains(&at.position))
+        {
+            self.overflow.count(copy.number, copy.length, is_added);
         }
         if copy.is_uncollected {
             totals.uncollected = totals.uncollected.saturating_add_signed(change);

@@ -21,38 +21,47 @@ impl Tracking {
     /// Returns whether a copy stands for the dead letter of a whole message that never entered.
     pub(super) fn is_refusal(&self, at: CopyRef, record: &Record) -> bool {
         let is_letter = self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::DeadLettered);
-        is_letter && record.copy_of().is_none() && self.records.copy(at).is_none()
+        is_letter
+            && record.origin == Origin::Local
+            && record.copy_of().is_none()
+            && self.records.copy(at).is_none()
     }
 
-    fn refusal_of(
-        &self,
-        registry: &Registry,
-        to: DeviceName,
-        message: &DeviceMessage,
-    ) -> Option<(CopyRef, &Record)> {
-        let number = number_of(to, registry);
-        self.records.departed(message.descriptor.msg_id, DeviceNumber::NONE..=number).next()?;
-        let new = Record::new(to, message, Options::read(message).ok()?, Origin::Local, 0);
-        self.departed_copy(registry, number, &new).filter(|(at, old)| self.is_refusal(*at, old))
-    }
-
-    /// Stops counting the refusal of a message that is held again. A cancelled one keeps its record, which withdraws it.
-    pub(super) fn count_as_held_again(&mut self, registry: &Registry, held: &Record) {
-        if let Some((at, old)) = self.departed_copy(registry, number_of(held.address, registry), held)
-            && self.is_refusal(at, old)
-            && !old.is_cancelled
+    /// Returns whether a message is the dead letter of one that never entered.
+    pub(crate) fn was_refused(&self, registry: &Registry, to: DeviceName, message: &DeviceMessage) -> bool {
+        if self
+            .records
+            .departed(message.descriptor.msg_id, DeviceNumber::NONE..=DeviceNumber(u32::MAX))
+            .next()
+            .is_none()
         {
+            return false;
+        }
+        let new = Record::new(to, message, Options::read(message).unwrap_or_default(), Origin::Local, 0);
+        self.departed_copy(registry, number_of(to, registry), &new)
+            .is_some_and(|(at, old)| self.is_refusal(at, old))
+    }
+
+    /// Stops counting a message as refused or moved, because it is held again. Returns whether it was cancelled meanwhile.
+    pub(super) fn on_held_again(&mut self, registry: &Registry, held: &Record) -> bool {
+        let Some((at, old)) = self.departed_copy(registry, number_of(held.address, registry), held) else {
+            return false;
+        };
+        let is_back_from_peer =
+            held.extras.as_ref().is_some_and(|it| it.rank.is_some() && it.copy_of.is_none())
+                && self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Moved);
+        if !is_back_from_peer && !self.is_refusal(at, old) {
+            return false;
+        }
+
+        let is_cancelled = old.is_cancelled;
+        if is_cancelled {
+            self.withdrawn[CopyState::Cancelled] += 1;
+            self.records.update(at, |copy| copy.state = CopyState::Cancelled);
+        } else {
             self.records.update(at, |copy| copy.has_returned = true);
         }
-    }
-
-    pub(crate) fn is_refused_and_cancelled(
-        &self,
-        registry: &Registry,
-        to: DeviceName,
-        message: &DeviceMessage,
-    ) -> bool {
-        self.refusal_of(registry, to, message).is_some_and(|(_, record)| record.is_cancelled)
+        is_cancelled
     }
 }
 
@@ -90,15 +99,8 @@ impl Messages {
         self.tracking.records.append(id, None, DeviceCopy { number, state, ..DeviceCopy::default() });
         true
     }
-
-    /// Stops counting the refusal of a message whose dead letter has returned.
-    pub(crate) fn forget_refusal(&mut self, registry: &Registry, to: DeviceName, message: &DeviceMessage) {
-        if let Some((at, _)) = self.tracking.refusal_of(registry, to, message) {
-            self.tracking.records.update(at, |copy| copy.has_returned = true);
-        }
-    }
 }
 
-fn number_of(address: DeviceName, registry: &Registry) -> DeviceNumber {
+pub(super) fn number_of(address: DeviceName, registry: &Registry) -> DeviceNumber {
     registry.find(&address).map_or(DeviceNumber::NONE, |found| found.number)
 }

@@ -261,7 +261,7 @@ impl Messages {
         }
     }
 
-    fn cancel_record(&mut self, now: Now, registry: &Registry, id: Id, tx: &mut Transaction) {
+    pub(super) fn cancel_record(&mut self, now: Now, registry: &Registry, id: Id, tx: &mut Transaction) {
         self.tracking.records.mark_cancelled(id);
         if self.tracking.is_kept(id) {
             self.withdraw_kept(id, Ending::Cancelled, tx);

@@ -32,17 +32,6 @@ impl Tracking {
             .find(|(_, old)| old.address == record.address && old.put_at == record.put_at)
             .map(|(id, _)| id.as_u64())
     }
-
-    /// Stops counting a message as moved, if it is now held here again. A cancelled one keeps its record, which withdraws it.
-    pub(super) fn count_as_returned(&mut self, registry: &Registry, held: &Record) {
-        if held.extras.as_ref().is_some_and(|extras| extras.rank.is_some() && extras.copy_of.is_none())
-            && let Some(number) = registry.device_number(&held.address)
-            && let Some((at, departed)) = self.departed_copy(registry, number, held)
-            && !departed.is_cancelled
-        {
-            self.records.update(at, |copy| copy.has_returned = copy.state == CopyState::Moved);
-        }
-    }
 }
 
 impl Messages {
