@@ -100,6 +100,7 @@ pub(crate) use placement::permissions::{DeviceRights, TopicRules, TransferRules}
 pub(crate) use placement::redirect::check_redirect;
 pub(crate) use placement::sharding;
 pub(crate) use placement::sharding::member::whereabouts_of;
+pub(crate) use placement::sources::default_source_alias;
 pub(crate) use presence::PresenceSettings;
 pub(crate) use recovery::{StateFactory, StateMachines};
 pub(crate) use reload::Reconfiguration;

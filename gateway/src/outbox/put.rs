@@ -9,7 +9,8 @@ use qmgr::{ReportKind, ReportMessage, report_message};
 use super::OpenConnection;
 use crate::clock;
 use crate::core::{
-    Custody, DeadLetter, FALLBACK_EXPIRY, LetterRecord, LocalOutcome, Verdict, entry_reporter, without_record,
+    Custody, DeadLetter, FALLBACK_EXPIRY, LetterRecord, LocalOutcome, Verdict, default_source_alias,
+    entry_reporter, without_record,
 };
 use crate::refusal::{RefusedBy, is_too_long};
 use crate::remote::{LinkError, Put, Refusal, RemoteSettings, qmgr_now};
@@ -158,7 +159,9 @@ impl OpenConnection {
     /// Returns whether an entry is a message that goes back to its queue manager. It must keep its context, because
     /// the sender decides which groups it may reach, and the put time which messages it replaces.
     pub(super) fn is_returning(&self, entry: &OutboxEntry) -> bool {
-        entry.kind == EntryKind::Put && entry.device.is_none() && entry.message.origin_qmgr == self.link.q_mgr
+        entry.kind == EntryKind::Put
+            && entry.device.is_none()
+            && [self.link.q_mgr, default_source_alias()].contains(&entry.message.origin_qmgr)
     }
 
     /// Puts a message. One from the park area goes without its record, if that is optional and does not fit.

@@ -5,11 +5,12 @@ use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
 use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Stage;
 use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
 
 use super::Placement;
 use super::sharding::member::{send_letter, send_report, send_reroute};
-use super::sources::without_alias;
+use super::sources::{default_source_alias, without_alias};
 use crate::core::undelivered::explanation::gateway_header;
 use crate::core::undelivered::letter::{DeadLetter, share_data};
 use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
@@ -218,11 +219,17 @@ impl Placement {
             .source_for(&message.origin_qmgr, unit.stores)
             .or_else(|| self.source_for(&q_mgr, unit.stores));
         let is_undrained = self.addressing.names.contains(&q_mgr) && !self.addressing.drains_local_queue;
+        // An operator's message returns through the default source as if it came from there, so that it keeps its context.
+        let is_devices_put = letter
+            .trail()
+            .is_some_and(|trail| matches!(trail.stage, Stage::UncheckedPut | Stage::CheckedPut));
+        let origin =
+            if source.is_some() || is_devices_put { message.origin_qmgr } else { default_source_alias() };
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));
 
         let outcome = if let Some(source) = source {
-            let mut message = DeviceMessage::from_mq(queue, message.origin_qmgr, &md, body, wall_ms)
-                .with_file(message.file);
+            let mut message =
+                DeviceMessage::from_mq(queue, origin, &md, body, wall_ms).with_file(message.file);
             set_trail(&mut message, letter.trail());
             let entry =
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };

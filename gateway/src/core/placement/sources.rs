@@ -268,7 +268,7 @@ pub(in crate::core) fn restored_outbox_notice(source: &str, stores: &Stores) -> 
 }
 
 /// Returns the name that stands for the default source's queue manager in a dead letter, where its own is not known.
-fn default_source_alias() -> QMgrName {
+pub(crate) fn default_source_alias() -> QMgrName {
     QMgrName(Chars::truncated("SYSTEM.MQE.DEFAULT.SOURCE"))
 }
 
