@@ -90,6 +90,10 @@ pub(super) enum Event {
     },
     /// The sender or the operator tried to cancel the message.
     CancelRequested,
+    /// The operator cancelled the message while this device's copy was a dead letter.
+    LetterCancelled {
+        device: usize,
+    },
     Summary,
     /// The state of a copy in the message's delivery record, at the end of the run.
     Recorded {

@@ -158,6 +158,13 @@ impl Model<'_> {
             && (self.peak(period, copies) > messages_max || self.peak(period, bytes) + backlog > bytes_max)
     }
 
+    /// Returns whether the scheduled messages alone may have needed more than the gateway's size when this one was due.
+    pub(super) fn may_exceed_scheduled_bytes(&self, message: &Message) -> bool {
+        let bytes =
+            |other: &Message| other.not_before.map_or(0, |_| other.data_bytes() as u64 + COPY_OVERHEAD_BYTES);
+        self.peak(self.once_due(message), bytes) > self.scenario.lowest_total_limits().1
+    }
+
     /// Returns how many of a message's dead letters and parked copies the operator may have put again.
     pub(super) fn returns(&self, message: &Message) -> usize {
         let retries = message.recipients().map(|device| self.retries_at(message, Some(device)));

@@ -61,9 +61,21 @@ impl Model<'_> {
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
         let is_tracked = message.key.is_some() || message.wants_summary || message.result_seconds.is_some();
         let has_successor = self.has_successor(message, device);
+        let is_only_copy = self.repeats_at(message, device) == 0;
         let faults = [
             (
-                is_stored && self.is_withdrawn(message, device) && self.repeats_at(message, device) == 0,
+                is_stored && is_only_copy && self.count(message, &Event::LetterCancelled { device }) > 0,
+                "it stored a cancelled dead letter",
+            ),
+            (
+                is_stored
+                    && is_only_copy
+                    && is("dead_lettered")
+                    && !self.may_stay_unconfirmed(message, device),
+                "it stored a copy that still counts as a dead letter",
+            ),
+            (
+                is_stored && self.is_withdrawn(message, device) && is_only_copy,
                 "the device stored a withdrawn copy",
             ),
             (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),
@@ -82,7 +94,7 @@ impl Model<'_> {
         });
     }
 
-    fn is_recorded(&self, message: &Message, device: usize, state: &str) -> bool {
+    pub(super) fn is_recorded(&self, message: &Message, device: usize, state: &str) -> bool {
         self.count(message, &Event::Recorded { device: Some(device), state: state.to_owned() }) > 0
     }
 }

@@ -43,19 +43,28 @@ impl Model<'_> {
                 self.check_follows_device(message, held);
             } else {
                 self.check_emptied(message, held, due);
+                let is_refused = self.has_event(message, |event| matches!(event, Event::DeadLetter { .. }));
+                let is_counted = self.is_recorded(message, device, "dead_lettered");
+                self.require(
+                    message,
+                    is_counted || !is_refused,
+                    "it was scheduled, and its record lacks its dead letter",
+                );
             }
         }
     }
 
-    /// Checks that a message which its own device refused did not hold up a whole member.
+    /// Checks that a message which its device or member had no room for did not hold up that whole member.
     fn check_spares_member(&mut self, message: &Message) {
         let own_id = MsgId(id(b'M', message.number)).to_string();
+        let reasons = [Reason::Q_FULL, Reason::PUT_INHIBITED, Reason::Q_SPACE_NOT_AVAILABLE];
+        let is_routed =
+            |time| self.timeline(message).periods_in(Location::Outbox).any(|stay| stay.contains(time));
         let has_blocked = self.global.iter().any(|entry| {
             matches!(&entry.event, Event::Stall { id, blocks: Blocked::Source, reason }
-                if *id == own_id && [Reason::Q_FULL, Reason::PUT_INHIBITED].contains(reason))
+                if *id == own_id && reasons.contains(reason) && is_routed(entry.at))
         });
-        let may_block =
-            !self.scenario.has(Sharding) || self.may_fill_gateway(message) || self.may_be_displaced(message);
+        let may_block = !self.scenario.has(Sharding) || self.may_exceed_scheduled_bytes(message);
         self.require(
             message,
             !has_blocked || may_block,

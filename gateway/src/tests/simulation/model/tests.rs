@@ -193,6 +193,11 @@ fn record_must_agree_with_device() {
         (vec![STORED, recorded("delivered")], ""),
         (vec![Event::CancelRequested, recorded("cancelled")], ""),
         (vec![STORED], "lacks a delivery"),
+        (
+            vec![Event::LetterCancelled { device: 0 }, STORED, recorded("delivered")],
+            "a cancelled dead letter",
+        ),
+        (vec![STORED, recorded("delivered"), recorded("dead_lettered")], "still counts as a dead letter"),
         (vec![recorded("delivered")], "claims a delivery"),
         (vec![recorded("cancelled")], "nobody cancelled"),
         (vec![recorded("replaced")], "not by a newer version"),

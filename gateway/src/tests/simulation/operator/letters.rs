@@ -8,12 +8,12 @@ use mqe_exits::STOPPED_BY_MSG_EXIT;
 
 use super::Operator;
 use crate::dead_letters::{Settings, Table, run_handler};
-use crate::schema::{DeadLetterAction, DeadLetterRequest, Scope};
+use crate::schema::{DeadLetterAction, DeadLetterRequest, Operation, Scope};
 use crate::service::api::dead_letters::actions;
 use crate::tests::simulation::application::id;
 use crate::tests::simulation::context::{chance, random_below};
 use crate::tests::simulation::device::REJECTED;
-use crate::tests::simulation::feature::Feature::LetterRetries;
+use crate::tests::simulation::feature::Feature::{Cancellations, LetterRetries};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::MQ_PORT;
 use crate::tests::simulation::net;
@@ -43,7 +43,9 @@ impl Operator<'_> {
                 let Some(message) = planned.find(|message| msg_id.0 == id(b'M', message.number)) else {
                     continue;
                 };
-                if self.host.name == "hq" || chance(20) {
+                if self.host.run.scenario.has(Cancellations) && self.host.is_gateway() && chance(20) {
+                    self.cancel(message, DeadLetterRequest { ids: vec![listed], ..all.clone() }).await;
+                } else if self.host.name == "hq" || chance(20) {
                     self.re_drive(message, reason).await;
                 } else {
                     self.retry(message, DeadLetterRequest { ids: vec![listed], ..all.clone() }).await;
@@ -59,19 +61,33 @@ impl Operator<'_> {
         actions::perform(&self.admin, &request, &Scope::default()).await.unwrap_or_default().message_ids
     }
 
-    /// Retries one letter of a message, or redirects it to the device that it was meant for.
-    async fn retry(&self, message: &Message, mut request: DeadLetterRequest) {
-        let mut device = None;
+    /// Returns the first recipient that has one of the selected letters.
+    async fn recipient_with_letter(&self, message: &Message, selection: &DeadLetterRequest) -> Option<usize> {
         for recipient in message.recipients() {
-            request.device = Some(device_name(recipient));
-            if !self.list_letters(&request).await.is_empty() {
-                device = Some(recipient);
-                break;
+            let own = DeadLetterRequest { device: Some(device_name(recipient)), ..selection.clone() };
+            if !self.list_letters(&own).await.is_empty() {
+                return Some(recipient);
             }
         }
-        if device.is_none() {
-            request.device = Some("*".to_owned());
-        } else if chance(30) {
+        None
+    }
+
+    /// Cancels a message, and leaves its letters for a later retry.
+    async fn cancel(&self, message: &Message, selection: DeadLetterRequest) {
+        let Some(device) = self.recipient_with_letter(message, &selection).await else { return };
+        let message_id = MsgId(id(b'M', message.number)).to_string();
+        self.host.run.record(message.number, Event::CancelRequested);
+        if self.operate(Operation::CancelMessage { message_id }).await {
+            self.host.run.record(message.number, Event::LetterCancelled { device });
+            self.record_remedy("deliveries cancel, of a dead letter");
+        }
+    }
+
+    /// Retries one letter of a message, or redirects it to the device that it was meant for.
+    async fn retry(&self, message: &Message, mut request: DeadLetterRequest) {
+        let device = self.recipient_with_letter(message, &request).await;
+        request.device = Some(device.map_or_else(|| "*".to_owned(), device_name));
+        if device.is_some() && chance(30) {
             request.action = DeadLetterAction::Redirect;
             request.to_device = request.device.clone();
         }
