@@ -118,7 +118,7 @@ pub(crate) use undelivered::letter::{
 };
 pub(crate) use undelivered::policy::{Bypass, Custody, Fallbacks, RefusalSource, Verdict};
 pub(crate) use undelivered::seal::{LetterRecord, Seal, without_record};
-pub(crate) use undelivered::trail::{set_trail, trail_of};
+pub(crate) use undelivered::trail::{rename_gateway, set_trail, trail_of};
 pub(crate) use unit::readers::OutboxShared;
 pub(crate) use unit::redrive_queue::redrive_queue;
 pub(crate) use unit::reports::{entry_reporter, reporter};

@@ -229,10 +229,10 @@ async fn send_request_batches(
 /// Replaces an alias in a message's address with this gateway's name, which is the only one that the peer recognises.
 fn replace_alias(envelope: Bytes, aliases: &[QMgrName], own_name: QMgrName) -> Bytes {
     if !aliases.is_empty()
-        && let Ok(message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
-        && aliases.contains(&message.via_qmgr)
+        && let Ok(mut message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
+        && core::rename_gateway(&mut message, aliases, own_name)
     {
-        return DeviceMessage { via_qmgr: own_name, ..message }.envelope();
+        return message.envelope();
     }
     envelope
 }

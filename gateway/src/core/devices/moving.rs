@@ -14,6 +14,7 @@ use super::Devices;
 use crate::core::placement::Placement;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
+use crate::core::undelivered::trail::rename_gateway;
 use crate::core::unit::stores::Stores;
 
 /// One batch of requests to or from a peer gateway.
@@ -151,8 +152,8 @@ impl Devices {
 fn readdress(requests: &mut [(DeviceName, Request)], peer: QMgrName, own_name: QMgrName) {
     for (_, request) in requests {
         let Request::Batch(_, messages) = request else { continue };
-        for (_, message) in messages.iter_mut().filter(|(_, message)| message.via_qmgr == peer) {
-            message.via_qmgr = own_name;
+        for (_, message) in messages {
+            rename_gateway(message, &[peer], own_name);
         }
     }
 }

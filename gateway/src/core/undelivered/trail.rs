@@ -1,5 +1,6 @@
 //! Stores a message's [`Trail`] in its envelope, so that a later dead letter knows what the exits have done.
 
+use mq_wire::QMgrName;
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Stage, Trail};
 
@@ -36,4 +37,23 @@ pub(crate) fn set_sender_trail(message: &mut DeviceMessage, sender: &DeviceName)
         let trail = trail_of(message, None).put_by(sender.as_str(), Stage::CheckedPut);
         set_trail(message, Some(&trail));
     }
+}
+
+/// Replaces a gateway's names in the addresses that a message's dead letter would have. Returns whether it had one of them.
+pub(crate) fn rename_gateway(
+    message: &mut DeviceMessage,
+    old_names: &[QMgrName],
+    new_name: QMgrName,
+) -> bool {
+    let mut trail = trail_of(message, None);
+    let in_trail = trail.destination().filter(|(_, q_mgr)| old_names.contains(q_mgr));
+    if let Some((queue, _)) = in_trail {
+        trail.set_address(queue, new_name);
+        set_trail(message, Some(&trail));
+    }
+    let is_in_header = old_names.contains(&message.via_qmgr);
+    if is_in_header {
+        message.via_qmgr = new_name;
+    }
+    is_in_header || in_trail.is_some()
 }
