@@ -90,14 +90,18 @@ impl Summaries {
 
 /// Returns whether the message has changed during a scan with these counts, so that its summary must wait.
 fn is_outdated(summary: &DueSummary, counts: CopyCounts, placement: &Placement, stores: &Stores) -> bool {
+    // A result that is on its way to another member would be counted by both.
+    let may_move = placement.is_giving_slots();
+    if may_move && stores.area.retried_copies(summary).any(|copy| copy.result.is_some()) {
+        return true;
+    }
     let Some(now) = placement.summarized(summary, stores) else { return false };
     if summary.is_cancellation {
         now.is_copying
             || now.is_cancelling
             || DeliveryReport::from_counts(now.counts).copies != DeliveryReport::from_counts(counts).copies
     } else {
-        // A result that is on its way to another member would be counted by both.
-        (now.results.is_some() && placement.is_giving_slots())
+        (may_move && now.results.is_some())
             || now.finished_ms.is_none()
             || now.is_copying
             || now.counts != counts

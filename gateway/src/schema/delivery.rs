@@ -167,6 +167,16 @@ impl DeliveryReport {
         *self = std::mem::take(self).with_counts(std::array::from_fn(|at| ours[at] + theirs[at]));
     }
 
+    pub(crate) fn add_copy(&mut self, copy: &CopyReport) {
+        if let Some(result) = copy.result_state() {
+            self.results.get_or_insert_default().add(ResultsReport::of_one(result, copy.text.as_deref()));
+        }
+        self.is_cancelled |= copy.state == CopyState::Cancelled.name();
+        let counts = self.counts.to_array();
+        let counts = std::array::from_fn(|at| counts[at] + u64::from(CopyState::ALL[at].1 == copy.state));
+        *self = std::mem::take(self).with_counts(counts);
+    }
+
     pub(crate) fn pause_reason(&self) -> Option<&str> {
         self.rollout.as_ref()?.pause_reason.as_deref()
     }
@@ -216,6 +226,21 @@ pub(crate) struct CopyReport {
     /// The text of its failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) text: Option<String>,
+}
+
+impl CopyReport {
+    pub(crate) fn is_missing(&self) -> bool {
+        CopyState::ALL.iter().any(|(state, name)| {
+            *name == self.state && CopyFilter::Missing.matches(*state, self.result_state())
+        })
+    }
+
+    fn result_state(&self) -> Option<ResultState> {
+        ResultState::ALL
+            .iter()
+            .find(|(_, name)| self.result.as_deref() == Some(name))
+            .map(|(state, _)| *state)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use mqe::area::{ResultCounts, Rollout, WaveCounts};
+use mqe::area::{ResultCounts, ResultState, Rollout, WaveCounts};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +64,17 @@ pub(crate) struct WaveReport {
 }
 
 impl ResultsReport {
+    pub(super) fn of_one(result: ResultState, failure: Option<&str>) -> Self {
+        let mut counts = ResultCounts::default();
+        match result {
+            ResultState::Applied => counts.applied = 1,
+            ResultState::Missing => counts.missing = 1,
+            ResultState::Failed => _ = counts.failed.insert(failure.unwrap_or_default().into(), 1),
+            _ => counts.awaited = 1,
+        }
+        Self::new(&counts)
+    }
+
     pub(super) fn new(counts: &ResultCounts) -> Self {
         let mut report = Self::default();
         report.add(Self {

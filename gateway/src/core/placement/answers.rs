@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mq_wire::{Ccsid, Encoding, Feedback, FormatName, Mqmd, Reason, ReportOptions};
 use mqe::DeviceMessage;
-use mqe::area::{CopyRef, CopyState, DeliveryView, DueSummary};
+use mqe::area::{CopyRef, CopyState, CopyView, DeliveryView, DueSummary};
 use qmgr::ReportKind;
 use serde_json::json;
 use store::DiskSpace;
@@ -116,4 +116,17 @@ fn count_copies(report: &DeliveryReport, filter: CopyFilter) -> u64 {
     let failures = report.results.as_ref().filter(|_| matches!(filter, CopyFilter::Missing));
     by_state.filter(|((state, _), _)| filter.matches(*state, None)).map(|(_, count)| count).sum::<u64>()
         + failures.map_or(0, |results| results.failed + results.no_result)
+}
+
+pub(in crate::core) fn copy_report(
+    CopyView { at, number, state, result, .. }: CopyView,
+    stores: &Stores,
+) -> CopyReport {
+    CopyReport {
+        name: stores.area.name_of(number).map(|name| name.to_string()),
+        id: stores.area.name_of(number).and_then(|name| stores.distinct_id(&name)),
+        state: state.name().to_owned(),
+        result: result.map(|result| result.name().to_owned()),
+        text: stores.area.failure_text(at).map(str::to_owned),
+    }
 }

@@ -15,6 +15,7 @@ pub(in crate::core) mod member;
 mod merge;
 mod note;
 mod original;
+mod parts;
 mod queues;
 mod releases;
 mod resize;

@@ -1,9 +1,10 @@
 //! Counts and lists a message's copies.
 
 use mq_wire::MsgId;
-use mqe::area::{CopyCounts, CopyRef, CopyState, CopyView};
+use mqe::area::{CopyCounts, CopyRef, CopyState};
 
 use crate::core::placement::Placement;
+use crate::core::placement::answers::copy_report;
 use crate::core::unit::stores::Stores;
 use crate::schema::{CopyFilter, CopyReport};
 
@@ -87,14 +88,4 @@ pub(crate) fn scan_copies(mut scan: CopyScan, placement: &Placement, stores: &St
         }
     }
     scan
-}
-
-fn copy_report(CopyView { at, number, state, result, .. }: CopyView, stores: &Stores) -> CopyReport {
-    CopyReport {
-        name: stores.area.name_of(number).map(|name| name.to_string()),
-        id: stores.area.name_of(number).and_then(|name| stores.distinct_id(&name)),
-        state: state.name().to_owned(),
-        result: result.map(|result| result.name().to_owned()),
-        text: stores.area.failure_text(at).map(str::to_owned),
-    }
 }

@@ -15,7 +15,7 @@ use super::note::{Part, Stub, Subject};
 use super::topology::MemberName;
 use super::{PREFIX, Sharding, to_json};
 use crate::core::placement::Placement;
-use crate::core::placement::answers::{LISTED_MAX, Summary};
+use crate::core::placement::answers::{Summary, copy_report};
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -119,23 +119,6 @@ impl Ticket {
             self.refusal = refusal.map(|reason| reason.0).or(self.refusal);
         }
         self
-    }
-}
-
-impl Part {
-    fn add(&mut self, other: Self) {
-        self.imported += other.imported;
-        self.listed.extend(other.listed);
-        self.listed.truncate(LISTED_MAX);
-        match (&mut self.report, other.report) {
-            (Some(sum), Some(report)) => sum.add(report),
-            (sum, report) => *sum = sum.take().or(report),
-        }
-    }
-
-    fn has_copies_in_transit(&self) -> bool {
-        !self.is_cancellation
-            && self.report.as_ref().is_some_and(|report| report.counts.moved > self.imported)
     }
 }
 
@@ -289,7 +272,7 @@ impl Merges {
                 tally.envelope = request.envelope();
                 match &mut tally.sum {
                     Some(sum) => sum.add(part),
-                    sum => *sum = Some(part),
+                    sum => sum.insert(part).count_retried(),
                 }
             });
         }
@@ -378,9 +361,7 @@ impl Merges {
             };
             let is_moving = !is_incomplete && sum.as_ref().is_some_and(Part::has_copies_in_transit);
             if awaited.is_empty() && !is_moving && !self.has_ticket_for(key) {
-                let summary = sum.clone().and_then(|Part { is_cancellation, report, listed, .. }| {
-                    Some(Summary { is_cancellation, report: report?.without_moved(), listed })
-                });
+                let summary = sum.clone().and_then(Part::into_summary);
                 return Some((key, summary.map(|summary| (summary, envelope.clone()))));
             }
         }
@@ -470,7 +451,9 @@ impl Placement {
             let request =
                 DeviceMessage::from_envelope(envelope, Bytes::new()).map_err(|_| Reason::UNEXPECTED_ERROR)?;
             let imported = imported + unit.stores.area.redirected_imports(due);
-            let part = Part { subject: Subject(msg_id), is_cancellation, report, imported, listed };
+            let retried =
+                unit.stores.area.retried_copies(due).map(|copy| copy_report(copy, unit.stores)).collect();
+            let part = Part { subject: Subject(msg_id), is_cancellation, report, imported, listed, retried };
             send_part(part, &request, unit);
             return Ok(());
         }

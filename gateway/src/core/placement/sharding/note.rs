@@ -123,6 +123,9 @@ pub(crate) struct Part {
     /// The number of those copies that came from another member.
     pub(super) imported: u64,
     pub(super) listed: Vec<CopyReport>,
+    /// Further copies, each of which stands for a dead letter in an earlier part.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) retried: Vec<CopyReport>,
 }
 
 impl Routed {

@@ -46,6 +46,12 @@ impl Area {
         Ok(view)
     }
 
+    /// Iterates over the copies that an earlier part of a summary has counted as dead letters, and that were retried since.
+    #[doc(hidden)]
+    pub fn retried_copies(&self, summary: &DueSummary) -> impl Iterator<Item = CopyView> {
+        self.messages.retried_copies(summary)
+    }
+
     /// Returns the number of a summary's copies that came from another member while parked, and were then redirected.
     #[doc(hidden)]
     pub fn redirected_imports(&self, summary: &DueSummary) -> u64 {

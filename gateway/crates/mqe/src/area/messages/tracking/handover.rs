@@ -60,10 +60,7 @@ impl Tracking {
     /// Returns the record that a finished copy gets at its next gateway or member.
     pub(super) fn moving_record(&self, at: CopyRef, record: &Record, is_counted: bool) -> NewRecord {
         let is_in_fleet = is_counted && self.is_sharded;
-        let reply = self
-            .requests
-            .summary_reply(record.msg_id, at.record)
-            .filter(|_| is_in_fleet && !record.is_summarized());
+        let reply = self.part_reply(at, record).filter(|_| is_counted);
         let mut moved =
             Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
         let extras = moved.extras.get_or_insert_default();

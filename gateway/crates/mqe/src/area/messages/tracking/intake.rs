@@ -12,6 +12,7 @@ use super::overflow::Overflow;
 use super::record::{
     CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, put_packed, read_id, read_msg_id, read_packed,
 };
+use super::refused::number_of;
 use super::requests::reply_envelope;
 use crate::area::common::{
     DeviceNumber, PendingReport, RecoverError, Release, RolloutRequest, TrackingError, keys, matches,
@@ -410,10 +411,12 @@ impl Messages {
                     };
                     self.finish(held, Outcome::Copying, tx);
                     let is_cancelled = self.tracking.on_held_again(registry, &new.record);
+                    let addressee = number_of(new.record.address, registry);
                     self.tracking.insert_record(id, *new, tx);
                     self.keep(id);
                     if is_cancelled {
                         self.cancel_record(now, registry, id, tx);
+                        self.skip_copy(addressee, id, Outcome::Cancelled, tx);
                     }
                 }
                 Staged::Message { id, number, length, mut new } => {
@@ -540,7 +543,7 @@ impl Messages {
             self.tracking.records.update(at, |copy| copy.has_returned = true);
             if !record.is_copying && !is_first_entry {
                 if is_sharded {
-                    // The hub waits for a part, although it has no new copy.
+                    // The next part corrects the one that has counted its dead letter.
                     self.tracking.requests.add_summary(record.msg_id, id, reply, commit);
                 }
                 // A copy that returns continues its record, so that it keeps its age and any cancellation.

@@ -52,9 +52,7 @@ impl Tracking {
             address,
             is_early: record.is_early(),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
-            awaits_summary: self.is_sharded
-                && !record.is_summarized()
-                && self.requests.summary_covers(msg_id, at.record),
+            awaits_summary: self.part_reply(at, record).is_some(),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
             result: match self.records.copy_at(at)?.result.state() {
                 Some(ResultState::Applied) => Some(DeviceResult::Applied),

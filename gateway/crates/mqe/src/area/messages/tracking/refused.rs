@@ -55,12 +55,7 @@ impl Tracking {
         }
 
         let is_cancelled = old.is_cancelled;
-        if is_cancelled {
-            self.withdrawn[CopyState::Cancelled] += 1;
-            self.records.update(at, |copy| copy.state = CopyState::Cancelled);
-        } else {
-            self.records.update(at, |copy| copy.has_returned = true);
-        }
+        self.records.update(at, |copy| copy.has_returned = true);
         is_cancelled
     }
 }

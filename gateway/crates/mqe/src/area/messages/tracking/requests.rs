@@ -9,7 +9,7 @@ use mq_wire::MsgId;
 use store::{Commit, Id};
 
 use super::Tracking;
-use super::record::{CopyRef, CopyState, FIRST_ID, read_id, read_msg_id};
+use super::record::{CopyRef, CopyState, FIRST_ID, Record, read_id, read_msg_id};
 use crate::area::common::{Ending, keys};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -108,13 +108,11 @@ impl Requests {
 
     /// Returns whether a pending summary covers a record.
     pub(super) fn summary_covers(&self, msg_id: MsgId, record: Id) -> bool {
-        self.summary_reply(msg_id, record).is_some()
+        self.summary(msg_id).is_some_and(|request| request.bound <= record)
     }
 
-    /// Returns the envelope for the pending summary that covers a record.
-    pub(super) fn summary_reply(&self, msg_id: MsgId, record: Id) -> Option<&Bytes> {
-        let request = self.all.get(&RequestKey { msg_id, cancelled_by: None })?;
-        (request.bound <= record).then_some(&request.reply)
+    fn summary(&self, msg_id: MsgId) -> Option<&Request> {
+        self.all.get(&RequestKey { msg_id, cancelled_by: None })
     }
 
     pub(super) fn on_record_changed(&mut self, msg_id: MsgId) {
@@ -158,6 +156,17 @@ pub(super) fn reply_envelope(message: &DeviceMessage) -> Bytes {
 }
 
 impl Tracking {
+    /// Returns the envelope for a member's pending part of a summary, if that will report a copy.
+    pub(super) fn part_reply(&self, at: CopyRef, record: &Record) -> Option<&Bytes> {
+        let request = self.requests.summary(record.msg_id).filter(|_| self.is_sharded)?;
+        let is_covered = request.bound <= at.record && !record.is_summarized();
+        (is_covered || self.has_returned_since(at, request.bound)).then_some(&request.reply)
+    }
+
+    pub(super) fn has_returned_since(&self, at: CopyRef, first: Id) -> bool {
+        self.records.copy(at).is_some_and(|(id, copy)| copy.is_return && id >= first)
+    }
+
     pub(crate) fn pending_summaries(&self) -> impl Iterator<Item = MsgId> {
         self.requests.all.keys().filter(|key| key.cancelled_by.is_none()).map(|key| key.msg_id)
     }

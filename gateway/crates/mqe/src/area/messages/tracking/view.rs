@@ -311,6 +311,18 @@ impl Messages {
         })
     }
 
+    pub(crate) fn retried_copies(&self, summary: &DueSummary) -> impl Iterator<Item = CopyView> {
+        let first = summary.first.record;
+        let records = &self.tracking.records;
+        let earlier = records
+            .with_msg_id(summary.msg_id, FIRST_ID)
+            .filter(move |(id, record)| !summary.is_cancellation && (*id < first || record.is_summarized()));
+        let copies = earlier.flat_map(|(id, _)| records.copies(CopyRef::all_in(id)));
+        copies
+            .filter(move |(at, _, copy)| copy.is_return && self.tracking.has_returned_since(*at, first))
+            .filter_map(|(at, ..)| self.copies(summary.msg_id, at).next())
+    }
+
     /// Counts the copies from `from` on that came from another member and were redirected, which [`Self::copies`] omits.
     pub(crate) fn redirected_imports(&self, msg_id: MsgId, from: CopyRef) -> u64 {
         let records = &self.tracking.records;
