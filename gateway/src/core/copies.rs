@@ -166,19 +166,21 @@ impl Copies {
             }
         };
 
-        let stalled = stalled_members(due_ms, stores);
+        let stalled = stalled_members(address, due_ms, placement, stores);
         let has_room = stalled.is_empty() || stores.area.has_room_for_follower(&message);
-        let mut prepare =
-            |member: &DeviceName, copy: &mut DeviceMessage| match (prepare(member, copy), due_ms) {
-                (CopyDecision::Store, Some(due_ms)) if stalled.contains(member) => {
-                    if has_room || !placement.order.is_refusing(member) {
-                        CopyDecision::Hold { due_ms }
-                    } else {
-                        CopyDecision::Refuse(Reason::Q_FULL)
-                    }
+        let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| match (
+            prepare(member, copy),
+            due_ms.zip(stalled.get(member)),
+        ) {
+            (CopyDecision::Store, Some((due_ms, is_refused))) => {
+                if has_room || !is_refused {
+                    CopyDecision::Hold { due_ms }
+                } else {
+                    CopyDecision::Refuse(Reason::Q_FULL)
                 }
-                (decision, _) => decision,
-            };
+            }
+            (decision, _) => decision,
+        };
         stores.area.fan_out_with(
             turn.mqe_now(),
             (id, address),
@@ -290,8 +292,30 @@ fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
     set_trail(message, trail.is_changed().then_some(&trail));
 }
 
-/// Returns the addresses whose scheduled messages were due by the time of a group's message that has passed them.
-fn stalled_members(due_ms: Option<u64>, stores: &Stores) -> BTreeSet<DeviceName> {
-    let ahead = stores.area.schedule().take_while(|it| Some(it.due_ms) <= due_ms);
-    ahead.filter(|it| it.due_ms != Scheduled::RETURNED_MS).map(|it| it.address).collect()
+/// Returns the devices whose scheduled messages were due by the time of a group's message that has passed them, each with
+/// whether its message was refused.
+fn stalled_members(
+    group: DeviceName,
+    due_ms: Option<u64>,
+    placement: &Placement,
+    stores: &Stores,
+) -> BTreeMap<DeviceName, bool> {
+    let area = &stores.area;
+    let ahead = area.schedule().take_while(|it| Some(it.due_ms) <= due_ms);
+    let ahead = ahead.filter(|it| it.due_ms != Scheduled::RETURNED_MS && it.address != group);
+
+    let mut stalled = BTreeMap::new();
+    for address in BTreeSet::from_iter(ahead.map(|it| it.address)) {
+        let is_refused = placement.order.is_refusing(&address);
+        let mut add = |device| *stalled.entry(device).or_default() |= is_refused;
+        match area.group(&address) {
+            Some(other) => area
+                .devices(None)
+                .map(|device| device.name)
+                .filter(|name| area.is_member(&other, name))
+                .for_each(add),
+            None => add(address),
+        }
+    }
+    stalled
 }

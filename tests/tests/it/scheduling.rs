@@ -530,22 +530,41 @@ fn scheduled_messages_return_to_their_places() {
     assert_eq!(pull(old, "SHOP1", 2), ["first", "second"]);
 }
 
+/// Checks that a due message for the device N1, which exceeds the total, holds up no other device.
+fn check_due_beyond_total(address: &str, is_sharded: bool) {
+    let config = &format!("{LISTED}total_bytes_max = 100000\n{NORTH}");
+    let check = |gateway: &Service| {
+        let [first, second, due] = ["a", "b", "c"].map(|letter| letter.repeat(45_000));
+        succeeds(gateway, "devices add N1 FREE", "");
+        let due_ms = now_ms() + 5_000;
+        put(gateway, address, &due, &at(due_ms));
+        put(gateway, "Q%/all", "news", &at(due_ms + 10));
+        put(gateway, "Q%N1", &first, "");
+        put(gateway, "Q%N1", &second, "");
+
+        assert_eq!(pull(gateway, "FREE", 1), ["news"]);
+        put(gateway, "Q%FREE", "later", "");
+        assert_eq!(pull(gateway, "FREE", 1), ["later"]);
+        assert!(pull(gateway, "N1", 4) == [&first, &second, &due, "news"]);
+    };
+    if is_sharded {
+        check(&Shards::start(GATEWAY, Layout { config, ..Layout::default() })[0]);
+    } else {
+        check(&start(&[config]));
+    }
+}
+
+#[suite::long]
 #[test]
 fn due_message_beyond_a_members_total_holds_up_no_other_device() {
-    let config = &format!("{LISTED}total_bytes_max = 100000\n");
-    let shards = Shards::start(GATEWAY, Layout { config, ..Layout::default() });
-    let hub = &shards[0];
-    let long = "x".repeat(60_000);
-    succeeds(hub, "devices add AWAY FREE", "");
-    put(hub, "Q%AWAY", &long, "");
-    let due_ms = now_ms() + 2_000;
-    put(hub, "Q%AWAY", &long, &at(due_ms));
-    put(hub, "Q%FREE", "due", &at(due_ms + 1));
+    check_due_beyond_total("Q%N1", true);
+    check_due_beyond_total("Q%/north", true);
+}
 
-    assert_eq!(pull(hub, "FREE", 1), ["due"]);
-    put(hub, "Q%FREE", "later", "");
-    assert_eq!(pull(hub, "FREE", 1), ["later"]);
-    assert_eq!(pull(hub, "AWAY", 2), [long.as_str(); 2]);
+#[suite::long]
+#[test]
+fn waiting_group_message_holds_up_only_its_own_members() {
+    check_due_beyond_total("Q%/north", false);
 }
 
 #[test]

@@ -280,7 +280,7 @@ impl Placement {
         area: &Area,
     ) -> bool {
         self.order.awaits_backlog(due_ms)
-            || !to.is_class() && Some(due_ms) <= self.order.passed_before_start_ms
+            || Some(due_ms) <= self.order.passed_before_start_ms
             || !self.order.passing.is_empty()
                 && self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed)
             || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead))
@@ -398,11 +398,11 @@ impl Placement {
         })
     }
 
-    /// Returns whether a group's message may enter although a member's earlier one cannot. That member's copy is held instead.
+    /// Returns whether a group's message may enter although an earlier one for some members cannot. Their copies are held instead.
     fn may_pass(&self, to: DeviceName, ahead: DeviceName) -> bool {
         self.sharding.is_none()
             && to.is_class()
-            && !ahead.is_class()
+            && to != ahead
             && self.order.stalls.get(&ahead).is_some_and(|stall| stall.has_failed)
     }
 

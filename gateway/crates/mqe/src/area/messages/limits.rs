@@ -3,7 +3,7 @@
 //! Old messages are displaced when the unit with the new ones commits, not when they are offered. A batch
 //! that is backed out therefore loses no messages.
 
-use store::Batch;
+use store::{Batch, SHARED_BYTES_MIN};
 
 use super::Messages;
 use super::admission::{Plan, Route};
@@ -132,6 +132,20 @@ impl Messages {
         self.check_total_limits(bytes, plan.shared_bytes(), excluded)
             .or_else(|_| self.check_beside_overflow(plan, bytes, excluded))?;
         Ok(room)
+    }
+
+    /// Makes the copies of a due group message overflow, if this member has no room for it.
+    pub(crate) fn overflow_if_full(&self, plan: &mut Plan<'_>) {
+        let bytes = plan.length();
+        let body = plan.message.payload.len();
+        if self.is_sharded()
+            && plan.message.is_scheduled()
+            && self.check_beside_overflow(plan, bytes, Usage::default()).is_err()
+            && self.tracking.overflow(|_| true).bytes + bytes <= self.settings.total_bytes_max
+            && let Some(record) = &mut plan.record
+        {
+            record.set_shared_overflow(if body >= SHARED_BYTES_MIN { body as u32 } else { 0 });
+        }
     }
 
     /// Makes the room that [`Self::find_room`] has found.
@@ -392,7 +406,11 @@ impl Messages {
         excluded: Usage,
     ) -> Result<(), EnqueueError> {
         let mut overflow = self.tracking.overflow(|_| true);
-        if plan.route.is_overflow() && overflow.bytes + bytes <= self.settings.total_bytes_max {
+        let is_overflow = match plan.route {
+            Route::Copy { original, .. } => self.tracking.has_overflowing_copies(original),
+            route => route.is_overflow(),
+        };
+        if is_overflow && overflow.bytes + bytes - plan.shared_bytes() <= self.settings.total_bytes_max {
             return Ok(());
         }
         overflow.bytes = overflow.bytes.min(self.settings.total_bytes_max);

@@ -83,6 +83,14 @@ impl Area {
             self.groups.check_sender(device, message.descriptor.user_identifier)?;
         }
         let route = match intake {
+            // A member parks a due message in place of holding it.
+            Intake::Park
+                if self.messages.is_sharded()
+                    && message.is_scheduled()
+                    && device.queue_manager() != self.settings.gateway =>
+            {
+                Route::New { is_retry: false, is_overflow: true }
+            }
             Intake::Deliver | Intake::Park => Route::ORDINARY,
             Intake::Retry | Intake::Redirect => Route::New { is_retry: true, is_overflow: false },
             Intake::Overflow => Route::New { is_retry: false, is_overflow: true },

@@ -142,7 +142,8 @@ impl Area {
         let mut admission = selection.map(|_| self.plan_for_group(now, address, message)).transpose()?;
         admission.iter_mut().for_each(|admission| admission.plan.set_record(record()));
         self.messages.stage_release(record(), Some(*release), unit);
-        if let Some(admission) = admission {
+        if let Some(mut admission) = admission {
+            self.messages.overflow_if_full(&mut admission.plan);
             self.apply(now, admission.with_scope(scope), unit, batch);
         }
         Ok(selection.is_some())

@@ -167,7 +167,8 @@ impl Area {
             return Ok(false);
         }
         let route = Route::ORDINARY;
-        let admission = self.plan_accepted(now, (address, Intake::Deliver), message, route, None)?;
+        let mut admission = self.plan_accepted(now, (address, Intake::Deliver), message, route, None)?;
+        self.messages.overflow_if_full(&mut admission.plan);
         self.apply(now, admission.with_scope(scope), unit, batch);
         Ok(true)
     }

@@ -46,6 +46,9 @@ pub(super) struct Extras {
     /// The positions of the copies that were stored beyond the limits.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) overflow: BTreeSet<u32>,
+    /// For a group's message that was stored beyond the limits with all its copies: the bytes that they share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shared_overflow: Option<u32>,
     #[serde(skip)]
     pub(super) results: ResultTotals,
 }

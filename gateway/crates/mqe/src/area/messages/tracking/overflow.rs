@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use store::Id;
 
-use super::Tracking;
+use super::{NewRecord, Tracking};
 use crate::area::common::DeviceNumber;
 use crate::area::messages::totals::Usage;
 
-/// The usage of the pending ones, by device.
+/// The usage of the pending ones, by device. Groups' copies have none, because they stay within their devices' limits.
 #[derive(Debug, Default)]
 pub(super) struct Overflow(BTreeMap<DeviceNumber, Usage>);
 
@@ -23,6 +23,12 @@ impl Overflow {
         if usage.messages > 0 {
             self.0.insert(number, usage);
         }
+    }
+}
+
+impl NewRecord {
+    pub(crate) fn set_shared_overflow(&mut self, bytes: u32) {
+        self.record.extras.get_or_insert_default().shared_overflow = Some(bytes);
     }
 }
 
@@ -38,6 +44,11 @@ impl Tracking {
         let selected =
             self.records.overflow.0.iter().chain(staged).filter(|(number, _)| is_selected(**number));
         selected.fold(Usage::default(), |sum, (_, usage)| sum.plus(*usage))
+    }
+
+    /// Returns whether all copies of a group's message are overflow.
+    pub(crate) fn has_overflowing_copies(&self, original: Id) -> bool {
+        self.records.get(original).and_then(|record| record.extras.as_ref()?.shared_overflow).is_some()
     }
 
     /// Makes the next copy of a record an overflow.

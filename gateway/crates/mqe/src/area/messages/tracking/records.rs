@@ -361,10 +361,16 @@ impl Records {
                 .into_iter()
                 .for_each(|due| set_member(&mut self.deadlines, (due, at), is_added));
         }
-        if copy.state.is_pending()
-            && record.extras.as_ref().is_some_and(|it| it.overflow.contains(&at.position))
-        {
-            self.overflow.count(copy.number, copy.length, is_added);
+        if let Some(extras) = record.extras.as_ref().filter(|_| copy.state.is_pending()) {
+            if let Some(shared) = extras.shared_overflow {
+                // The first and the last pending copy account for the body.
+                let others = totals.counts[CopyState::Waiting] + totals.counts[CopyState::InDoubt]
+                    - u64::from(is_added);
+                let length = copy.length.saturating_sub(shared) + if others == 0 { shared } else { 0 };
+                self.overflow.count(DeviceNumber::NONE, length, is_added);
+            } else if extras.overflow.contains(&at.position) {
+                self.overflow.count(copy.number, copy.length, is_added);
+            }
         }
         if copy.is_uncollected {
             totals.uncollected = totals.uncollected.saturating_add_signed(change);
