@@ -242,7 +242,7 @@ fn all_seeds_satisfy_model() {
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
-    for seed in [158, 187, 261, 345, 366, 946, 1370, 1496, 1576, 1587, 2221, 2568] {
+    for seed in [158, 187, 261, 345, 366, 946, 1370, 1496, 1576, 1587, 2221, 2301, 2568] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();
         assert_eq!(first.map(|violation| violation.text), None, "seed {seed}");

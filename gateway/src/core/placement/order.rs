@@ -8,7 +8,7 @@
 //! | `gF` | the time of the latest follower, big-endian |
 //! | `gFp` | the time of the latest group's message that has passed stalled devices |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use mq_wire::MsgId;
@@ -29,6 +29,8 @@ const PASSED_KEY: &[u8] = b"gFp";
 /// first of these times, and at most for the second.
 const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
 const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The number of overdue messages whose repeated attempts are recognised.
+const OVERDUE_MAX: usize = 64;
 /// The maximum number of a stalled address's messages that are tried at once.
 const RETRIES_MAX: usize = 128;
 
@@ -49,6 +51,8 @@ pub(in crate::core) struct EntryOrder {
     /// The damaged messages, which hold up nothing.
     unreadable: BTreeSet<Id>,
     backlog: Option<Backlog>,
+    /// The latest overdue messages that have arrived.
+    overdue: VecDeque<(MsgId, DeviceName)>,
 }
 
 /// Why the next due message of an address has not entered.
@@ -156,6 +160,15 @@ impl EntryOrder {
     pub(super) fn expect_sources(&mut self, sources: impl Iterator<Item = String>) {
         if let Some(backlog) = &mut self.backlog {
             backlog.unconnected.extend(sources);
+        }
+    }
+
+    /// Begins or widens the wait for a backlog. A repeated attempt does not, or a blocked source would stop the schedule.
+    fn record_overdue(&mut self, msg_id: MsgId, to: DeviceName, now: ClockReading) {
+        if !self.overdue.contains(&(msg_id, to)) {
+            self.overdue.truncate(OVERDUE_MAX - 1);
+            self.overdue.push_front((msg_id, to));
+            self.backlog.get_or_insert_with(|| Backlog::new(now)).started_ms = now.wall_ms;
         }
     }
 
@@ -331,10 +344,11 @@ impl Placement {
         // A message that has become due on its way shows that its source has a backlog.
         let is_overdue =
             message.not_before_ms().is_some_and(|due_ms| Some(due_ms) == message.counts_as_put_ms());
-        if is_overdue {
-            self.order.backlog.get_or_insert_with(|| Backlog::new(now)).started_ms = now.wall_ms;
-        }
         let mut due_ms = now.wall_ms;
+        if is_overdue {
+            self.order.record_overdue(message.descriptor.msg_id, to, now);
+            due_ms = message.not_before_ms().map_or(due_ms, |own_ms| own_ms.min(due_ms));
+        }
 
         if let Some(backlog) = &mut self.order.backlog
             && let Some(put_ms) = message.counts_as_put_ms().filter(|put_ms| *put_ms < backlog.started_ms)
