@@ -543,9 +543,10 @@ fn check_due_beyond_total(address: &str, is_sharded: bool) {
         put(gateway, "Q%N1", &second, "");
 
         assert_eq!(pull(gateway, "FREE", 1), ["news"]);
-        put(gateway, "Q%FREE", "later", "");
+        put(gateway, "Q%N1", "direct", "");
+        put(gateway, "Q%/all", "later", "");
         assert_eq!(pull(gateway, "FREE", 1), ["later"]);
-        assert!(pull(gateway, "N1", 4) == [&first, &second, &due, "news"]);
+        assert!(pull(gateway, "N1", 6) == [&first, &second, &due, "news", "direct", "later"]);
     };
     if is_sharded {
         check(&Shards::start(GATEWAY, Layout { config, ..Layout::default() })[0]);

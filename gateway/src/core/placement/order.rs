@@ -271,7 +271,7 @@ impl Placement {
                 || !is_stalled(it.address)
                     && !self
                         .ahead_of(it.address, it.due_ms, it.id, area)
-                        .any(|ahead| is_stalled(ahead) && !self.may_pass(it.address, ahead))
+                        .any(|ahead| is_stalled(ahead) && !self.may_pass(it.address, ahead, area))
         })
     }
 
@@ -295,15 +295,16 @@ impl Placement {
         self.order.awaits_backlog(due_ms)
             || Some(due_ms) <= self.order.passed_before_start_ms
             || !self.order.passing.is_empty()
-                && self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed)
-            || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead))
+                && (!to.is_class() && due_ms < self.order.passed_ms
+                    || self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed))
+            || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead, area))
             || self.routed_holds(due_ms.saturating_sub(1)).any(|ahead| self.must_follow(to, ahead, area))
     }
 
     /// Returns whether a new message would wait for one that its own destination has refused.
     pub(super) fn is_behind_refused(&self, to: DeviceName, area: &Area) -> bool {
         self.order.stalls.iter().any(|(ahead, stall)| {
-            stall.is_refused && !self.may_pass(to, *ahead) && self.must_follow(to, *ahead, area)
+            stall.is_refused && !self.may_pass(to, *ahead, area) && self.must_follow(to, *ahead, area)
         })
     }
 
@@ -413,11 +414,18 @@ impl Placement {
     }
 
     /// Returns whether a group's message may enter although an earlier one for some members cannot. Their copies are held instead.
-    fn may_pass(&self, to: DeviceName, ahead: DeviceName) -> bool {
+    fn may_pass(&self, to: DeviceName, ahead: DeviceName, area: &Area) -> bool {
+        let stalls = &self.order.stalls;
+        let waits_for_group = || {
+            !ahead.is_class()
+                && stalls.iter().any(|(group, stall)| {
+                    group.is_class() && stall.has_failed && self.must_follow(ahead, *group, area)
+                })
+        };
         self.sharding.is_none()
             && to.is_class()
             && to != ahead
-            && self.order.stalls.get(&ahead).is_some_and(|stall| stall.has_failed)
+            && (stalls.get(&ahead).is_some_and(|stall| stall.has_failed) || waits_for_group())
     }
 
     /// Returns whether a message to one address must wait for an earlier one to another.
