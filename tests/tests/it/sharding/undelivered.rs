@@ -205,7 +205,7 @@ fn records_of_dead_letters_move_with_their_slots() {
         &format!("groups add pilot {refusing} {removed} && gw devices disable {refusing} --intake refuse"),
         "",
     );
-    let ids = ["before", "after", "wanted"].map(|text| crate::delivery::put(hub, "NEWS%/pilot", text, ""));
+    let ids = ["before", "after", "wanted"].map(|text| put(hub, "NEWS%/pilot", text, ""));
     wait_for_letters(&shards, 3);
     succeeds(hub, &format!("devices remove {removed} --mode return --yes"), "");
     wait_for_letters(&shards, 6);
@@ -239,14 +239,13 @@ fn summary_counts_a_copy_that_was_retried_after_its_members_part() {
         &format!("groups add pilot {late} {refusing} && gw devices disable {refusing} --intake refuse"),
         "",
     );
-    crate::delivery::put(hub, "NEWS%/pilot", "news", "--property mqe_summary=true --reply-to DEV.QUEUE.2");
+    put(hub, "NEWS%/pilot", "news", "--property mqe_summary=true --reply-to DEV.QUEUE.2");
     wait_for_letters(&shards, 1);
     succeeds(hub, &format!("devices enable {refusing} && gw dead-letters retry --all --yes"), "");
 
     assert_eq!(pull(&shards[1], &refusing, 1), ["news"]);
     assert_eq!(pull(hub, &late, 1), ["news"]);
     wait::until("the summary", TIMEOUT, || (hub.depth("DEV.QUEUE.2") == 1).then_some(()));
-    let summary =
-        crate::inputs::assert_shell(hub, "gw amqsget DEV.QUEUE.2 --wait 0", true, r#""missing":[]"#);
+    let summary = assert_shell(hub, "gw amqsget DEV.QUEUE.2 --wait 0", true, r#""missing":[]"#);
     assert!(summary.contains(r#""copies":2"#) && summary.contains(r#""delivered":2"#), "{summary}");
 }
