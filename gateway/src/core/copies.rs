@@ -3,12 +3,12 @@
 //! Exits may wait, so they run outside the core, for a page of members at a time. The results are only in memory
 //! until a step commits its copies. After a crash, the exits are called again for the remaining members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mq_wire::{Mqmd, Mqxqh, PropertyValue, Reason};
-use mqe::area::{CopyDecision, PendingReport, Scheduled};
+use mqe::area::{CopyDecision, PendingReport};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId, Stage};
 use store::{Id, Record, ShareableRecord};
@@ -166,20 +166,13 @@ impl Copies {
             }
         };
 
-        let stalled = stalled_members(address, due_ms, placement, stores);
-        let has_room = stalled.is_empty() || stores.area.has_room_for_follower(&message);
-        let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| match (
-            prepare(member, copy),
-            due_ms.zip(stalled.get(member)),
-        ) {
-            (CopyDecision::Store, Some((due_ms, is_refused))) => {
-                if has_room || !is_refused {
-                    CopyDecision::Hold { due_ms }
-                } else {
-                    CopyDecision::Refuse(Reason::Q_FULL)
-                }
-            }
-            (decision, _) => decision,
+        let followers = due_ms.map_or_else(BTreeMap::new, |due_ms| {
+            let ahead = stores.area.ahead_of_copies(id, address, &message, due_ms);
+            decide_on_followers(&ahead, due_ms, stores.area.has_room_for_follower(&message), placement)
+        });
+        let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| match prepare(member, copy) {
+            CopyDecision::Store => followers.get(member).copied().unwrap_or(CopyDecision::Store),
+            decision => decision,
         };
         stores.area.fan_out_with(
             turn.mqe_now(),
@@ -292,30 +285,19 @@ fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
     set_trail(message, trail.is_changed().then_some(&trail));
 }
 
-/// Returns the devices whose scheduled messages were due by the time of a group's message that has passed them, each with
-/// whether its message was refused.
-fn stalled_members(
-    group: DeviceName,
-    due_ms: Option<u64>,
+/// Decides on the copies for the members whose scheduled messages a group's message has passed.
+fn decide_on_followers(
+    ahead: &[(DeviceName, DeviceName)],
+    due_ms: u64,
+    has_room: bool,
     placement: &Placement,
-    stores: &Stores,
-) -> BTreeMap<DeviceName, bool> {
-    let area = &stores.area;
-    let ahead = area.schedule().take_while(|it| Some(it.due_ms) <= due_ms);
-    let ahead = ahead.filter(|it| it.due_ms != Scheduled::RETURNED_MS && it.address != group);
-
-    let mut stalled = BTreeMap::new();
-    for address in BTreeSet::from_iter(ahead.map(|it| it.address)) {
-        let is_refused = placement.order.is_refusing(&address);
-        let mut add = |device| *stalled.entry(device).or_default() |= is_refused;
-        match area.group(&address) {
-            Some(other) => area
-                .devices(None)
-                .map(|device| device.name)
-                .filter(|name| area.is_member(&other, name))
-                .for_each(add),
-            None => add(address),
+) -> BTreeMap<DeviceName, CopyDecision> {
+    let mut decisions = BTreeMap::new();
+    for (member, address) in ahead {
+        let decision = decisions.entry(*member).or_insert(CopyDecision::Hold { due_ms });
+        if !has_room && placement.order.is_refusing(address) {
+            *decision = CopyDecision::Refuse(Reason::Q_FULL);
         }
     }
-    stalled
+    decisions
 }

@@ -208,6 +208,7 @@ impl Releases {
 
     fn due_work(&self, placement: &mut Placement, stores: &Stores, turn: &Turn) -> Vec<(KeptMessage, Work)> {
         let retries = placement.order.retries(&stores.area, turn);
+        placement.skip_waiting(&stores.area, turn.now);
         let scheduled =
             placement.due_messages(&stores.area, turn.now.wall_ms).map(|due| due.id).chain(retries);
         let steps = stores

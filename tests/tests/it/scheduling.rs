@@ -67,17 +67,21 @@ fn due_message_takes_its_place_among_those_of_an_outage() {
 }
 
 #[test]
-fn messages_that_become_due_at_a_stopped_source_are_sorted() {
-    let gateway = start(&[LISTED]);
-    succeeds(&gateway, "devices add SHOP1 && gw sources stop local", "");
+fn messages_that_become_due_at_a_stopped_source_are_sorted_beside_a_full_schedule() {
+    let gateway = start(&[LISTED, "total_bytes_max = 30000\n"]);
+    succeeds(&gateway, "devices add SHOP1 SHOP2 && gw sources stop local", "");
+    succeeds(&gateway, &format!("send SHOP2 Q {} --delay 1h", "x".repeat(25_000)), "");
+    let second = "2".repeat(10_000);
     let due_ms = now_ms() + 5_000;
-    put(&gateway, "Q%SHOP1", "second", &at(due_ms + 100));
+    put(&gateway, "Q%SHOP1", &second, &at(due_ms + 100));
     put(&gateway, "Q%SHOP1", "first", &at(due_ms));
     wait::until("the due times", Duration::from_secs(60), || (now_ms() > due_ms + 200).then_some(()));
     put(&gateway, "Q%SHOP1", "third", "");
+    put(&gateway, "Q%SHOP2", "later", &at(due_ms + 3_600_000));
 
     succeeds(&gateway, "sources start local", "");
-    assert_eq!(pull(&gateway, "SHOP1", 3), ["first", "second", "third"]);
+    assert!(pull(&gateway, "SHOP1", 3) == ["first", &second, "third"]);
+    assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 0);
 }
 
 #[test]
@@ -566,6 +570,26 @@ fn due_message_beyond_a_members_total_holds_up_no_other_device() {
 #[test]
 fn waiting_group_message_holds_up_only_its_own_members() {
     check_due_beyond_total("Q%/north", false);
+}
+
+#[suite::long]
+#[test]
+fn messages_with_one_time_keep_their_order_beside_a_large_waiting_group() {
+    let gateway = start(&[STALLING, LISTED, NORTH]);
+    succeeds(&gateway, "devices add FREE $(seq -f N%g 1100)", "");
+    let due_ms = now_ms() + 10_000;
+    let id = put(&gateway, "Q%/north", "due", &at(due_ms - 2_000));
+    wait_for_output(&gateway, "deliveries list --scheduled", &id);
+    set_senders(&gateway, "nobody");
+    put(&gateway, "Q%/all", "news", &at(due_ms));
+    assert_shell(&gateway, &format!("seq 1000 | gw amqsput Q%FREE GATE1 {}", at(due_ms)), true, "");
+
+    // A connected device would get its copy early.
+    wait_for_output(&gateway, "messages list FREE", "waiting");
+    assert_eq!(pull(&gateway, "FREE", 3), ["news", "1", "2"]);
+    put(&gateway, "Q%N999", "direct", "");
+    set_senders(&gateway, "*");
+    assert_eq!(pull(&gateway, "N999", 3), ["due", "news", "direct"]);
 }
 
 #[test]

@@ -167,7 +167,7 @@ impl Placement {
         if !area.has_room_for_follower(message) && self.is_behind_refused(to, area) {
             return Err(EnqueueError::TooManyFollowers);
         }
-        area.check_hold(unit.turn.mqe_now(), to, message)?;
+        area.check_hold(to, message)?;
         self.hold(to, message, before_exits, Some(due_ms), unit)?;
         self.order.record_follower(to, message, due_ms, unit);
         Ok(())

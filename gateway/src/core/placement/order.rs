@@ -33,6 +33,9 @@ const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
 const OVERDUE_MAX: usize = 64;
 /// The maximum number of a stalled address's messages that are tried at once.
 const RETRIES_MAX: usize = 128;
+/// If more than this number of messages wait behind stalled ones, they are examined only at this interval.
+const SKIPPED_MIN: usize = 1_000;
+const SKIP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct EntryOrder {
@@ -44,15 +47,23 @@ pub(in crate::core) struct EntryOrder {
     stalls: BTreeMap<DeviceName, Stall>,
     /// The groups' messages that have passed stalled devices, which stay stalled until the copies are made.
     passing: Vec<MsgId>,
-    /// The latest time of such a message.
-    passed_ms: u64,
-    /// The same from before the start, until the copies are made. The stalls are not stored, so it stands for them.
+    /// The time and id of the latest such message.
+    passed: Option<(u64, Id)>,
+    /// Its time from before the start, until the copies are made. The stalls are not stored, so it stands for them.
     passed_before_start_ms: Option<u64>,
     /// The damaged messages, which hold up nothing.
     unreadable: BTreeSet<Id>,
     backlog: Option<Backlog>,
     /// The latest overdue messages that have arrived.
     overdue: VecDeque<(MsgId, DeviceName)>,
+    skipped: Option<Skipped>,
+}
+
+/// The start of the schedule, in which no message could enter when it was last examined.
+#[derive(Debug, Clone, Copy)]
+struct Skipped {
+    before_ms: u64,
+    until: Instant,
 }
 
 /// Why the next due message of an address has not entered.
@@ -99,7 +110,7 @@ impl EntryOrder {
         let backlog = (!recovered.keyed.is_empty()).then(|| Backlog::new(now));
         Self {
             floor_ms: stored_time(FLOOR_KEY).unwrap_or(0),
-            passed_ms: stored_time(PASSED_KEY).unwrap_or(0),
+            passed: stored_time(PASSED_KEY).map(|due_ms| (due_ms, Id::from_u64(0))),
             passed_before_start_ms: stored_time(PASSED_KEY),
             backlog,
             ..Self::default()
@@ -189,7 +200,7 @@ impl EntryOrder {
     /// Forgets the stalls of the addresses that have nothing due. Returns the next messages of each other one whose retry is due,
     /// the longest-waiting first.
     pub(in crate::core) fn retries(&mut self, area: &Area, turn: &Turn) -> Vec<Id> {
-        self.passing.retain(|msg_id| area.delivery(*msg_id).is_ok_and(|view| view.is_copying));
+        self.passing.retain(|msg_id| area.is_being_copied(*msg_id));
         self.passed_before_start_ms.take_if(|_| !area.has_pending_fan_outs());
 
         let mut retries = Vec::new();
@@ -253,16 +264,38 @@ impl EntryOrder {
             && self.backlog.as_ref().is_some_and(|backlog| due_ms <= backlog.started_ms)
     }
 
+    /// Returns whether an address must stay stalled until a group's message has made its copies.
+    fn is_being_passed(&self, to: DeviceName, area: &Area) -> bool {
+        let Some((due_ms, id)) = self.passed else { return false };
+        !self.passing.is_empty()
+            && (self.stalls.get(&to).is_some_and(|stall| stall.has_failed)
+                || area.scheduled_for(to).next().as_ref().is_some_and(area.scheduled_before(due_ms, id)))
+    }
+
     fn can_enter(&self, scheduled: &Scheduled) -> bool {
         scheduled.due_ms != Scheduled::RETURNED_MS && !self.unreadable.contains(&scheduled.id)
     }
 }
 
 impl Placement {
+    /// Lets [`Self::due_messages`] skip many waiting messages, such as the held copies for a large group.
+    pub(in crate::core) fn skip_waiting(&mut self, area: &Area, now: ClockReading) {
+        let has_stalls = self.order.has_stalls();
+        self.order.skipped.take_if(|skipped| !has_stalls || skipped.until <= now.instant);
+        if has_stalls
+            && self.order.skipped.is_none()
+            && let Some(last) = area.schedule().nth(SKIPPED_MIN)
+        {
+            let before_ms = self.due_messages(area, now.wall_ms).next().map_or(now.wall_ms, |it| it.due_ms);
+            self.order.skipped = (last.due_ms < before_ms)
+                .then_some(Skipped { before_ms, until: now.instant + SKIP_INTERVAL });
+        }
+    }
+
     /// Iterates over the due messages that are not behind a stalled one.
     pub(in crate::core) fn due_messages(&self, area: &Area, now_ms: u64) -> impl Iterator<Item = Scheduled> {
         let due = area
-            .schedule()
+            .schedule_from(self.order.skipped.map_or(0, |skipped| skipped.before_ms))
             .take_while(move |it| it.due_ms <= now_ms)
             .filter(|it| !self.order.awaits_backlog(it.due_ms));
         let is_stalled = |address| self.order.stalls.contains_key(&address);
@@ -294,9 +327,7 @@ impl Placement {
     ) -> bool {
         self.order.awaits_backlog(due_ms)
             || Some(due_ms) <= self.order.passed_before_start_ms
-            || !self.order.passing.is_empty()
-                && (!to.is_class() && due_ms < self.order.passed_ms
-                    || self.order.stalls.get(&to).is_some_and(|stall| stall.has_failed))
+            || self.order.is_being_passed(to, area)
             || self.ahead_of(to, due_ms, id, area).any(|ahead| !self.may_pass(to, ahead, area))
             || self.routed_holds(due_ms.saturating_sub(1)).any(|ahead| self.must_follow(to, ahead, area))
     }
@@ -325,8 +356,8 @@ impl Placement {
             trail.due_ms = kept.due_ms;
             set_trail(&mut message, Some(&trail));
             self.order.passing.push(message.descriptor.msg_id);
-            if due_ms > self.order.passed_ms {
-                self.order.passed_ms = due_ms;
+            if Some((due_ms, kept.id)) > self.order.passed {
+                self.order.passed = Some((due_ms, kept.id));
                 store_time(PASSED_KEY, due_ms, turn);
             }
         }
@@ -359,10 +390,7 @@ impl Placement {
         }
 
         // An overdue message waits for the rest of the backlog, if it can be held.
-        if is_overdue
-            && !has_expired(message, unit)
-            && area.check_hold(unit.turn.mqe_now(), to, message).is_ok()
-        {
+        if is_overdue && !has_expired(message, unit) && area.check_hold(to, message).is_ok() {
             return Some(self.order.earliest_time(due_ms));
         }
         let latest_ms = self.time_behind_due(to, message, due_ms, unit)?;

@@ -338,17 +338,18 @@ fn add_companion(messages: &mut Vec<Message>) {
     });
 }
 
-/// Adds messages for one device that become due close together in any order, and puts that follow a due time closely.
+/// Adds messages for one device that become due together or close together in any order, and puts that follow a due time closely.
 fn add_scheduled_series(scenario: &Scenario, messages: &mut Vec<Message>) {
     let favourite =
         if scenario.has(Moves) && chance(50) { Route::ToDevice(ROAMING_DEVICE) } else { recipient(scenario) };
     // The series must pass the source before a refused message blocks it.
     let due = if scenario.has(DueWhileFull) { Duration::ZERO } else { random_duration(18_000) };
-    let spread_ms = pick(&[300, 1_000, 3_000]);
+    let (spread_ms, step_ms) = pick(&[(300, 100), (1_000, 1), (3_000, 1)]);
     let first = due + Duration::from_secs(1) + random_duration(7_000);
     for _ in 0..6 {
         let route = if chance(80) { favourite } else { recipient(scenario) };
-        let at = first + random_duration(spread_ms);
+        let at =
+            first + Duration::from_millis(random_duration(spread_ms).as_millis() as u64 / step_ms * step_ms);
         let message =
             if scenario.has(DueWhileFull) { Message::default() } else { random_device_message(scenario) };
         messages.push(Message { route, due, not_before: Some(at), priority: 0, ..message });

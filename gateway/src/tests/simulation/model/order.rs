@@ -94,6 +94,7 @@ impl Model<'_> {
         // The gateway can only sort the scheduled messages that it has.
         let put = self.put_time(other);
         due + PUT_TIME_PRECISION < put && (is_queued_ahead || taken < put)
+            || is_queued_ahead && other.not_before == Some(due)
     }
 
     fn may_overtake(&self, later: &Message, message: &Message, device: usize) -> bool {

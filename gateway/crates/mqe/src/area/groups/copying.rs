@@ -101,9 +101,22 @@ impl Groups {
         address: &DeviceName,
         max: usize,
     ) -> Vec<DeviceName> {
+        let names = self.early_and_next(registry, id, address, max);
+        let mut seen = BTreeSet::new();
+        names.into_iter().filter(|name| seen.insert(*name)).take(max).collect()
+    }
+
+    /// Returns the members that a step with `max` copies at the cursor can serve. One may occur twice.
+    pub(crate) fn early_and_next(
+        &self,
+        registry: &Registry,
+        id: Id,
+        address: &DeviceName,
+        max: usize,
+    ) -> Vec<DeviceName> {
         let early =
             self.early.requested(id).filter_map(|number| registry.get(number)).map(|device| device.name);
-        let mut names = Vec::from_iter(early.take(max));
+        let mut names = Vec::from_iter(early.take(max.max(STEP_COPIES_MAX)));
         if let (Some(progress), Some(group)) = (self.copying.get(&id), self.get(address)) {
             let page = group.members(registry, Some(id), progress.last, max).members;
             let is_due = |number| number < progress.first_excluded && !self.early.is_served(id, number);
@@ -111,8 +124,7 @@ impl Groups {
                 page.into_iter().filter(|(_, number)| is_due(DeviceNumber(*number))).map(|(name, _)| name),
             );
         }
-        let mut seen = BTreeSet::new();
-        names.into_iter().filter(|name| seen.insert(*name)).take(max).collect()
+        names
     }
 
     /// Makes the next copies of a message: first the early ones, and then those at the cursor. Returns the devices that have
@@ -185,9 +197,7 @@ impl Groups {
     fn copy_in_turn(&mut self, mut step: CopyStep<'_>) {
         let CopyStep { now, original, address, registry, .. } = step;
         let Some(mut progress) = self.copying.remove(&original) else { return };
-        let short_step =
-            (step.message.payload.len() / CHECKED_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
-        let max = if step.is_busy { short_step } else { STEP_COPIES_MAX };
+        let max = CopyStep::copies_max(step.message, step.is_busy);
         let page =
             self.get(&address).map(|group| group.members(registry, Some(original), progress.last, max));
         let group_exists = page.is_some();
@@ -242,6 +252,12 @@ impl Groups {
 }
 
 impl CopyStep<'_> {
+    pub(crate) fn copies_max(message: &DeviceMessage, is_busy: bool) -> usize {
+        let short_step =
+            (message.payload.len() / CHECKED_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
+        if is_busy { short_step } else { STEP_COPIES_MAX }
+    }
+
     fn short_pause(&self) -> Pause {
         Pause::For(if self.is_busy { SHORT_STEP_INTERVAL } else { Duration::ZERO })
     }

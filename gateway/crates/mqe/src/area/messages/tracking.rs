@@ -114,7 +114,7 @@ impl Tracking {
         self.records.rebuild_replaceable();
         self.retention.recover(&mut self.records);
         for (id, record) in self.records.iter_mut() {
-            record.extras.iter().for_each(|extras| self.kept.insert(id, record.address, extras));
+            self.kept.insert(id, record);
         }
     }
 

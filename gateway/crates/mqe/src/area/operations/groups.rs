@@ -116,6 +116,11 @@ impl Area {
         names
     }
 
+    /// Returns whether devices are connected, whose requests wait for each step.
+    pub(super) fn is_busy(&self) -> bool {
+        self.sessions.connected().len() > 0
+    }
+
     /// Like [`Self::fan_out`], but lets `prepare` decide about each copy and change its properties.
     #[doc(hidden)]
     pub fn fan_out_with(
@@ -131,13 +136,14 @@ impl Area {
         let mut tx = Transaction::for_unit(unit);
         let shortened = self.messages.without_waves(id, message);
         let mut held = Vec::new();
+        let is_busy = self.is_busy();
         let released = self.groups.copy(CopyStep {
             now,
             original: id,
             address,
             message: shortened.as_ref().unwrap_or(message),
             prepare,
-            is_busy: self.sessions.connected().len() > 0,
+            is_busy,
             unit,
             tx: &mut tx,
             registry: &self.registry,
@@ -147,11 +153,13 @@ impl Area {
             held: &mut held,
             bytes: None,
         });
+
+        let has_held_body = !held.is_empty() && self.messages.tracking().has_held_copies(id);
         for (index, held) in held.into_iter().enumerate() {
             let admission = self.plan_hold(now, (held.member, &held.copy), 0, Some(held.due_ms), batch);
             #[expect(clippy::expect_used, reason = "only a full disk refuses it")]
             let mut admission = admission.expect("the step has checked the disk space");
-            self.messages.link_held_copy(&mut admission.plan, id, held.number, index > 0);
+            self.messages.link_held_copy(&mut admission.plan, id, held.number, has_held_body || index > 0);
             self.apply_in(now, admission, unit, &mut tx, batch);
         }
 

@@ -1,19 +1,31 @@
 //! The messages that wait for their time, as a part of their devices' backlogs.
 
+use std::collections::BTreeSet;
+
+use mq_wire::MsgId;
 use store::{Batch, Commit, Id, UnitId};
 
 use super::{MessageState, MessageView};
 use crate::area::Area;
 use crate::area::common::{EnqueueError, TrackingError};
+use crate::area::groups::CopyStep;
 use crate::area::messages::{CopyState, Counter, DeliveryView, Scheduled, Transaction};
 use crate::area::registry::Kind;
 use crate::{DeviceMessage, DeviceName, Now};
+
+/// The share of the followers' limits up to which messages may wait behind a refused one. The rest stays free for other devices.
+const BEHIND_REFUSED_PERCENT_MAX: u64 = 80;
 
 #[doc(hidden)]
 impl Area {
     /// Iterates over the scheduled messages, in the order in which they are due.
     pub fn schedule(&self) -> impl Iterator<Item = Scheduled> {
         self.messages.tracking().schedule().iter()
+    }
+
+    /// Like [`Self::schedule`], from a time on.
+    pub fn schedule_from(&self, due_ms: u64) -> impl Iterator<Item = Scheduled> {
+        self.messages.tracking().schedule().iter_from(due_ms)
     }
 
     /// Like [`Self::schedule`], for the messages to groups.
@@ -43,6 +55,39 @@ impl Area {
         move |other| schedule.position(other.due_ms, other.id) < position
     }
 
+    /// For the next step of copying a message with this time, pairs each member with the addresses of the scheduled messages
+    /// that come before its copy.
+    pub fn ahead_of_copies(
+        &self,
+        original: Id,
+        address: DeviceName,
+        message: &DeviceMessage,
+        due_ms: u64,
+    ) -> Vec<(DeviceName, DeviceName)> {
+        let tracking = self.messages.tracking();
+        let rank = tracking.rank_of_copies(original);
+        let is_ahead = |other: &Scheduled| tracking.schedule().precedes_new(other, due_ms, rank);
+        let mut groups =
+            BTreeSet::from_iter(self.scheduled_for_groups().take_while(is_ahead).map(|it| it.address));
+        groups.remove(&address);
+
+        let mut pairs = Vec::new();
+        let shortened = self.messages.without_waves(original, message);
+        let max = CopyStep::copies_max(shortened.as_ref().unwrap_or(message), self.is_busy());
+        for member in self.groups.early_and_next(&self.registry, original, &address, max) {
+            let own = self.scheduled_for(member).next().filter(is_ahead).map(|it| it.address);
+            let has_member =
+                |group: &DeviceName| self.group(group).is_some_and(|group| self.is_member(&group, &member));
+            pairs.extend(groups.iter().copied().filter(has_member).chain(own).map(|ahead| (member, ahead)));
+        }
+        pairs
+    }
+
+    /// Returns whether a group's message has copies that are yet to be made.
+    pub fn is_being_copied(&self, msg_id: MsgId) -> bool {
+        self.messages.tracking().is_being_copied(msg_id)
+    }
+
     /// Describes a scheduled message as if it were waiting. Only its stored record has its priority and expiry.
     pub fn scheduled_view(&self, id: Id) -> Option<MessageView> {
         let kept = self.kept_message(id)?;
@@ -60,17 +105,22 @@ impl Area {
     }
 
     /// Checks the limits for holding a message behind a scheduled one.
-    pub fn check_hold(&self, now: Now, to: DeviceName, message: &DeviceMessage) -> Result<(), EnqueueError> {
+    pub fn check_hold(&self, to: DeviceName, message: &DeviceMessage) -> Result<(), EnqueueError> {
         if self.messages.is_low_on_disk() {
             return Err(EnqueueError::NoRoom { device: to });
         }
-        if self.messages.may_hold(now, to, message) { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
+        let tracking = self.messages.tracking();
+        let has_room = tracking.has_room_for_follower(message, self.settings.total_bytes_max, 100);
+        if tracking.is_enabled() && has_room { Ok(()) } else { Err(EnqueueError::BehindScheduled) }
     }
 
     /// Returns whether a message may wait behind one that its destination refuses.
     pub fn has_room_for_follower(&self, message: &DeviceMessage) -> bool {
-        let bytes = (message.envelope().len() + message.payload.len()) as u64;
-        self.messages.tracking().has_room_for_follower(bytes, self.settings.total_bytes_max)
+        self.messages.tracking().has_room_for_follower(
+            message,
+            self.settings.total_bytes_max,
+            BEHIND_REFUSED_PERCENT_MAX,
+        )
     }
 
     /// Records in `commit` the outcome of a due message that has not entered, and returns whether it now has a record for that.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::held_copies::CopyOf;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Rollout, Version};
+use crate::area::messages::Usage;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -67,7 +68,7 @@ pub(crate) enum Selection {
 }
 
 /// A message that stays in the store under the id of its record, outside any queue.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Kept {
     /// Whether it is its group's current message. Otherwise it is held for its releases, and has no copies of its own.
     pub(super) is_current: bool,
@@ -77,6 +78,9 @@ pub(super) struct Kept {
     /// See `KeptMessage::trailer_bytes`.
     #[serde(default)]
     pub(super) trailer_bytes: u32,
+    /// Whether it has only ever waited for its turn, and so counts towards the limits for followers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_follower: bool,
 }
 
 /// The number of a record's copies with each result.
@@ -90,10 +94,15 @@ pub(super) struct ResultTotals {
 }
 
 impl Extras {
-    /// Returns the bytes that count towards the limit for kept messages.
-    pub(super) fn limited_bytes(&self) -> u64 {
+    /// Returns what a kept message counts towards its limits.
+    pub(super) fn limited_usage(&self) -> Usage {
         let shares_body = self.copy_of.is_some_and(|link| link.shares_body);
-        self.kept.as_ref().filter(|_| !shares_body).map_or(0, |kept| kept.bytes)
+        let bytes = self.kept.as_ref().filter(|_| !shares_body).map_or(0, |kept| kept.bytes);
+        Usage { devices: 0, messages: 1, bytes }
+    }
+
+    pub(super) fn is_follower(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| kept.is_follower)
     }
 
     /// Returns whether the message waits for its time or for a further wave.

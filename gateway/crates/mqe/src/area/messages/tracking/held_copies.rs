@@ -76,12 +76,26 @@ impl Tracking {
         record.copy_of().and_then(|link| self.records.get(link.original())).unwrap_or(record)
     }
 
+    /// Returns the rank in the schedule for the copies of a group's message.
+    pub(crate) fn rank_of_copies(&self, original: Id) -> Option<Id> {
+        self.first_id(self.records.get(original)?).map(Id::from_u64)
+    }
+
+    pub(crate) fn has_held_copies(&self, original: Id) -> bool {
+        self.records.get(original).is_some_and(|record| {
+            let mut links = self.records.open_with_msg_id(record.msg_id).filter_map(Record::held_copy);
+            links.any(|link| link.original() == original)
+        })
+    }
+
+    pub(crate) fn is_being_copied(&self, msg_id: MsgId) -> bool {
+        self.records.open_with_msg_id(msg_id).any(|record| record.is_copying)
+    }
+
     /// Returns the record of a message that is held for an address.
     pub(super) fn held_record(&self, msg_id: MsgId, to: DeviceName) -> Option<&Record> {
-        if !self.has_kept() {
-            return None;
-        }
-        self.records.open_with_msg_id(msg_id).find(|record| record.address == to && record.kept().is_some())
+        let mut kept = self.kept.ids_for(msg_id, to).filter_map(|id| self.records.get(id));
+        kept.find(|record| record.finished_ms.is_none())
     }
 
     /// Gives a held copy its outcome, unless it has one or is entering its device's queue.

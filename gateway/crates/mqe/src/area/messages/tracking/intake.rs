@@ -200,7 +200,7 @@ impl Tracking {
     ) {
         let first = if self.is_sharded { id } else { FIRST_ID };
         self.requests.add_summary(record.msg_id, first, reply, commit);
-        record.extras.iter().for_each(|extras| self.kept.insert(id, record.address, extras));
+        self.kept.insert(id, &record);
         self.records.insert(id, record);
     }
 

@@ -8,15 +8,15 @@ use store::{Id, Location};
 
 use super::Tracking;
 use super::extras::{Extras, Kept};
-use super::record::{CopyState, FIRST_ID, Record};
+use super::record::{CopyState, FIRST_ID, LAST_ID, Record};
 use super::schedule::{Schedule, Scheduled};
-use crate::DeviceName;
 use crate::area::common::{
     Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WAVES,
     WaveCounts,
 };
-use crate::area::messages::Messages;
 use crate::area::messages::transaction::Transaction;
+use crate::area::messages::{Messages, Usage};
+use crate::{DeviceMessage, DeviceName};
 
 const SCHEDULED_MAX: usize = 100_000;
 const CURRENT_MAX: usize = 1_000;
@@ -24,8 +24,6 @@ const CURRENT_MAX: usize = 1_000;
 const ROLLOUTS_MAX: usize = 100;
 /// The maximum size of all kept messages.
 const BYTES_MAX: u64 = 1 << 30;
-/// The share of the limits up to which messages may wait behind a refused one. The rest stays free for other devices.
-const FOLLOWERS_PERCENT_MAX: u64 = 80;
 
 /// The ids of the records whose messages are kept.
 #[derive(Debug, Default)]
@@ -33,9 +31,12 @@ pub(super) struct KeptIndex {
     scheduled: Schedule,
     pub(super) rollouts: BTreeSet<Id>,
     pub(super) current: BTreeSet<Id>,
+    by_address: BTreeSet<(MsgId, DeviceName, Id)>,
     bytes: u64,
     /// The part of them that counts towards the limit.
     limited_bytes: u64,
+    /// Followers have limits of their own, so that messages which are not yet due cannot disturb the order of those that are.
+    followers: Usage,
     /// The current messages whose groups may have members that lack them.
     pub(super) unchecked: BTreeSet<Id>,
 }
@@ -85,10 +86,21 @@ impl KeptIndex {
         self.scheduled.is_empty() && self.rollouts.is_empty() && self.current.is_empty()
     }
 
-    pub(super) fn insert(&mut self, id: Id, address: DeviceName, extras: &Extras) {
-        let Some(kept) = &extras.kept else { return };
+    pub(super) fn ids_for(&self, msg_id: MsgId, to: DeviceName) -> impl Iterator<Item = Id> {
+        self.by_address.range((msg_id, to, FIRST_ID)..=(msg_id, to, LAST_ID)).map(|(.., id)| *id)
+    }
+
+    pub(super) fn insert(&mut self, id: Id, record: &Record) {
+        let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return };
+        let address = record.address;
+        self.by_address.insert((record.msg_id, address, id));
         self.bytes += kept.bytes;
-        self.limited_bytes += extras.limited_bytes();
+        if kept.is_follower {
+            self.followers = self.followers.plus(extras.limited_usage());
+        } else {
+            self.limited_bytes += extras.limited_usage().bytes;
+        }
+
         if kept.is_current {
             self.current.insert(id);
             self.unchecked.insert(id);
@@ -100,9 +112,16 @@ impl KeptIndex {
         }
     }
 
-    fn remove(&mut self, id: Id, extras: &Extras) {
-        self.bytes -= extras.kept.as_ref().map_or(0, |kept| kept.bytes);
-        self.limited_bytes -= extras.limited_bytes();
+    fn remove(&mut self, id: Id, record: &Record) {
+        let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return };
+        self.by_address.remove(&(record.msg_id, record.address, id));
+        self.bytes -= kept.bytes;
+        if kept.is_follower {
+            self.followers = self.followers.minus(extras.limited_usage());
+        } else {
+            self.limited_bytes -= extras.limited_usage().bytes;
+        }
+
         self.current.remove(&id);
         self.unchecked.remove(&id);
         self.rollouts.remove(&id);
@@ -119,11 +138,19 @@ impl Tracking {
         self.kept.bytes
     }
 
-    pub(crate) fn has_room_for_follower(&self, bytes: u64, total_bytes_max: u64) -> bool {
-        let share = |max: u64| max * FOLLOWERS_PERCENT_MAX / 100;
-        let staged = self.staged_extras().filter(|extras| extras.is_held()).map(Extras::limited_bytes);
-        (self.kept.scheduled.len() as u64) < share(SCHEDULED_MAX as u64)
-            && self.kept.limited_bytes + staged.sum::<u64>() + bytes <= share(BYTES_MAX.min(total_bytes_max))
+    /// Returns whether another follower stays within a percentage of their limits.
+    pub(crate) fn has_room_for_follower(
+        &self,
+        message: &DeviceMessage,
+        total_bytes_max: u64,
+        percent: u64,
+    ) -> bool {
+        let share = |max: u64| max * percent / 100;
+        let staged = self.staged_extras().filter(|extras| extras.is_follower()).map(Extras::limited_usage);
+        let usage = staged.fold(self.kept.followers, Usage::plus);
+        let bytes = (message.envelope().len() + message.payload.len()) as u64;
+        usage.messages < share(SCHEDULED_MAX as u64)
+            && usage.bytes + bytes <= share(BYTES_MAX.min(total_bytes_max))
     }
 
     pub(crate) fn is_kept(&self, id: Id) -> bool {
@@ -211,13 +238,15 @@ impl Tracking {
                 .any(|old| old.subject().is_some() && old.subject() == record.subject())
         };
         // The messages of an open unit of work count too.
-        let staged = Vec::from_iter(self.staged_extras().filter(|extras| extras.kept.is_some()));
+        let staged = Vec::from_iter(
+            self.staged_extras().filter(|extras| extras.kept.is_some() && !extras.is_follower()),
+        );
         let count =
             |is_counted: fn(&Extras) -> bool| staged.iter().filter(|extras| is_counted(extras)).count();
         let current = self.kept.current.len() + count(|extras| !extras.is_held());
         let rollouts = self.kept_stats().rollouts as usize + count(|extras| extras.rollout.is_some());
-        let scheduled =
-            self.kept.scheduled.len() + count(|extras| extras.is_held() && extras.rollout.is_none());
+        let scheduled = self.kept.scheduled.len() - self.kept.followers.messages as usize
+            + count(|extras| extras.is_held() && extras.rollout.is_none());
         let bytes = self.kept.limited_bytes
             + staged.iter().flat_map(|extras| &extras.kept).map(|kept| kept.bytes).sum::<u64>();
         let is_retained =
@@ -391,7 +420,7 @@ impl Tracking {
         if let Some(version) = extras.version.filter(|_| kept.is_current) {
             self.versions.update(version, record.msg_id, now_ms, |head| head.is_current = false);
         }
-        self.kept.remove(id, extras);
+        self.kept.remove(id, record);
         self.end_held_copy(
             id,
             if record.is_cancelled { CopyState::Cancelled } else { CopyState::DeadLettered },

@@ -190,13 +190,6 @@ impl Messages {
         Ok(if is_held { Treatment::Held { has_waves } } else { Treatment::Retained })
     }
 
-    /// Returns whether the limits allow a message to be held.
-    pub(crate) fn may_hold(&self, now: Now, to: DeviceName, message: &DeviceMessage) -> bool {
-        let record = kept_record(now, to, message, Options::default(), true);
-        self.tracking.is_enabled()
-            && self.tracking.check_kept_limits(&record, self.settings.total_bytes_max).is_ok()
-    }
-
     /// Returns the groups that a message's waves name.
     pub(crate) fn wave_groups(&self, message: &DeviceMessage) -> Vec<DeviceName> {
         let rollout = Options::read(message).ok().and_then(|options| options.rollout);
@@ -220,9 +213,13 @@ impl Messages {
             if options.wants_summary && has_arrived { reply_envelope(plan.message) } else { Bytes::new() };
         let mut record = kept_record(now, to, plan.message, options, true);
         let extras = record.extras.get_or_insert_default();
+        let is_follower = extras.rollout.is_none() && plan.message.not_before_ms() <= Some(now.wall_ms);
         extras.not_before_ms = due_ms.or(extras.not_before_ms);
         extras.version = extras.rollout.is_some().then_some(version);
-        extras.kept.iter_mut().for_each(|kept| kept.trailer_bytes = trailer_bytes);
+        if let Some(kept) = &mut extras.kept {
+            kept.trailer_bytes = trailer_bytes;
+            kept.is_follower = is_follower;
+        }
         plan.expiry_ms = 0;
         plan.record = Some(Box::new(NewRecord::new(record, reply)));
     }
@@ -394,7 +391,7 @@ impl DeviceMessage {
 
 fn kept(message: &DeviceMessage, is_current: bool) -> Kept {
     let bytes = (message.envelope().len() + message.payload.len()) as u64;
-    Kept { is_current, bytes, expiry_ms: message.expiry_ms, deferral: None, trailer_bytes: 0 }
+    Kept { is_current, bytes, expiry_ms: message.expiry_ms, ..Kept::default() }
 }
 
 fn kept_record(

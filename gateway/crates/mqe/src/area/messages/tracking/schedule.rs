@@ -55,6 +55,15 @@ impl Schedule {
         self.all.iter().map(Scheduled::new)
     }
 
+    pub(crate) fn iter_from(&self, due_ms: u64) -> impl Iterator<Item = Scheduled> {
+        self.all.range((due_ms, FIRST_ID, FIRST_ID)..).map(Scheduled::new)
+    }
+
+    /// Returns whether a message comes before a new one with this time and rank.
+    pub(crate) fn precedes_new(&self, scheduled: &Scheduled, due_ms: u64, rank: Option<Id>) -> bool {
+        self.position(scheduled.due_ms, scheduled.id) < (due_ms, rank.unwrap_or(LAST_ID), LAST_ID)
+    }
+
     pub(crate) fn last_due_ms(&self, now_ms: u64) -> Option<u64> {
         self.all.range(..=(now_ms, LAST_ID, LAST_ID)).next_back().map(|((due_ms, ..), _)| *due_ms)
     }

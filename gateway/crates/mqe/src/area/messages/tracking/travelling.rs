@@ -93,11 +93,12 @@ impl Messages {
             records.insert(id, Record { totals: Totals::default(), ..record });
         }
         records.change_extras(id, |extras| {
-            extras.kept =
-                Some(Kept { is_current: false, bytes, expiry_ms: None, deferral: None, trailer_bytes: 0 });
+            extras.kept = Some(Kept { bytes, ..Kept::default() });
             extras.rank = rank;
-            kept.insert(id, owner.name, extras);
         });
+        if let Some(record) = records.get(id) {
+            kept.insert(id, record);
+        }
         self.keep(id);
     }
 }
