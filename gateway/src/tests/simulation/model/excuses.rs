@@ -68,7 +68,13 @@ impl Model<'_> {
                     any(&|device| !is_inexact(device) && self.may_stay_unconfirmed(message, device)),
                 ),
                 ("withdrawal", any(&|device| self.is_withdrawn(message, device))),
-                ("two routes", self.scenario.messages.iter().any(|it| self.has_left_before(it, message))),
+                (
+                    "two routes",
+                    self.scenario
+                        .messages
+                        .iter()
+                        .any(|it| self.has_left_before(it, message) || self.is_left_behind(message, it)),
+                ),
                 ("sent again", self.repeats(message) > 0),
                 ("version", message.route == Route::ToTills),
             ],

@@ -112,6 +112,7 @@ impl Model<'_> {
         priority(later) > priority(message) && !self.scenario.has(Feature::Fifo)
             || is_redirected
             || self.has_left_before(later, message)
+            || self.is_left_behind(message, later)
             || may_be_unmatched && !later.is_setting()
             || self.may_be_released_after(message, later, device)
     }

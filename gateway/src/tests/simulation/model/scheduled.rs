@@ -110,6 +110,29 @@ impl Model<'_> {
             && self.occurred_in(period, |event| *event == Event::ScheduleMoveRequested)
     }
 
+    /// Returns whether a scheduled message was still at the peer when its device had moved back and another took the direct route.
+    pub(super) fn is_left_behind(&self, scheduled: &Message, other: &Message) -> bool {
+        let Some(due) = scheduled.not_before else { return false };
+        let is_at_peer = |event: &Event| matches!(event, Event::Written { host: "east", .. });
+        if !self.has_event(scheduled, is_at_peer) || self.has_event(other, is_at_peer) {
+            return false;
+        }
+
+        let taken = self.timeline(scheduled).taken;
+        let entered = self.timeline(other).taken.max(self.put_time(other));
+        let last_write = self.history.iter().rfind(|entry| {
+            entry.message == Some(scheduled.number)
+                && entry.at < entered
+                && matches!(entry.event, Event::Written { .. })
+        });
+        other.recipients().contains(&ROAMING_DEVICE)
+            && last_write.is_some_and(|entry| is_at_peer(&entry.event))
+            && self.occurred_in(Period { start: taken, end: due }, |event| {
+                *event == Event::ScheduleMoveRequested
+            })
+            && self.occurred_in(Period { start: taken, end: entered }, |event| *event == Event::ReturnStarted)
+    }
+
     /// Checks that a purge or removal of its device ended a message that was still held.
     fn check_emptied(&mut self, message: &Message, held: Period, due: Duration) {
         for entry in
