@@ -16,6 +16,8 @@ use crate::tests::simulation::world::FAULT_MS_MAX;
 
 /// The time that an undisturbed gateway may take to act on a scheduled message.
 const DELAY_MAX: Duration = Duration::from_secs(3);
+/// The time for which overdue messages may wait for a source's backlog (rollouts.md#scheduling).
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Model<'_> {
     pub(super) fn check_scheduled(&mut self) {
@@ -37,7 +39,9 @@ impl Model<'_> {
                 continue;
             }
 
-            let is_late = self.is_overdue(held, due) && !self.may_wait_when_due(message);
+            let is_late = self.is_overdue(held, due)
+                && !self.may_wait_when_due(message)
+                && !self.has_waited_for_backlog(message, held, due);
             self.require(message, !is_late, "it was due, but waited without a cause at its own device");
             if self.scenario.may_roam(device) {
                 self.check_follows_device(message, held);
@@ -159,6 +163,24 @@ impl Model<'_> {
         let recent =
             Period { start: time.saturating_sub(Duration::from_millis(FAULT_MS_MAX)), end: time + DELAY_MAX };
         held.end > recent.end && !self.has_restart_in(recent) && !self.has_full_disk_in(recent)
+    }
+
+    /// Returns whether an overdue message arrived that this one had to be sorted with, and this one entered when their backlog had.
+    fn has_waited_for_backlog(&self, message: &Message, held: Period, due: Duration) -> bool {
+        let messages = &self.scenario.messages;
+        let before_entry = Period { start: held.end.saturating_sub(DELAY_MAX), end: held.end };
+        let was_arriving = messages.iter().any(|other| {
+            let taken = self.timeline(other).taken;
+            self.put_time(other) < due && before_entry.contains(taken)
+        });
+        let is_cause = |other: &Message| {
+            let taken = self.timeline(other).taken;
+            other.not_before.is_some_and(|time| time < taken)
+                && (held.end.saturating_sub(BACKLOG_WAIT_MAX + SYNC_TIME_MAX)..=due + DELAY_MAX)
+                    .contains(&taken)
+                && (taken >= due || other.recipients().contains(&message.recipients().start))
+        };
+        was_arriving && messages.iter().any(is_cause)
     }
 
     /// Returns whether a due message, or one that is scheduled ahead of it for its device, may have to wait.
