@@ -150,7 +150,7 @@ impl Model<'_> {
         // A group's message needs space of its own until it is copied.
         let copies =
             |other: &Message| other.recipients().len() as u64 + u64::from(other.recipients().len() != 1);
-        let bytes = |other: &Message| copies(other) * (other.data_bytes() as u64 + COPY_OVERHEAD_BYTES);
+        let bytes = |other: &Message| copies(other) * copy_bytes_max(other);
         let backlog = if self.scenario.has(Backlog) { BACKLOG_BYTES_MAX } else { 0 };
         let period = Period { start: self.timeline(message).in_store.start, ..self.admission(message) };
         let (messages_max, bytes_max) = self.scenario.lowest_total_limits();
@@ -160,8 +160,7 @@ impl Model<'_> {
 
     /// Returns whether the scheduled messages alone may have needed more than the gateway's size when this one was due.
     pub(super) fn may_exceed_scheduled_bytes(&self, message: &Message) -> bool {
-        let bytes =
-            |other: &Message| other.not_before.map_or(0, |_| other.data_bytes() as u64 + COPY_OVERHEAD_BYTES);
+        let bytes = |other: &Message| other.not_before.map_or(0, |_| copy_bytes_max(other));
         self.peak(self.once_due(message), bytes) > self.scenario.lowest_total_limits().1
     }
 
@@ -212,7 +211,7 @@ impl Model<'_> {
             let may_wait = other.recipients().contains(&device) && other.not_before <= Some(period.end);
             if may_wait { 1 + self.repeats_at(other, device) as u64 } else { 0 }
         };
-        let bytes = |other: &Message| copies(other) * (other.data_bytes() as u64 + COPY_OVERHEAD_BYTES);
+        let bytes = |other: &Message| copies(other) * copy_bytes_max(other);
         self.peak(period, copies) > self.scenario.lowest_device_limit("messages_max")
             || self.peak(period, bytes) > self.scenario.lowest_device_limit("bytes_max")
     }
@@ -249,4 +248,22 @@ impl Model<'_> {
             |time| present.iter().filter(|(stay, _)| stay.contains(time)).map(|(_, space)| space).sum();
         present.iter().map(|(stay, _)| total_at(stay.start.max(period.start))).max().unwrap_or(0)
     }
+}
+
+/// Returns the most space that a copy needs. Each property is stored both in its MQRFH2 and as a value.
+fn copy_bytes_max(message: &Message) -> u64 {
+    const PROPERTY_BYTES: u64 = 80;
+    const PROPERTIES_IN_OVERHEAD: u64 = 2;
+    let single = [
+        message.has_property,
+        message.key.is_some(),
+        message.wants_summary,
+        message.is_retained,
+        message.not_before.is_some(),
+    ];
+    let with_timeout = [message.result_seconds.is_some(), message.has_waves];
+    let properties: u64 = single.into_iter().chain(with_timeout).chain(with_timeout).map(u64::from).sum();
+    message.data_bytes() as u64
+        + COPY_OVERHEAD_BYTES
+        + PROPERTY_BYTES * properties.saturating_sub(PROPERTIES_IN_OVERHEAD)
 }
