@@ -23,6 +23,8 @@ pub(super) struct Backlog<'a> {
     gate: SendGate<'a>,
     /// The time until which unsolicited resends are skipped.
     slow_until: Option<Instant>,
+    /// Whether every message is treated as a download.
+    is_streaming: bool,
 }
 
 /// The condition that the first held message waits for.
@@ -105,11 +107,20 @@ impl CoreConnection<'_> {
         response
     }
 
-    fn forward_or_defer(&mut self, response: Box<DeviceOutput>) -> Option<Box<DeviceOutput>> {
+    /// Sets whether the next messages will be streamed. A stream pays the byte rates for what it sends, so its message must not.
+    pub(super) fn set_streaming(&mut self, is_streaming: bool) {
+        self.backlog.is_streaming = is_streaming && self.flow.rates().is_limited();
+    }
+
+    fn forward_or_defer(&mut self, mut response: Box<DeviceOutput>) -> Option<Box<DeviceOutput>> {
         if let DeviceOutput::Rules(rules) = *response {
             self.set_rules(rules);
             return None;
         }
+        if let DeviceOutput::Message { is_download, .. } = &mut *response {
+            *is_download |= self.backlog.is_streaming;
+        }
+
         let Backlog { deferred, slow_until, .. } = &self.backlog;
         if is_resend(&response)
             && (!deferred.is_empty() || slow_until.is_some_and(|until| clock::instant() < until))

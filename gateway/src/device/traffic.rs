@@ -88,7 +88,7 @@ impl ByteRates {
         Arc::strong_count(&self.own) - 1
     }
 
-    fn is_limited(&self) -> bool {
+    pub(super) fn is_limited(&self) -> bool {
         self.fleet.is_some() || lock(&self.own).per_second() > 0
     }
 }

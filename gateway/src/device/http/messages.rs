@@ -63,6 +63,7 @@ pub(super) async fn next(
             wait: Duration::from_millis(wait_ms.into()),
             unsettled: unsettled.take(),
             overtaken,
+            has_range: range.is_some(),
         };
         let Reply::Message(delivery) = device.call(Call::Next(poll)).await? else {
             return Ok(StatusCode::NO_CONTENT.into_response());

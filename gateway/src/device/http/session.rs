@@ -55,6 +55,8 @@ pub(super) struct MessagePoll {
     pub(super) unsettled: Option<Uid>,
     /// A download that the message must overtake.
     pub(super) overtaken: Option<Uid>,
+    /// Whether it asks for a range of the message.
+    pub(super) has_range: bool,
 }
 
 /// The response to a [`Call`], sent once its result is durable.
@@ -296,7 +298,8 @@ impl Session<'_> {
                 return Ok(());
             }
             Call::Next(..) if responder.is_closed() => return Ok(()),
-            Call::Next(MessagePoll { wait, unsettled, overtaken }) => {
+            Call::Next(MessagePoll { wait, unsettled, overtaken, has_range }) => {
+                core_conn.set_streaming(has_range);
                 steps.extend(overtaken.map(SessionAction::Overtake));
                 if let Some(uid) = unsettled {
                     core_conn.count_failed_delivery(self.key.0.name(), uid).await?;
