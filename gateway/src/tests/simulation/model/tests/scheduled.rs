@@ -92,6 +92,10 @@ fn refusal_follows_the_undelivered_rule() {
             dead_letter(Reason::PUT_INHIBITED),
         )
     };
-    refused(Feature::FleetRule).accepts();
-    refused(Feature::CompatRule).rejects("against the undelivered rule");
+    let recorded = |rule| {
+        refused(rule).event(0, 6, Event::Recorded { device: Some(0), state: "dead_lettered".to_owned() })
+    };
+    refused(Feature::FleetRule).rejects("its record lacks its dead letter");
+    recorded(Feature::FleetRule).accepts();
+    recorded(Feature::CompatRule).rejects("against the undelivered rule");
 }
