@@ -221,6 +221,8 @@ impl Placement {
             (None, Some(_)) if count >= MEMBERS_MAX => return Err(ShardingError::TooMany),
             (None, Some((address, status))) => {
                 topology.version = topology.version.max(status.version);
+                // A hub routes once it has a member, and must not begin to wait again if that one leaves.
+                topology.waits_until_ms = 0;
                 topology.members.push(Member {
                     lacks_current: self.keeps_messages(stores) || status.version > 0,
                     ..Member::new(name, address, status.store)
