@@ -75,6 +75,7 @@ impl Model<'_> {
                         .iter()
                         .any(|it| self.has_left_before(it, message) || self.is_left_behind(message, it)),
                 ),
+                ("lagging source", self.has_waited_for_backlog(message)),
                 ("sent again", self.repeats(message) > 0),
                 ("version", message.route == Route::ToTills),
             ],

@@ -41,7 +41,7 @@ impl Model<'_> {
 
             let is_late = self.is_overdue(held, due)
                 && !self.may_wait_when_due(message)
-                && !self.has_waited_for_backlog(message, held, due);
+                && !self.has_waited_for_backlog(message);
             self.require(message, !is_late, "it was due, but waited without a cause at its own device");
             if self.scenario.may_roam(device) {
                 self.check_follows_device(message, held);
@@ -166,7 +166,10 @@ impl Model<'_> {
     }
 
     /// Returns whether an overdue message arrived that this one had to be sorted with, and this one entered when their backlog had.
-    fn has_waited_for_backlog(&self, message: &Message, held: Period, due: Duration) -> bool {
+    pub(super) fn has_waited_for_backlog(&self, message: &Message) -> bool {
+        let held = self.timeline(message).periods_in(Location::DeviceStore).next();
+        let Some((held, due)) = held.zip(message.not_before) else { return false };
+
         let messages = &self.scenario.messages;
         let before_entry = Period { start: held.end.saturating_sub(DELAY_MAX), end: held.end };
         let was_arriving = messages.iter().any(|other| {
@@ -180,7 +183,7 @@ impl Model<'_> {
                     .contains(&taken)
                 && (taken >= due || other.recipients().contains(&message.recipients().start))
         };
-        was_arriving && messages.iter().any(is_cause)
+        self.is_overdue(held, due) && was_arriving && messages.iter().any(is_cause)
     }
 
     /// Returns whether a due message, or one that is scheduled ahead of it for its device, may have to wait.

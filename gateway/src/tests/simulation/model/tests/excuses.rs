@@ -64,6 +64,17 @@ fn limit_applies_only_while_other_messages_wait() {
 }
 
 #[test]
+fn byte_limit_counts_only_the_properties_that_a_message_has() {
+    let refused = |message: Message, limits| {
+        dropped(&[DeviceLimit], message).device_limits(limits).event(0, 12, dead_letter(Reason::Q_FULL))
+    };
+    let with_four = Message { has_property: true, key: Some(1), result_seconds: Some(3), ..device_message() };
+    refused(with_four.clone(), "bytes_max = 800").accepts();
+    refused(with_four, "bytes_max = 900").rejects("without a cause");
+    refused(device_message(), "bytes_max = 800").rejects("without a cause");
+}
+
+#[test]
 fn device_refuses_only_until_it_is_enabled() {
     let refused = || {
         let case = dropped(&[], device_message()).event(0, 12, dead_letter(Reason::PUT_INHIBITED));

@@ -33,7 +33,10 @@ impl Case {
     }
 
     pub(super) fn stays(self, message: usize, period: Range<u64>) -> Self {
-        let host = "gateway";
+        self.stays_at("gateway", message, period)
+    }
+
+    pub(super) fn stays_at(self, host: &'static str, message: usize, period: Range<u64>) -> Self {
         let id = store::Id::from_u64(self.history.len() as u64);
         let written = Event::Written { host, id, location: Location::DeviceStore };
         self.event(message, period.start, written).event(message, period.end, Event::Deleted { host, id })
@@ -43,6 +46,11 @@ impl Case {
     pub(super) fn arrives(self, message: usize, at: u64) -> Self {
         let recorded = Event::Recorded { device: Some(0), state: "delivered".to_owned() };
         self.event(message, at, READ).event(message, at, STORED).event(message, at, recorded)
+    }
+
+    pub(super) fn device_limits(mut self, limits: &str) -> Self {
+        self.scenario.limits[0].devices = limits.to_owned();
+        self
     }
 
     pub(super) fn counters(self, counters: Counters) -> Self {

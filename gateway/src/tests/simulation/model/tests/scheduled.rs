@@ -26,6 +26,27 @@ fn messages_arrive_in_order_of_due_time() {
 }
 
 #[test]
+fn messages_with_one_time_arrive_in_order_of_their_puts() {
+    let both = || case(&[], [scheduled(5), scheduled(5)]).waits(0, 1..5).waits(1, 2..5);
+    both().arrives(0, 6).arrives(1, 7).accepts();
+    both().arrives(1, 6).arrives(0, 7).rejects("1 overtook message 0");
+}
+
+#[test]
+fn due_message_waits_only_while_a_backlog_with_an_overdue_one_arrives() {
+    let waiting = |first: Message, last_taken: u64, entered: u64| {
+        let held = case(&[], [scheduled(5), first, device_message()]).waits(0, 1..entered);
+        let put = held.event(1, 2, Event::SendStarted).event(2, 3, Event::SendStarted);
+        let taken = put.stays(1, 6..7).stays(2, last_taken..entered);
+        taken.arrives(1, 7).arrives(2, entered).arrives(0, entered)
+    };
+    waiting(scheduled(4), 11, 12).accepts();
+    waiting(device_message(), 11, 12).rejects("waited without a cause");
+    waiting(scheduled(4), 7, 12).rejects("waited without a cause");
+    waiting(scheduled(4), 17, 18).rejects("waited without a cause");
+}
+
+#[test]
 fn only_a_message_that_was_put_before_the_due_time_may_overtake() {
     let overtaking = |put| {
         case(&[], [scheduled(5), device_message()])
@@ -81,6 +102,27 @@ fn message_that_followed_its_device_may_overtake_only_a_later_arrival() {
     };
     overtaking(3).accepts();
     overtaking(5).rejects("0 overtook message 1");
+}
+
+#[test]
+fn message_may_be_overtaken_only_while_it_is_at_the_peer_that_its_device_has_left() {
+    let device = ROAMING_DEVICE;
+    let overtaken = |device_returns, message_returns| {
+        let messages = [scheduled(9), device_message()]
+            .map(|message| Message { route: Route::ToDevice(device), ..message });
+        let moved = case(&[Feature::Moves], messages)
+            .waits(0, 1..3)
+            .global(2, Event::ScheduleMoveRequested)
+            .stays_at("east", 0, 3..message_returns);
+        let returned =
+            moved.global(device_returns, Event::ReturnStarted).stays(0, message_returns..14).waits(1, 11..14);
+        [1, 0].into_iter().fold(returned, |case, message| {
+            case.event(message, 14, Event::Read { device }).event(message, 14, Event::Stored { device })
+        })
+    };
+    overtaken(8, 13).accepts();
+    overtaken(8, 10).rejects("1 overtook message 0");
+    overtaken(12, 13).rejects("1 overtook message 0");
 }
 
 #[test]
