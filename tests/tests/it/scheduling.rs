@@ -21,12 +21,20 @@ use crate::written_bytes::pull;
 /// A rule under which a refused message waits.
 const STALLING: &str = "[gateway]\nundelivered = 'compat'\n";
 
-fn now_ms() -> u128 {
+const SMALL_TOTAL: &str = "total_bytes_max = 30000\n";
+
+pub(crate) fn now_ms() -> u128 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()
 }
 
 fn at(due_ms: u128) -> String {
     format!("--property mqe_not_before={due_ms}")
+}
+
+/// Schedules most of [`SMALL_TOTAL`], towards which the messages that only wait for their turn do not count.
+#[track_caller]
+fn fill_schedule(gateway: &Service) {
+    succeeds(gateway, &format!("send SHOP2 Q {} --delay 1h", "x".repeat(25_000)), "");
 }
 
 #[suite::long]
@@ -68,9 +76,9 @@ fn due_message_takes_its_place_among_those_of_an_outage() {
 
 #[test]
 fn messages_that_become_due_at_a_stopped_source_are_sorted_beside_a_full_schedule() {
-    let gateway = start(&[LISTED, "total_bytes_max = 30000\n"]);
+    let gateway = start(&[LISTED, SMALL_TOTAL]);
     succeeds(&gateway, "devices add SHOP1 SHOP2 && gw sources stop local", "");
-    succeeds(&gateway, &format!("send SHOP2 Q {} --delay 1h", "x".repeat(25_000)), "");
+    fill_schedule(&gateway);
     let second = "2".repeat(10_000);
     let due_ms = now_ms() + 5_000;
     put(&gateway, "Q%SHOP1", &second, &at(due_ms + 100));
@@ -168,13 +176,18 @@ fn current_message_follows_the_due_one_of_a_device_that_joins_also_after_a_resto
     assert_eq!(pull(&gateway, "SHOP2", 1), ["prices"]);
     succeeds(&gateway, "groups add north SHOP1", "");
     wait_for_output(&gateway, "devices show SHOP1", "2 messages are scheduled");
+    let long = "n".repeat(10_000);
+    put(&gateway, "Q%/north", &long, "");
+    assert!(pull(&gateway, "SHOP2", 1) == [long.as_str()]);
     succeeds(&gateway, "store backup backup", "");
 
-    let mut restored = Service::prepare(GATEWAY).with_protocols().with_config(&[STALLING, LISTED].concat());
+    let mut restored =
+        Service::prepare(GATEWAY).with_protocols().with_config(&[STALLING, LISTED, SMALL_TOTAL].concat());
     succeeds(&restored, &format!("store restore {}/backup", gateway.folder().display()), "");
     restored.restart();
+    fill_schedule(&restored);
     succeeds(&restored, "devices enable SHOP1", "");
-    assert_eq!(pull(&restored, "SHOP1", 2), ["due", "prices"]);
+    assert!(pull(&restored, "SHOP1", 3) == ["due", "prices", &long]);
     succeeds(&restored, "deliveries list", "2 delivered");
 }
 
@@ -220,21 +233,24 @@ fn held_copies_count_in_their_delivery_and_wave() {
 
 #[suite::postgres]
 #[test]
-fn held_copies_keep_their_order_in_a_takeover() {
+fn held_copies_keep_their_order_and_limits_in_a_takeover() {
     let cluster = Cluster::start(0);
-    let node = |name| {
-        Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, &[STALLING, LISTED].concat())
-    };
+    let config = [STALLING, LISTED, SMALL_TOTAL].concat();
+    let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, &config);
     let mut nodes = Nodes::start_all(["a", "b"].map(node));
     let first = nodes.active();
     stall_shop(&nodes[first]);
-    put(&nodes[first], "Q%/all", "news", "");
-    assert_eq!(pull(&nodes[first], "SHOP2", 1), ["news"]);
+    let news = "n".repeat(10_000);
+    put(&nodes[first], "Q%/all", &news, "");
+    for shop in ["SHOP2", "SHOP3"] {
+        assert!(pull(&nodes[first], shop, 1) == [news.as_str()]);
+    }
 
     nodes[first].destroy();
     let second = nodes.active();
+    fill_schedule(&nodes[second]);
     succeeds(&nodes[second], "devices enable SHOP1 && gw send SHOP1 Q later", "");
-    assert_eq!(pull(&nodes[second], "SHOP1", 3), ["due", "news", "later"]);
+    assert!(pull(&nodes[second], "SHOP1", 3) == ["due", &news, "later"]);
 }
 
 #[suite::long]
