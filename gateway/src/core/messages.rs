@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_wire::{QMgrName, QName, Reason, ReportOptions};
+use mq_wire::{QMgrName, QName, Reason};
 use mqe::area::EnqueueError;
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence};
 use mqe_exits::ExitMessage;
@@ -215,11 +215,7 @@ pub(super) enum Disposition {
 impl Disposition {
     /// Returns `DeadLettered`, or `Discarded` if the message's report options ask for that.
     pub(super) fn for_dead_letter(letter: &DeadLetter) -> Self {
-        if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
-            Self::Discarded
-        } else {
-            Self::DeadLettered
-        }
+        if letter.is_discarded() { Self::Discarded } else { Self::DeadLettered }
     }
 }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mq_wire::{Feedback, Reason};
+use mq_wire::{Feedback, Reason, ReportOptions};
 use mqe::area::PendingReport;
 use mqe::frame::FRAME_BYTES_MAX;
 use mqe::{DeviceMessage, DeviceName};
@@ -156,6 +156,7 @@ impl PendingReports {
                 turn,
             );
         }
+        let asks_for_discard = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
         let mut unit = Unit::begin(stores, turn);
 
         if let Err(reason) = put_pending_report(&device, message, pending, placement, &mut unit) {
@@ -166,6 +167,12 @@ impl PendingReports {
         }
         self.refusal.take_if(|(refused, _)| *refused == id);
         let is_pending = unit.stores.area.report_sent(id, &mut unit.record);
+        if is_pending
+            && asks_for_discard
+            && let PendingReport::DeadLetter(reason) = pending
+        {
+            unit.stores.area.record_discarded_letter(&device, id, reason, &mut unit.record);
+        }
         unit.commit_or_back_out(is_pending, placement);
     }
 }

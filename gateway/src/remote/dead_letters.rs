@@ -95,7 +95,7 @@ impl DeadLetterWriter {
         let reporter = reporter.unwrap_or(link.q_mgr);
         let report =
             report_message(now, reporter, kind, &dead_letter.md, &dead_letter.body, dead_letter.md.expiry);
-        if discard || dead_letter.md.report.contains(ReportOptions::DISCARD_MSG) {
+        if discard || dead_letter.is_discarded() {
             let Some(report) = report else { return Ok(None) };
             return self.try_put_report(link, &report).await;
         }

@@ -38,6 +38,7 @@ mod delivery;
 mod device_protocol;
 mod device_reports;
 mod differential;
+mod discarding;
 mod dry_run;
 mod escalation;
 mod exits;

@@ -55,6 +55,7 @@ pub(in crate::core) fn dead_letter_rejected(
     let mut unit = Unit::begin(stores, turn);
 
     let dead_letter = DeadLetter::for_device(&message, &device, reason, unit.turn.now.wall_ms);
+    let is_discarded = dead_letter.is_discarded();
     if let Err(reason) =
         placement.dead_letter_to_origin(Some(&device), message.origin_qmgr, dead_letter, &mut unit)
     {
@@ -69,5 +70,8 @@ pub(in crate::core) fn dead_letter_rejected(
         &unit.turn.batch,
         &mut unit.turn.area_effects,
     );
+    if is_rejected && is_discarded {
+        unit.stores.area.record_discarded_letter(&device, uid.id, reason, &mut unit.record);
+    }
     unit.commit_or_back_out(is_rejected, placement);
 }

@@ -57,7 +57,7 @@ impl Placement {
             md: &letter.md,
             body: &letter.body,
         };
-        let outcome = if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
+        let outcome = if letter.is_discarded() {
             LocalOutcome::Discarded
         } else if let Err(refused) = unit.put_dead_letter_only(letter.clone()) {
             self.fall_back(&letter, entry.message, refused, unit)?
@@ -325,7 +325,7 @@ impl Placement {
             send_letter(device, QMgrName::BLANK, letter, unit);
             return Ok(());
         }
-        if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
+        if letter.is_discarded() {
             return unit.report_before_discard(&letter, reporter);
         }
         let report = RequestedReport::exception(&letter);

@@ -78,8 +78,9 @@ impl Releases {
         if kept.due_ms == Some(Scheduled::RETURNED_MS) {
             let letter =
                 DeadLetter::for_device(content.original(), &to, Reason::Q_DELETED, unit.turn.now.wall_ms);
+            let state = letter.copy_state();
             placement.dead_letter_to_origin(Some(&to), origin, letter, unit)?;
-            placement.record_refused(to, &content.message, CopyState::DeadLettered, unit);
+            count_refusal(kept, content, state, placement, unit);
             return Ok(());
         }
 
@@ -92,14 +93,13 @@ impl Releases {
             let letter =
                 DeadLetter::for_device(content.original(), &to, question.reason, unit.turn.now.wall_ms)
                     .explained(Some(question.why.clone()));
+            let letter_state = letter.copy_state();
             let outcome = match obey(action, &letter, kept, content, placement, unit) {
-                Err(_) if placement.take_blocking_letter(to, origin, letter, unit) => {
-                    Some(CopyState::DeadLettered)
-                }
+                Err(_) if placement.take_blocking_letter(to, origin, letter, unit) => Some(letter_state),
                 outcome => outcome?,
             };
             if let Some(state) = outcome {
-                placement.record_refused(to, &content.message, state, unit);
+                count_refusal(kept, content, state, placement, unit);
             }
             return Ok(());
         }
@@ -178,7 +178,6 @@ fn obey(
             placement
                 .report_discard(&to, origin, letter, unit)
                 .map_err(|refused| wait(refused, RETRY_DELAY))?;
-            unit.stores.area.discard_held_copy(kept.id);
             return Ok(Some(CopyState::Discarded));
         }
         UndeliveredAction::Park => {
@@ -205,7 +204,20 @@ fn obey(
     placement
         .dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)
         .map_err(|refused| wait(refused, RETRY_DELAY))?;
-    Ok(Some(CopyState::DeadLettered))
+    Ok(Some(letter.copy_state()))
+}
+
+fn count_refusal(
+    kept: &KeptMessage,
+    content: &Content,
+    state: CopyState,
+    placement: &mut Placement,
+    unit: &mut Unit<'_>,
+) {
+    if state == CopyState::Discarded {
+        unit.stores.area.discard_held_copy(kept.id);
+    }
+    placement.record_refused(kept.address, &content.message, state, unit);
 }
 
 /// As at a source, a report that has no place is dropped.

@@ -3,8 +3,9 @@
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
     Chars, Coding, DataDescription, Encoding, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, PropertyHeaders,
-    QMgrName, QName, Reader, Reason, Writer,
+    QMgrName, QName, Reader, Reason, ReportOptions, Writer,
 };
+use mqe::area::CopyState;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{ExitMessage, Stage, Trail};
@@ -98,6 +99,15 @@ impl DeadLetter {
 
     pub(crate) fn explained(self, explanation: Option<String>) -> Self {
         Self { explanation, ..self }
+    }
+
+    /// Returns whether the sender wants the message discarded instead.
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.md.report.contains(ReportOptions::DISCARD_MSG)
+    }
+
+    pub(in crate::core) fn copy_state(&self) -> CopyState {
+        if self.is_discarded() { CopyState::Discarded } else { CopyState::DeadLettered }
     }
 
     pub(crate) fn trail(&self) -> Option<&Trail> {

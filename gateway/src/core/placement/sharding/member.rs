@@ -300,9 +300,10 @@ impl Placement {
                 let mut letter = dead_letter(&transfer.original, None, *reason);
                 letter.explanation.clone_from(&transfer.explanation);
                 let disposition = Disposition::for_dead_letter(&letter);
+                let state = letter.copy_state();
                 // The hub has the queue, and its refusal must not hold up this member's other devices.
                 send_letter(*device, *origin, letter, unit);
-                (disposition, record_refused(CopyState::DeadLettered, unit))
+                (disposition, record_refused(state, unit))
             }
             _ => {
                 return Err(Refusal::undeliverable(
@@ -375,7 +376,7 @@ impl Placement {
             step.from == sharding.name && step.phase != Phase::Closing && !sharding.sent_marks.contains(&mark)
         };
         let (mark, lane, note) = if is_due(Mark::Vacated) {
-            if !stores.area.has_vacated() {
+            if !stores.area.has_vacated() || stores.area.has_untried_letters(&step.slots) {
                 return;
             }
             (Mark::Vacated, REROUTE_LANE, Upstream::Vacated { epoch })

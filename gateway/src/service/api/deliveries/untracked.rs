@@ -37,9 +37,10 @@ impl Untracked {
                 TraceEventKind::HandedOut | TraceEventKind::WaitsAgain => CopyState::InDoubt,
                 TraceEventKind::REPLACED => CopyState::Replaced,
                 TraceEventKind::CANCELLED => CopyState::Cancelled,
+                TraceEventKind::Discarded(Some(_)) => CopyState::Discarded,
                 // These were rolled back or put again, so another id stands for them.
                 TraceEventKind::Withdrawn
-                | TraceEventKind::Discarded(_)
+                | TraceEventKind::Discarded(None)
                 | TraceEventKind::Ended(Counter::Returned, None) => {
                     copies.remove(&id);
                     continue;

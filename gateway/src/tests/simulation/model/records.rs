@@ -1,6 +1,11 @@
 //! Checks the delivery records and summaries against what the devices saw.
 
+use mq_wire::ReportOptions;
+use mqe_exits::UndeliveredAction;
+
 use super::{Guarantee, Model};
+use crate::tests::simulation::exits::final_action;
+use crate::tests::simulation::feature::Feature::CustomRule;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::scenario::Session;
 use crate::tests::simulation::workload::Message;
@@ -75,6 +80,10 @@ impl Model<'_> {
                 "it stored a copy that still counts as a dead letter",
             ),
             (
+                is("dead_lettered") && self.has_no_letter(message),
+                "it was discarded, but counts as a dead letter",
+            ),
+            (
                 is_stored && self.is_withdrawn(message, device) && is_only_copy,
                 "the device stored a withdrawn copy",
             ),
@@ -92,6 +101,15 @@ impl Model<'_> {
         faults.into_iter().for_each(|(is_fault, text)| {
             self.require(message, !is_fault, format!("device {device}: {text}"));
         });
+    }
+
+    /// Returns whether every refused copy of a message was discarded. One that a rule parks can be retried like a letter.
+    fn has_no_letter(&self, message: &Message) -> bool {
+        let may_be_parked = self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Park;
+        message.report.contains(ReportOptions::DISCARD_MSG)
+            && !self.has_event(message, |event| matches!(event, Event::DeadLetter { .. }))
+            && !may_be_parked
+            && !self.may_be_lost_in_restart(message)
     }
 
     pub(super) fn is_recorded(&self, message: &Message, device: usize, state: &str) -> bool {

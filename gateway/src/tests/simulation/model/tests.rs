@@ -209,6 +209,15 @@ fn record_must_agree_with_device() {
 }
 
 #[test]
+fn discarded_copy_is_not_a_dead_letter() {
+    let message = Message { report: ReportOptions::DISCARD_MSG, ..device_message() };
+    for (state, expected) in [("discarded", ""), ("dead_lettered", "it was discarded")] {
+        let recorded = Event::Recorded { device: Some(0), state: state.to_owned() };
+        assert_violation(&message, &[Feature::DeviceLimit], &[recorded], Counters::default(), expected);
+    }
+}
+
+#[test]
 fn only_a_hopeless_or_chosen_message_may_be_set_aside() {
     let letter = dead_letter(mqe_exits::STOPPED_BY_MSG_EXIT);
     let check = |exit, events: &[Event], expected| {

@@ -16,6 +16,7 @@ use store::{Commit, Id, Location};
 
 use super::Messages;
 use crate::area::common::{AreaEffect, PendingReport, keys};
+use crate::slots::SlotSet;
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, DeviceName};
 
@@ -178,6 +179,14 @@ impl PendingReports {
         self.all.values().any(|entry| entry.report == report)
     }
 
+    pub(crate) fn has_untried_letters(&self, slots: &SlotSet) -> bool {
+        self.all.values().any(|entry| {
+            matches!(entry.report, PendingReport::DeadLetter(_))
+                && entry.tries == 0
+                && slots.covers(&entry.device)
+        })
+    }
+
     pub(crate) fn contains(&self, id: Id) -> bool {
         self.all.contains_key(&id)
     }
@@ -204,11 +213,15 @@ impl PendingReports {
 impl Messages {
     /// Completes a pending report, and deletes its message. Returns `false` if none is pending.
     pub(crate) fn report_sent(&mut self, id: Id, commit: &mut Commit) -> bool {
-        let Some(ReportEntry { location: Some(location), tries, .. }) = self.reports.remove(id) else {
+        let Some(ReportEntry { location: Some(location), report, tries, .. }) = self.reports.remove(id)
+        else {
             return false;
         };
         if tries > 0 {
             self.reports.recovered_at = Some(self.now.instant);
+        }
+        if matches!(report, PendingReport::DeadLetter(_)) {
+            self.tracking.on_letter_sent(id);
         }
         commit.delete(id, location);
         commit.remove(keys::pending_report(id));

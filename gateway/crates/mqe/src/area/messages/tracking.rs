@@ -2,6 +2,7 @@
 //! (devices.md#delivery-records).
 
 mod credit;
+mod discarded;
 mod extras;
 mod handover;
 mod held_copies;

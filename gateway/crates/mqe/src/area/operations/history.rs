@@ -3,15 +3,15 @@
 use std::net::IpAddr;
 
 use mq_wire::{MsgId, Reason};
-use store::Id;
 use store::history::Event as StoredEvent;
+use store::{Commit, Id};
 
 use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{DeviceNumber, Notice, SenderMistake};
 use crate::area::messages::{
     Counter, EventCursor, Happening, HistoryEntry, HistoryPage, HistorySearch, TraceEntry, TraceEventKind,
-    TraceKey, VisitView,
+    TraceKey, Transaction, VisitView,
 };
 use crate::area::registry::DisconnectReason;
 
@@ -25,6 +25,21 @@ impl Area {
     #[doc(hidden)]
     pub fn note_discarded(&mut self, device: &DeviceName, msg_id: &MsgId) {
         self.note_undelivered_to(device, msg_id, TraceEventKind::Discarded(None));
+    }
+
+    /// Records in `commit` that a refused message, which has ended, was discarded in place of becoming a dead letter.
+    #[doc(hidden)]
+    pub fn record_discarded_letter(
+        &mut self,
+        device: &DeviceName,
+        id: Id,
+        reason: Reason,
+        commit: &mut Commit,
+    ) {
+        let number = self.registry.find(device).map_or(DeviceNumber::NONE, |found| found.number);
+        let tx = Transaction::continuing(commit);
+        self.messages.record_discarded_letter(number, id, reason);
+        *commit = self.messages.save(tx, None);
     }
 
     /// Like [`Self::note_undelivered`], for a message whose device is known.

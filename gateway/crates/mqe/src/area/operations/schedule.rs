@@ -148,7 +148,7 @@ impl Area {
         self.messages.tracking().was_refused(&self.registry, to, message)
     }
 
-    /// Records that the undelivered rule discards a held message, if that is a member's copy. Call it before [`Self::complete_step`].
+    /// Records that a held message is discarded, if that is a member's copy. Call it before [`Self::complete_step`].
     pub fn discard_held_copy(&mut self, id: Id) {
         self.messages.discard_held_copy(id);
     }

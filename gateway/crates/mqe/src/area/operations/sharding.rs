@@ -89,6 +89,12 @@ impl Area {
         self.moves.has_unfinished()
     }
 
+    /// Returns whether a message in these slots has yet to be read for its dead letter, which decides whether its record moves.
+    #[doc(hidden)]
+    pub fn has_untried_letters(&self, slots: &SlotSet) -> bool {
+        self.messages.reports().has_untried_letters(slots)
+    }
+
     /// Returns whether everything in the leaving slots has left.
     #[doc(hidden)]
     pub fn has_vacated(&self) -> bool {

@@ -61,7 +61,8 @@ impl Messages {
     ) {
         if let Some((new, record)) = plan.record.as_mut().zip(self.tracking.records.get(original)) {
             new.record.link(CopyOf { original: original.as_u64(), number: number.0, shares_body }, record);
-            new.record.extras.get_or_insert_default().rank = self.tracking.first_id(record);
+            new.record.extras.get_or_insert_default().rank =
+                self.tracking.rank_of_copies(original).map(Id::as_u64);
         }
     }
 
@@ -104,8 +105,7 @@ impl Tracking {
         if let Some(link) = record.and_then(Record::held_copy)
             && self.staged_extras().all(|staged| staged.copy_of != Some(link))
         {
-            let copy = DeviceCopy { number: DeviceNumber(link.number), state, ..DeviceCopy::default() };
-            self.records.append(id, None, copy);
+            self.records.append(id, None, DeviceCopy::unwritten(DeviceNumber(link.number), state));
         }
     }
 }

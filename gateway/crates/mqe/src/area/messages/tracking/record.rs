@@ -19,6 +19,8 @@ use crate::{DeviceMessage, DeviceName};
 
 /// The stored state of a copy that has a result. Its real state and that result follow.
 const HAS_RESULT: u8 = 15;
+/// A flag in a copy's stored length. Earlier versions can read it, because they do not use the length of a dead letter.
+const LETTER_DISCARDED: u32 = 1 << 31;
 
 pub(super) const FIRST_ID: Id = Id::from_u64(0);
 pub(crate) const LAST_ID: Id = Id::from_u64(u64::MAX);
@@ -147,6 +149,8 @@ pub(super) struct Totals {
     pub(super) counts: CopyCounts,
     pub(super) next_position: u32,
     pub(super) uncollected: u32,
+    /// The number of dead-lettered copies that are reported as discarded.
+    pub(super) discarded_letters: u32,
     /// The number of copies in the index of replaceable ones.
     pub(super) replaceable: u32,
     /// The share of the memory limit that the finished record uses.
@@ -346,6 +350,8 @@ pub(super) struct DeviceCopy {
     pub(super) has_returned: bool,
     /// Whether it is ranked as a new message, as such a later copy is.
     pub(super) is_return: bool,
+    /// Whether it was refused, and discarded in place of becoming a dead letter.
+    pub(super) is_letter_discarded: bool,
     pub(super) result: StoredResult,
 }
 
@@ -367,7 +373,7 @@ impl Chunk {
         out.put_u64(self.first_id.map_or(0, Id::as_u64));
         for copy in &self.copies {
             out.put_u32(copy.number.0);
-            out.put_u32(copy.length);
+            out.put_u32(copy.length | if copy.is_letter_discarded { LETTER_DISCARDED } else { 0 });
             let has_result = copy.result != StoredResult::NONE;
             out.put_u8(pack(
                 if has_result { HAS_RESULT } else { copy.state as u8 },
@@ -397,12 +403,13 @@ impl Chunk {
             let (state, _) = *CopyState::ALL.get(state)?;
             copies.push(DeviceCopy {
                 number,
-                length,
+                length: length & !LETTER_DISCARDED,
                 state,
                 is_replaceable,
                 is_uncollected,
                 has_returned,
                 is_return,
+                is_letter_discarded: length & LETTER_DISCARDED != 0,
                 result,
             });
         }

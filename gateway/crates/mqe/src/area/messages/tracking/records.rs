@@ -178,14 +178,14 @@ impl Records {
         &self,
         msg_id: MsgId,
         numbers: RangeInclusive<DeviceNumber>,
-    ) -> impl Iterator<Item = (DeviceNumber, CopyRef, &Record)> {
+    ) -> impl DoubleEndedIterator<Item = (DeviceNumber, CopyRef, &Record)> {
         let range = (msg_id, *numbers.start(), CopyRef::MIN)..=(msg_id, *numbers.end(), CopyRef::MAX);
         self.may_return.range(range).filter_map(|(_, number, at)| Some((*number, *at, self.get(at.record)?)))
     }
 
     pub(super) fn dead_lettered(&self) -> impl Iterator<Item = (DeviceNumber, CopyRef, &Record)> {
         self.may_return.iter().filter_map(|(_, number, at)| {
-            self.copy_at(*at).filter(|copy| copy.state == CopyState::DeadLettered)?;
+            self.copy_at(*at).filter(|copy| copy.reported_state() == CopyState::DeadLettered)?;
             Some((*number, *at, self.get(at.record)?))
         })
     }
@@ -371,6 +371,9 @@ impl Records {
             } else if extras.overflow.contains(&at.position) {
                 self.overflow.count(copy.number, copy.length, is_added);
             }
+        }
+        if copy.reported_state() != copy.state {
+            totals.discarded_letters = totals.discarded_letters.saturating_add_signed(change);
         }
         if copy.is_uncollected {
             totals.uncollected = totals.uncollected.saturating_add_signed(change);

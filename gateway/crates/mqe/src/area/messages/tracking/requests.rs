@@ -188,7 +188,10 @@ impl Messages {
         if !is_cancellation && versions.running_with(key.msg_id).next().is_some() {
             return None;
         }
-        let Request { bound, reply } = requests.all.get(&key)?;
+        let Request { bound, reply } = self.tracking.requests.all.get(&key)?;
+        if !is_cancellation && self.awaits_discard(key.msg_id, reply) {
+            return None;
+        }
         let first = if is_cancellation { CopyRef::MIN } else { CopyRef { record: *bound, position: 0 } };
         Some(DueSummary { msg_id: key.msg_id, is_cancellation, envelope: reply.clone(), first, key })
     }

@@ -247,6 +247,9 @@ impl DeliveryView {
         self.is_copying |= record.is_copying;
         self.is_cancelled &= record.is_cancelled;
         CopyState::ALL.iter().for_each(|(state, _)| self.counts[*state] += counts[*state]);
+        self.counts[CopyState::DeadLettered] -= u64::from(record.totals.discarded_letters);
+        self.counts[CopyState::Discarded] += u64::from(record.totals.discarded_letters);
+
         let Some(extras) = &record.extras else { return };
         let results = &extras.results;
         let has_begun = extras.rollout.as_ref().is_some_and(|it| it.released() > 0 || it.ending().is_some());
@@ -303,7 +306,7 @@ impl Messages {
             CopyView {
                 at,
                 number: copy.number.0,
-                state: if is_in_flight { CopyState::InDoubt } else { copy.state },
+                state: if is_in_flight { CopyState::InDoubt } else { copy.reported_state() },
                 is_imported: record.origin == Origin::Imported,
                 is_summarized: record.is_summarized(),
                 result: copy.result.state(),
