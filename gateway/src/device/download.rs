@@ -229,6 +229,15 @@ impl Download {
         self.range = 0..end;
     }
 
+    /// Waits until the byte rates allow these bytes, which are sent besides the payload.
+    pub(super) async fn charge(&mut self, bytes: usize) {
+        let now = clock::instant();
+        let delay = self.link.rates.take(now, bytes as u64);
+        if !delay.is_zero() {
+            clock::sleep_until(Some(now + delay)).await;
+        }
+    }
+
     /// Waits for the byte rates, and returns the next chunk of the range, which must have some left.
     pub(super) async fn next_chunk(&mut self) -> Result<Chunk, DownloadError> {
         let now = clock::instant();

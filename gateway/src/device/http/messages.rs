@@ -146,6 +146,7 @@ impl<'a> Streamer<'a> {
         let mut opened = self.device.link.clone().open(source, PayloadForm::Converted).await?;
         let download = &mut opened.download;
         download.announce(!head.resent).await?;
+        download.charge(opened.envelope.len()).await;
         let tag = entity_tag(packet, download);
         if let Some(offset) = self.range.and_then(RangeRequest::unconditional_resumption)
             && download.is_beyond_sent(offset).await?

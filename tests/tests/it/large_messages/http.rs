@@ -189,6 +189,16 @@ fn class_rate_limits_its_devices_until_a_reload() {
 }
 
 #[test]
+fn ranged_poll_pays_the_byte_rate_for_properties() {
+    let gateway = gateway("[limits]\ndevice_bytes_per_second_max = 2000\n");
+    crate::delivery::put(&gateway, "Q%DEV_1", "x", &format!("--property long={}", "p".repeat(2_000)));
+    gateway.wait_until_transferred();
+    let started = std::time::Instant::now();
+    assert_eq!(next(&gateway, &["Range: bytes=0-"]).body, "x");
+    assert!(started.elapsed().as_millis() >= 500);
+}
+
+#[test]
 fn put_is_refused_beyond_the_limit() {
     let gateway = start(&["[devices]\nmessage_bytes_max = 5000000"]);
     let put = |length| call(&gateway, "POST queues/DEV.QUEUE.1", &[], &text(length));
