@@ -394,6 +394,7 @@ impl Releases {
             }
             Work::Forward => {
                 scheduled::forward(kept.address, message, placement, unit)?;
+                placement.record_if_expired(kept, message, unit);
                 None
             }
             Work::Rollout(step @ RolloutStep::Release(release)) => {

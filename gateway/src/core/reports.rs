@@ -156,7 +156,16 @@ impl PendingReports {
                 turn,
             );
         }
-        let asks_for_discard = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
+
+        // The outcome is known now, even if the exception report has to wait.
+        if let PendingReport::DeadLetter(reason) = pending
+            && message.descriptor.report.contains(ReportOptions::DISCARD_MSG)
+        {
+            let mut unit = Unit::begin(stores, turn);
+            unit.stores.area.record_discarded_letter(&device, id, reason, &mut unit.record);
+            unit.commit(placement);
+        }
+
         let mut unit = Unit::begin(stores, turn);
 
         if let Err(reason) = put_pending_report(&device, message, pending, placement, &mut unit) {
@@ -167,12 +176,6 @@ impl PendingReports {
         }
         self.refusal.take_if(|(refused, _)| *refused == id);
         let is_pending = unit.stores.area.report_sent(id, &mut unit.record);
-        if is_pending
-            && asks_for_discard
-            && let PendingReport::DeadLetter(reason) = pending
-        {
-            unit.stores.area.record_discarded_letter(&device, id, reason, &mut unit.record);
-        }
         unit.commit_or_back_out(is_pending, placement);
     }
 }

@@ -102,6 +102,7 @@ fn is_outdated(summary: &DueSummary, counts: CopyCounts, placement: &Placement, 
             || DeliveryReport::from_counts(now.counts).copies != DeliveryReport::from_counts(counts).copies
     } else {
         (may_move && now.results.is_some())
+            || (counts == CopyCounts::default() && placement.may_record_refusal(summary.msg_id))
             || now.finished_ms.is_none()
             || now.is_copying
             || now.counts != counts

@@ -18,8 +18,17 @@ const SUMMARY: (&str, &str) = ("mqe_summary", "true");
 
 /// Puts a message with MQRO_DISCARD_MSG, and returns its MsgId.
 fn put(queue_manager: &Service, to: &str, values: &[(&str, &str)]) -> String {
-    let report = ReportOptions::DISCARD_MSG;
-    let mut md = Mqmd { report, reply_to_q: "DEV.QUEUE.1".parse().unwrap(), ..persistent() };
+    put_described(queue_manager, to, Mqmd { report: ReportOptions::DISCARD_MSG, ..persistent() }, values)
+}
+
+/// Puts a message with a descriptor and properties, and returns its MsgId. Its replies go to DEV.QUEUE.1.
+pub(crate) fn put_described(
+    queue_manager: &Service,
+    to: &str,
+    mut md: Mqmd,
+    values: &[(&str, &str)],
+) -> String {
+    md.reply_to_q = "DEV.QUEUE.1".parse().unwrap();
     let mut properties = Properties::default();
     for (name, value) in values {
         properties.set(name, PropertyValue::String((*value).to_owned())).unwrap();
@@ -55,8 +64,10 @@ fn refuse_in_every_way(queue_manager: &Service, gateway: &Service) -> [String; 5
         assert_discarded(&summary);
         assert_eq!(summary["missing"][0]["state"], "discarded");
     }
-    wait_for_output(gateway, &format!("trace {}", ids[3]), "discarded");
-    ids.iter().for_each(|id| assert_discarded(&report(gateway, id)));
+    for id in &ids {
+        wait_for_output(gateway, &format!("trace {id}"), "discarded");
+        assert_discarded(&report(gateway, id));
+    }
     assert_eq!(queue_manager.depth("DEV.DEAD.LETTER.QUEUE"), 0);
     ids
 }

@@ -1,5 +1,7 @@
 //! Scheduled messages keep their order, hold up only their own destination, and are part of their device's backlog.
 
+mod outcomes;
+
 use std::time::{Duration, SystemTime};
 
 use integration_tests::ha::{Node, Nodes};

@@ -65,7 +65,7 @@ pub(crate) enum OperationError {
     #[error("the delivery delay of message {0} has just ended; cancel it again")]
     NoLongerDelayed(mq_wire::MsgId),
     #[error(
-        "no device has a failed or missing result for message {0}; to send a dead letter again, use `dead-letters retry`"
+        "no device has a failed or missing result for message {0}; to send a dead letter again, use `dead-letters retry`; a discarded copy needs a new put"
     )]
     NothingToRetry(mq_wire::MsgId),
     #[error("nothing is parked for device {0}")]

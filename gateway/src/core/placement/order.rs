@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use mq_wire::MsgId;
-use mqe::area::{Area, KeptMessage, Scheduled};
+use mqe::area::{Area, CopyState, KeptMessage, Scheduled};
 use mqe::{DeviceMessage, DeviceName};
 use store::{Id, KeyedChange, Recovered, UnitId};
 
@@ -362,6 +362,19 @@ impl Placement {
             }
         }
         message
+    }
+
+    /// Counts a held message that has expired before its turn. A member does that for one that is routed to it.
+    pub(in crate::core) fn record_if_expired(
+        &mut self,
+        kept: &KeptMessage,
+        message: &DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) {
+        if has_expired(message, unit) && (self.sharding.is_none() || kept.address.is_class()) {
+            unit.stores.area.end_held_copy(kept.id, CopyState::Expired);
+            self.record_refused(kept.address, message, CopyState::Expired, unit);
+        }
     }
 
     /// Returns the time for which a new message must be held, if it would overtake a due one.

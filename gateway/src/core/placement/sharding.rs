@@ -17,6 +17,7 @@ mod note;
 mod original;
 mod parts;
 mod queues;
+mod refused;
 mod releases;
 mod resize;
 pub(super) mod route;

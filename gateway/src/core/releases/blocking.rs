@@ -80,8 +80,15 @@ impl Blocking {
         )
         .explained(Some(blocking.explanation()));
         letter.md.report.remove(ReportOptions::DISCARD_MSG);
-        let outcome =
-            placement.dead_letter_to_origin(Some(&kept.address), content.message.origin_qmgr, letter, unit);
+        let outcome = placement.dead_letter_to_origin(
+            Some(&kept.address),
+            content.message.origin_qmgr,
+            letter.clone(),
+            unit,
+        );
+        if outcome.is_ok() {
+            unit.stores.trace_refusal(&kept.address, &letter, letter.copy_state());
+        }
         _ = request.send(outcome);
         outcome.is_ok()
     }

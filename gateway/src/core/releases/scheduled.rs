@@ -78,9 +78,8 @@ impl Releases {
         if kept.due_ms == Some(Scheduled::RETURNED_MS) {
             let letter =
                 DeadLetter::for_device(content.original(), &to, Reason::Q_DELETED, unit.turn.now.wall_ms);
-            let state = letter.copy_state();
-            placement.dead_letter_to_origin(Some(&to), origin, letter, unit)?;
-            count_refusal(kept, content, state, placement, unit);
+            placement.dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)?;
+            record_end(&letter, letter.copy_state(), kept, content, placement, unit);
             return Ok(());
         }
 
@@ -93,15 +92,13 @@ impl Releases {
             let letter =
                 DeadLetter::for_device(content.original(), &to, question.reason, unit.turn.now.wall_ms)
                     .explained(Some(question.why.clone()));
-            let letter_state = letter.copy_state();
-            let outcome = match obey(action, &letter, kept, content, placement, unit) {
-                Err(_) if placement.take_blocking_letter(to, origin, letter, unit) => Some(letter_state),
-                outcome => outcome?,
+            return match obey(action, &letter, kept, content, placement, unit) {
+                Err(_) if placement.take_blocking_letter(to, origin, letter.clone(), unit) => {
+                    record_end(&letter, letter.copy_state(), kept, content, placement, unit);
+                    Ok(())
+                }
+                outcome => outcome,
             };
-            if let Some(state) = outcome {
-                count_refusal(kept, content, state, placement, unit);
-            }
-            return Ok(());
         }
         let (attempts, since) = earlier.map_or((1, unit.turn.now.instant), |(_, question)| {
             (question.attempts.saturating_add(1), question.since)
@@ -116,6 +113,7 @@ impl Releases {
             unit,
         ) {
             Ok(report) => {
+                placement.record_if_expired(kept, &message, unit);
                 put_arrival_report(report, to, origin, placement, unit);
                 return Ok(());
             }
@@ -156,16 +154,15 @@ pub(super) fn forward(
     Ok(())
 }
 
-/// Applies the rule's action, and returns the message's outcome unless it is parked for its device. Stopping has no source to
-/// stop, so the message waits.
+/// Applies the rule's action. Stopping has no source to stop, so the message waits.
 fn obey(
     action: UndeliveredAction,
     letter: &DeadLetter,
     kept: &KeptMessage,
     content: &Content,
-    placement: &Placement,
+    placement: &mut Placement,
     unit: &mut Unit<'_>,
-) -> Result<Option<CopyState>, Obstacle> {
+) -> Result<(), Obstacle> {
     let to = kept.address;
     let origin = content.message.origin_qmgr;
     let wall_ms = unit.turn.now.wall_ms;
@@ -178,7 +175,8 @@ fn obey(
             placement
                 .report_discard(&to, origin, letter, unit)
                 .map_err(|refused| wait(refused, RETRY_DELAY))?;
-            return Ok(Some(CopyState::Discarded));
+            record_end(letter, CopyState::Discarded, kept, content, placement, unit);
+            return Ok(());
         }
         UndeliveredAction::Park => {
             let is_unknown = letter.reason == Reason::UNKNOWN_REMOTE_Q_MGR;
@@ -191,10 +189,10 @@ fn obey(
                 let message = letter.to_message(letter.queue, origin, wall_ms);
                 placement
                     .park_under_gateway_name(message, letter.explanation.as_deref().unwrap_or_default(), unit)
-                    .map(drop)
+                    .map(|_| placement.record_refused(to, &content.message, CopyState::DeadLettered, unit))
                     .map_err(|reason| Cause::new(RefusedBy::Gateway(reason), RefusalSource::Park))
             };
-            let Err(cause) = parked else { return Ok((!is_unknown).then_some(CopyState::DeadLettered)) };
+            let Err(cause) = parked else { return Ok(()) };
             if Fallbacks::default().decide(Custody::Schedule, cause) == Verdict::Wait {
                 return Err(wait(cause.reason, RETRY_DELAY));
             }
@@ -204,20 +202,22 @@ fn obey(
     placement
         .dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)
         .map_err(|refused| wait(refused, RETRY_DELAY))?;
-    Ok(Some(letter.copy_state()))
+    record_end(letter, letter.copy_state(), kept, content, placement, unit);
+    Ok(())
 }
 
-fn count_refusal(
+/// Records that a message was dead-lettered or discarded.
+fn record_end(
+    letter: &DeadLetter,
+    state: CopyState,
     kept: &KeptMessage,
     content: &Content,
-    state: CopyState,
     placement: &mut Placement,
     unit: &mut Unit<'_>,
 ) {
-    if state == CopyState::Discarded {
-        unit.stores.area.discard_held_copy(kept.id);
-    }
+    unit.stores.area.end_held_copy(kept.id, state);
     placement.record_refused(kept.address, &content.message, state, unit);
+    unit.stores.trace_refusal(&kept.address, letter, state);
 }
 
 /// As at a source, a report that has no place is dropped.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mq_wire::Reason;
 use mqe::DeviceName;
-use mqe::area::{Area, Counter, EnqueueError, Intake, TraceEventKind};
+use mqe::area::{Area, CopyState, Counter, EnqueueError, Intake, TraceEventKind};
 use mqe::outbox::{Outbox, OutboxEntry, OutboxError};
 use qmgr::QueueManager;
 use store::{Commit, Id, UnitId};
@@ -15,7 +15,7 @@ use super::tokens::ReplyTokens;
 use crate::core::exit_state::{ExitState, Holder};
 use crate::core::messages::{Delivery, Disposition, Refusal, Transfer};
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::dead_letter;
+use crate::core::undelivered::letter::{DeadLetter, dead_letter};
 use crate::core::undelivered::policy::RefusalSource;
 use crate::core::undelivered::seal::Seal;
 
@@ -101,6 +101,16 @@ impl Stores {
         turn: &Turn,
     ) -> bool {
         !self.exit_state.is_current(transfer.state.as_deref(), unit, turn.now.wall_ms)
+    }
+
+    /// Records in the message history that a message which never entered a queue has this outcome.
+    pub(in crate::core) fn trace_refusal(&mut self, to: &DeviceName, letter: &DeadLetter, state: CopyState) {
+        let reason = TraceEventKind::reason(letter.reason);
+        let event = match state {
+            CopyState::Discarded => TraceEventKind::Discarded(reason),
+            _ => TraceEventKind::Ended(Counter::DeadLettered, reason),
+        };
+        self.area.note_undelivered_to(to, &letter.md.msg_id, event);
     }
 
     /// Records a dead-lettered or discarded message in the message history.

@@ -249,3 +249,27 @@ fn summary_counts_a_copy_that_was_retried_after_its_members_part() {
     let summary = assert_shell(hub, "gw amqsget DEV.QUEUE.2 --wait 0", true, r#""missing":[]"#);
     assert!(summary.contains(r#""copies":2"#) && summary.contains(r#""delivered":2"#), "{summary}");
 }
+
+#[test]
+fn due_message_for_an_unknown_group_counts_as_a_dead_letter() {
+    let shards = start(1, "");
+    let hub = &shards[0];
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    let due_ms = crate::scheduling::now_ms() + 3_000;
+    let plain =
+        format!("--property mqe_not_before={due_ms} --property mqe_summary=true --reply-to DEV.QUEUE.1");
+    let retained = format!("{plain} --property mqe_replace=list --property mqe_retain=true");
+    let ids = [("cancelled", &plain), ("plain", &plain), ("retained", &retained)]
+        .map(|(text, options)| put(hub, "NEWS%/late", text, options));
+    for summary in delivery::replies(hub, 3) {
+        assert_eq!([&summary["copies"], &summary["counts"]["dead_lettered"]], [1, 1], "{summary}");
+    }
+    wait_for_output(hub, &format!("trace {}", ids[0]), "2086");
+
+    succeeds(hub, &format!("deliveries cancel {} && gw groups add late {device}", ids[0]), "");
+    succeeds(hub, "dead-letters retry --all --yes", "");
+    assert_eq!(pull(&shards[1], &device, 2), ["plain", "retained"]);
+    for id in &ids[1..] {
+        assert_eq!(delivery::report(hub, id)["counts"]["dead_lettered"], 0);
+    }
+}

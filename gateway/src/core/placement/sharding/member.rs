@@ -275,7 +275,7 @@ impl Placement {
                         }
                         (
                             if intake == Intake::Park { Disposition::Parked } else { Disposition::Moved },
-                            is_live,
+                            is_live || record_refused(CopyState::Expired, unit),
                         )
                     }
                     Err(error)
@@ -285,8 +285,9 @@ impl Placement {
                     {
                         let letter =
                             DeadLetter::for_device(message, device, error.reason(), unit.turn.now.wall_ms);
+                        let disposition = Disposition::for_dead_letter(&letter);
                         send_letter(Some(*device), QMgrName::BLANK, letter, unit);
-                        (Disposition::DeadLettered, false)
+                        (disposition, false)
                     }
                     Err(error) => return Err(unit.stores.refusal_by_store(&error, *device, intake)),
                 }

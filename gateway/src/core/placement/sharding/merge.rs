@@ -12,6 +12,7 @@ use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
 
 use super::member::send_part;
 use super::note::{Part, Stub, Subject};
+use super::route::Sender;
 use super::topology::MemberName;
 use super::{PREFIX, Sharding, to_json};
 use crate::core::placement::Placement;
@@ -60,6 +61,9 @@ pub(super) struct Ticket {
     /// The time and address of a scheduled message that is on its way to the hub's own store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) scheduled: Option<(u64, String)>,
+    /// The envelope of a group's message that has been held, in hexadecimal. Its refusal needs a delivery record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    due_envelope: Option<String>,
 }
 
 /// The parts of one answer so far.
@@ -99,11 +103,23 @@ impl Ticket {
             key: None,
             is_kept: false,
             scheduled: None,
+            due_envelope: None,
         }
     }
 
     pub(super) fn of_cancellation(answer: Option<Answer>) -> Self {
         Self { is_cancellation: true, ..Self::new(answer) }
+    }
+
+    pub(super) fn set_sender(&mut self, sender: Sender, message: &DeviceMessage) {
+        self.due_envelope =
+            matches!(sender, Sender::Schedule { .. }).then(|| hex::encode(message.envelope()));
+    }
+
+    /// Returns the message without its payload, if it has been held.
+    pub(super) fn due_message(&self) -> Option<DeviceMessage> {
+        let envelope = Bytes::from(hex::decode(self.due_envelope.as_ref()?).ok()?);
+        DeviceMessage::from_envelope(&envelope, Bytes::new()).ok()
     }
 
     fn is_open(&self) -> bool {
@@ -114,6 +130,7 @@ impl Ticket {
     fn with_receipt(mut self, index: usize, is_stored: bool, refusal: Option<Reason>) -> Self {
         self.awaited.get_mut(index).and_then(Option::take);
         self.is_stored |= is_stored;
+        self.due_envelope.take_if(|_| is_stored);
         // A member that has the record knows more than one that has none.
         if self.refusal != Some(Reason::NOT_AUTHORIZED.0) {
             self.refusal = refusal.map(|reason| reason.0).or(self.refusal);
@@ -211,8 +228,12 @@ impl Merges {
         tickets.filter(move |(_, ticket)| ticket.awaited.iter().flatten().any(|(other, _)| *other == member))
     }
 
-    pub(super) fn is_kept(&self, stub: Stub) -> bool {
-        self.tickets.get(&(stub.subject, stub.ticket)).is_some_and(|ticket| ticket.is_kept)
+    pub(super) fn ticket(&self, stub: Stub) -> Option<&Ticket> {
+        self.tickets.get(&(stub.subject, stub.ticket))
+    }
+
+    pub(super) fn has_undecided_due_message(&self, msg_id: MsgId) -> bool {
+        self.tickets_of(Subject(msg_id)).any(|ticket| ticket.due_envelope.is_some())
     }
 
     pub(super) fn await_summary(&mut self, msg_id: MsgId, member: MemberName, commit: &mut Commit) {
@@ -228,11 +249,7 @@ impl Merges {
         is_stored: bool,
         refusal: Option<Reason>,
     ) -> Option<Reason> {
-        let ticket = self
-            .tickets
-            .get(&(stub.subject, stub.ticket))?
-            .clone()
-            .with_receipt(stub.index, is_stored, refusal);
+        let ticket = self.ticket(stub)?.clone().with_receipt(stub.index, is_stored, refusal);
         ticket.refusal.filter(|_| !ticket.is_open() && !ticket.is_stored).map(Reason)
     }
 

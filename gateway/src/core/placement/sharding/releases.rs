@@ -93,7 +93,8 @@ impl Placement {
             let release = Box::new(release);
             (destination, move |stub| Routed::Release { scope, stub, release }.with_original(original))
         });
-        let ticket = ticket_for(to, message, release.is_summarized, release.is_retained, unit.stores);
+        let mut ticket = ticket_for(to, message, release.is_summarized, release.is_retained, unit.stores);
+        ticket.set_sender(sender, message);
         self.route_with_ticket(message.descriptor.msg_id, ticket, entries, &entry, unit);
         Ok(())
     }

@@ -14,7 +14,7 @@ use super::note::{Routed, Stub, Subject};
 use super::original::Original;
 use super::queues::{Lane, Queue};
 use super::releases::ticket_for;
-use super::topology::{Destination, Phase};
+use super::topology::{Destination, MemberName, Phase};
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::trail_of;
@@ -72,7 +72,8 @@ impl Placement {
             unit.stores.area.note_undelivered(&msg_id, TraceEventKind::Ended(Counter::Expired, None));
             return Ok(requested_report(ReportKind::Expiration, message, unit.turn));
         }
-        let ticket = ticket_for(to, message, true, false, unit.stores);
+        let mut ticket = ticket_for(to, message, true, false, unit.stores);
+        ticket.set_sender(sender, message);
         let may_replace = ticket.key.is_some() && self.keeps_messages(unit.stores);
         let scopes = if may_replace { sharding.topology.scopes_of_all() } else { sharding.topology.scopes() };
         let entries = scopes.into_iter().map(|(destination, scope)| {
@@ -148,19 +149,18 @@ impl Placement {
         turn: &mut Turn,
     ) {
         let mut unit = Unit::begin(stores, turn);
-        self.route_withdrawal(msg_id, &mut unit);
+        self.route_withdrawal(msg_id, None, &mut unit);
         unit.commit(self);
     }
 
     /// Routes a cancellation that needs no authority, and gets no answer.
-    pub(super) fn route_withdrawal(&self, msg_id: MsgId, unit: &mut Unit<'_>) {
+    pub(super) fn route_withdrawal(&self, msg_id: MsgId, except: Option<MemberName>, unit: &mut Unit<'_>) {
         let topology = self.topology();
         let entry = to_entry(None, &empty_message());
         let note = Routed::Cancel { subject: Subject(msg_id), is_operators: true, stub: None };
         let held = topology.step.iter().map(|step| (step.to, true));
-        for destination in
-            self.concerned_members(unit.stores).into_iter().map(|member| (member, false)).chain(held)
-        {
+        let open = self.concerned_members(unit.stores).into_iter().map(|member| (member, false));
+        for destination in open.chain(held).filter(|(member, _)| Some(*member) != except) {
             self.add_routed(destination, &entry, &note, unit);
         }
     }

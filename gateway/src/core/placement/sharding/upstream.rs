@@ -330,18 +330,12 @@ impl Placement {
                 if let Some(reason) =
                     merges.and_then(|merges| merges.refusal_after(*stub, *is_stored, refusal))
                 {
-                    let is_kept = merges.is_some_and(|merges| merges.is_kept(*stub));
                     let (queue, q_mgr) =
                         device.map_or_else(|| upstream.destination(), |group| message.address(&group));
-                    self.dead_letter_to_origin(
-                        device.as_ref(),
-                        origin,
-                        DeadLetter::of_message(message, queue, q_mgr, reason, unit.turn.now.wall_ms),
-                        unit,
-                    )?;
-                    // Each member has retained it, in case another had its group.
-                    if is_kept {
-                        self.route_withdrawal(stub.subject.0, unit);
+                    let letter = DeadLetter::of_message(message, queue, q_mgr, reason, unit.turn.now.wall_ms);
+                    self.dead_letter_to_origin(device.as_ref(), origin, letter.clone(), unit)?;
+                    if let Some(group) = device {
+                        self.end_refused_by_all(*stub, group, &letter, unit);
                     }
                 }
 

@@ -79,10 +79,7 @@ impl Model<'_> {
                     && !self.may_stay_unconfirmed(message, device),
                 "it stored a copy that still counts as a dead letter",
             ),
-            (
-                is("dead_lettered") && self.has_no_letter(message),
-                "it was discarded, but counts as a dead letter",
-            ),
+            (is("dead_lettered") && self.has_no_letter(message), "it counts as a dead letter, but has none"),
             (
                 is_stored && self.is_withdrawn(message, device) && is_only_copy,
                 "the device stored a withdrawn copy",
@@ -103,10 +100,11 @@ impl Model<'_> {
         });
     }
 
-    /// Returns whether every refused copy of a message was discarded. One that a rule parks can be retried like a letter.
+    /// Returns whether no copy of a message can have become a dead letter. One that a rule parks can be retried like a letter.
     fn has_no_letter(&self, message: &Message) -> bool {
         let may_be_parked = self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Park;
-        message.report.contains(ReportOptions::DISCARD_MSG)
+        let was_never_refused = !self.may_be_refused(message) && self.returns(message) == 0;
+        (was_never_refused || message.report.contains(ReportOptions::DISCARD_MSG))
             && !self.has_event(message, |event| matches!(event, Event::DeadLetter { .. }))
             && !may_be_parked
             && !self.may_be_lost_in_restart(message)

@@ -198,6 +198,7 @@ fn record_must_agree_with_device() {
             "a cancelled dead letter",
         ),
         (vec![STORED, recorded("delivered"), recorded("dead_lettered")], "still counts as a dead letter"),
+        (vec![recorded("dead_lettered")], "but has none"),
         (vec![recorded("delivered")], "claims a delivery"),
         (vec![recorded("cancelled")], "nobody cancelled"),
         (vec![recorded("replaced")], "not by a newer version"),
@@ -211,7 +212,7 @@ fn record_must_agree_with_device() {
 #[test]
 fn discarded_copy_is_not_a_dead_letter() {
     let message = Message { report: ReportOptions::DISCARD_MSG, ..device_message() };
-    for (state, expected) in [("discarded", ""), ("dead_lettered", "it was discarded")] {
+    for (state, expected) in [("discarded", ""), ("dead_lettered", "but has none")] {
         let recorded = Event::Recorded { device: Some(0), state: state.to_owned() };
         assert_violation(&message, &[Feature::DeviceLimit], &[recorded], Counters::default(), expected);
     }

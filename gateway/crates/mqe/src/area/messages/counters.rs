@@ -48,7 +48,7 @@ counters! {
     Delivered, "delivered";
     /// Messages that expired.
     Expired, "expired";
-    /// Messages that the device rejected, and that were put to the dead-letter queue.
+    /// Messages that the device rejected, and that were put to the dead-letter queue unless they had MQRO_DISCARD_MSG.
     Rejected, "rejected";
     /// Messages that an operator purged, or that were replaced or cancelled.
     Purged, "purged";
@@ -66,7 +66,7 @@ counters! {
     /// Messages from the device that were permanently refused.
     PutRefused, "put_refused";
     /// Messages dead-lettered because they were parked for too long, were poison messages, or were refused
-    /// copies of a class message.
+    /// copies of a class message. It includes those that MQRO_DISCARD_MSG then discarded.
     DeadLettered, "dead_lettered";
     /// Messages returned to MQ by an operator's command.
     Returned, "returned";

@@ -117,6 +117,14 @@ impl Area {
         Ok(())
     }
 
+    /// Like [`Self::cancel`], as a part of `commit`.
+    #[doc(hidden)]
+    pub fn cancel_in(&mut self, now: Now, msg_id: MsgId, commit: &mut Commit) {
+        let mut tx = Transaction::continuing(commit);
+        self.messages.begin_cancellation(now, &self.registry, (msg_id, MsgId::NONE), Bytes::new(), &mut tx);
+        *commit = self.messages.save(tx, None);
+    }
+
     /// Cancels a message that has no record, unless its device may have all of it. The queue must be loaded.
     #[doc(hidden)]
     pub fn cancel_untracked(&mut self, device: &DeviceName, id: Id, batch: &mut Batch) {

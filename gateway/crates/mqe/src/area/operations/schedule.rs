@@ -148,9 +148,9 @@ impl Area {
         self.messages.tracking().was_refused(&self.registry, to, message)
     }
 
-    /// Records that a held message is discarded, if that is a member's copy. Call it before [`Self::complete_step`].
-    pub fn discard_held_copy(&mut self, id: Id) {
-        self.messages.discard_held_copy(id);
+    /// Records the outcome of a held message that will not enter, if that is a member's copy. Call it before [`Self::complete_step`].
+    pub fn end_held_copy(&mut self, id: Id, state: CopyState) {
+        self.messages.end_held_copy(id, state);
     }
 
     /// Deletes a scheduled message, and counts it as purged.

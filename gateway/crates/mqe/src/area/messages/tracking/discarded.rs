@@ -14,7 +14,7 @@ use crate::area::common::{DeviceNumber, PendingReport};
 use crate::area::messages::{Messages, TraceEventKind};
 
 impl DeviceCopy {
-    /// Returns a copy that has ended without being written.
+    /// Returns a copy that has ended without being written. A discarded one counts as refused, whoever discarded it.
     pub(super) fn unwritten(number: DeviceNumber, state: CopyState) -> Self {
         let is_letter_discarded = state == CopyState::Discarded;
         let state = if is_letter_discarded { CopyState::DeadLettered } else { state };
@@ -48,6 +48,11 @@ impl Tracking {
 
 impl Messages {
     pub(crate) fn record_discarded_letter(&mut self, number: DeviceNumber, id: Id, reason: Reason) {
+        // An earlier attempt has recorded it.
+        if self.reports.is_delayed(id) {
+            return;
+        }
+
         // Without a reason, the event would say that an exit has discarded the message.
         let reason = TraceEventKind::reason(reason).or(TraceEventKind::reason(Reason::UNEXPECTED_ERROR));
         self.history.record(number, id, TraceEventKind::Discarded(reason));

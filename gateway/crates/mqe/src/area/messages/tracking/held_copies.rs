@@ -66,8 +66,8 @@ impl Messages {
         }
     }
 
-    pub(crate) fn discard_held_copy(&mut self, id: Id) {
-        self.tracking.end_held_copy(id, CopyState::Discarded);
+    pub(crate) fn end_held_copy(&mut self, id: Id, state: CopyState) {
+        self.tracking.end_held_copy(id, state);
     }
 }
 

@@ -11,11 +11,11 @@ use super::extras::{Extras, Kept};
 use super::record::{CopyState, FIRST_ID, LAST_ID, Record};
 use super::schedule::{Schedule, Scheduled};
 use crate::area::common::{
-    Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WAVES,
-    WaveCounts,
+    DeviceNumber, Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version,
+    WAVES, WaveCounts,
 };
 use crate::area::messages::transaction::Transaction;
-use crate::area::messages::{Messages, Usage};
+use crate::area::messages::{Messages, TraceEventKind, Usage};
 use crate::{DeviceMessage, DeviceName};
 
 const SCHEDULED_MAX: usize = 100_000;
@@ -299,7 +299,7 @@ impl Messages {
     }
 
     pub(crate) fn cancel_scheduled(&mut self, id: Id, tx: &mut Transaction) {
-        self.discard_held_copy(id);
+        self.end_held_copy(id, CopyState::Discarded);
         self.tracking.records.mark_cancelled(id);
         self.stop_keeping(id, tx);
     }
@@ -406,6 +406,10 @@ impl Messages {
     }
 
     pub(super) fn stop_keeping(&mut self, id: Id, tx: &mut Transaction) {
+        let cancelled = self.tracking.records.get(id).filter(|record| record.is_cancelled);
+        if cancelled.and_then(Record::kept).is_some_and(|kept| !kept.is_current) {
+            self.history.record(DeviceNumber::NONE, id, TraceEventKind::CANCELLED);
+        }
         if self.tracking.forget_kept(id, self.now.wall_ms) && self.reports.is_kept(id) {
             self.report_sent(id, tx);
         }
