@@ -152,7 +152,12 @@ impl DeliveryReport {
         addresses
             .extend(Vec::from_iter(other.address.split(", ").filter(|address| !addresses.contains(address))));
         self.address = addresses[..addresses.len().min(ADDRESSES_MAX)].join(", ");
-        self.is_cancelled |= other.is_cancelled;
+        // A member without a copy may only have withdrawn a retained message that all have refused.
+        self.is_cancelled = match (self.copies, other.copies) {
+            (1.., 0) => self.is_cancelled,
+            (0, 1..) => other.is_cancelled,
+            _ => self.is_cancelled || other.is_cancelled,
+        };
         self.from_history |= other.from_history;
         self.is_copying |= other.is_copying;
         self.is_current |= other.is_current;

@@ -104,4 +104,9 @@ fn discarded_copy_is_a_failure_in_its_wave() {
     let id = put(&gateway, "/all", &[("mqe_waves", "pilot,100%")]);
     wait_for_output(&gateway, &format!("deliveries show {id} --json | tr -d ' '"), r#""discarded":1"#);
     wait_for_output(&gateway, &format!("deliveries show {id} --json | tr -d ' '"), r#""failed":1"#);
+
+    // No copy is left to cancel.
+    succeeds(&gateway, &format!("deliveries cancel {id}"), "");
+    crate::delivery::wait_for_state(&gateway, &id, "finished");
+    assert!(!crate::run_tool(&gateway, &["trace", &id, "--json"]).contains(r#""cancelled""#));
 }

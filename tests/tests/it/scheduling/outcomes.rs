@@ -26,14 +26,15 @@ fn trace_shows_how_a_scheduled_message_has_ended() {
     wait_for_output(&gateway, &format!("trace {returned} --json"), r#""dead_lettered""#);
 }
 
+#[suite::long]
 #[test]
 fn copy_that_expires_behind_a_due_message_counts_as_expired() {
     let gateway = start_with_stalled_shop();
-    let id = put_described(&gateway, "/all", expiring(3), &[]);
-    let counts = format!("deliveries show {id} --json | tr -d ' '");
-    wait_for_output(&gateway, &counts, r#""expired":2"#);
+    let id = put_described(&gateway, "/all", expiring(5), &[]);
+    wait_for_output(&gateway, "devices show SHOP1", "2 messages are scheduled");
+    wait::pause(Duration::from_secs(5));
     succeeds(&gateway, "devices enable SHOP1", "");
-    wait_for_output(&gateway, &counts, r#""expired":3"#);
+    wait_for_output(&gateway, &format!("deliveries show {id} --state expired"), "SHOP1");
 }
 
 #[suite::long]

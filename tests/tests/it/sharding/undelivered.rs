@@ -266,6 +266,7 @@ fn due_message_for_an_unknown_group_counts_as_a_dead_letter() {
     }
     wait_for_output(hub, &format!("trace {}", ids[0]), "2086");
 
+    assert_eq!(delivery::report(hub, &ids[2])["is_cancelled"], false);
     succeeds(hub, &format!("deliveries cancel {} && gw groups add late {device}", ids[0]), "");
     succeeds(hub, "dead-letters retry --all --yes", "");
     assert_eq!(pull(&shards[1], &device, 2), ["plain", "retained"]);

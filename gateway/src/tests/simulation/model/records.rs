@@ -100,13 +100,15 @@ impl Model<'_> {
         });
     }
 
-    /// Returns whether no copy of a message can have become a dead letter. One that a rule parks can be retried like a letter.
+    /// Returns whether no copy of a message can have become a dead letter. One that a rule parks can be retried like a letter,
+    /// and one that is set aside is never discarded.
     fn has_no_letter(&self, message: &Message) -> bool {
         let may_be_parked = self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Park;
         let was_never_refused = !self.may_be_refused(message) && self.returns(message) == 0;
         (was_never_refused || message.report.contains(ReportOptions::DISCARD_MSG))
             && !self.has_event(message, |event| matches!(event, Event::DeadLetter { .. }))
             && !may_be_parked
+            && !self.may_be_set_aside(message)
             && !self.may_be_lost_in_restart(message)
     }
 

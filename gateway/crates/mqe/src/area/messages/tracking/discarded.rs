@@ -48,14 +48,12 @@ impl Tracking {
 
 impl Messages {
     pub(crate) fn record_discarded_letter(&mut self, number: DeviceNumber, id: Id, reason: Reason) {
-        // An earlier attempt has recorded it.
-        if self.reports.is_delayed(id) {
-            return;
-        }
-
         // Without a reason, the event would say that an exit has discarded the message.
         let reason = TraceEventKind::reason(reason).or(TraceEventKind::reason(Reason::UNEXPECTED_ERROR));
-        self.history.record(number, id, TraceEventKind::Discarded(reason));
+        // Each attempt to put its report would repeat the event.
+        if !self.reports.is_delayed(id) {
+            self.history.record(number, id, TraceEventKind::Discarded(reason));
+        }
         if let Some(at) = self.tracking.ended_copy(id) {
             self.tracking.records.update(at, |copy| copy.is_letter_discarded = true);
         }

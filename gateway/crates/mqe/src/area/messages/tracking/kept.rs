@@ -407,7 +407,8 @@ impl Messages {
 
     pub(super) fn stop_keeping(&mut self, id: Id, tx: &mut Transaction) {
         let cancelled = self.tracking.records.get(id).filter(|record| record.is_cancelled);
-        if cancelled.and_then(Record::kept).is_some_and(|kept| !kept.is_current) {
+        let has_begun = self.tracking.rollout(id).is_some_and(|rollout| rollout.released() > 0);
+        if cancelled.and_then(Record::kept).is_some_and(|kept| !kept.is_current) && !has_begun {
             self.history.record(DeviceNumber::NONE, id, TraceEventKind::CANCELLED);
         }
         if self.tracking.forget_kept(id, self.now.wall_ms) && self.reports.is_kept(id) {
