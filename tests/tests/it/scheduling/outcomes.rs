@@ -62,3 +62,13 @@ fn message_that_expires_during_an_outage_counts_as_expired() {
         assert!(summary["copies"] != 0 && summary["copies"] == summary["counts"]["expired"], "{summary}");
     }
 }
+
+#[test]
+fn purged_held_copy_is_not_a_failure_in_its_wave() {
+    let gateway = start_with_stalled_shop();
+    let id = put(&gateway, "Q%/all", "wave", "--property mqe_waves=100%");
+    wait_for_output(&gateway, "devices show SHOP1", "2 messages are scheduled");
+    succeeds(&gateway, "devices purge SHOP1 --yes", "");
+    let report = crate::delivery::report(&gateway, &id);
+    assert_eq!([&report["counts"]["discarded"], &report["waves"][0]["failed"]], [1, 0], "{report}");
+}

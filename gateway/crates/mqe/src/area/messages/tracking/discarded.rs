@@ -14,11 +14,11 @@ use crate::area::common::{DeviceNumber, PendingReport};
 use crate::area::messages::{Messages, TraceEventKind};
 
 impl DeviceCopy {
-    /// Returns a copy that has ended without being written. A discarded one counts as refused, whoever discarded it.
-    pub(super) fn unwritten(number: DeviceNumber, state: CopyState) -> Self {
+    /// Returns the outcome of a copy that was not accepted. A discarded one stays a refused one, unlike one that is purged.
+    pub(super) fn refused(state: CopyState) -> Self {
         let is_letter_discarded = state == CopyState::Discarded;
         let state = if is_letter_discarded { CopyState::DeadLettered } else { state };
-        Self { number, state, is_letter_discarded, ..Self::default() }
+        Self { state, is_letter_discarded, ..Self::default() }
     }
 
     pub(super) fn reported_state(self) -> CopyState {

@@ -67,7 +67,7 @@ impl Messages {
     }
 
     pub(crate) fn end_held_copy(&mut self, id: Id, state: CopyState) {
-        self.tracking.end_held_copy(id, state);
+        self.tracking.end_held_copy(id, DeviceCopy::refused(state));
     }
 }
 
@@ -100,12 +100,12 @@ impl Tracking {
     }
 
     /// Gives a held copy its outcome, unless it has one or is entering its device's queue.
-    pub(super) fn end_held_copy(&mut self, id: Id, state: CopyState) {
+    pub(super) fn end_held_copy(&mut self, id: Id, outcome: DeviceCopy) {
         let record = self.records.get(id).filter(|record| record.totals.next_position == 0);
         if let Some(link) = record.and_then(Record::held_copy)
             && self.staged_extras().all(|staged| staged.copy_of != Some(link))
         {
-            self.records.append(id, None, DeviceCopy::unwritten(DeviceNumber(link.number), state));
+            self.records.append(id, None, DeviceCopy { number: DeviceNumber(link.number), ..outcome });
         }
     }
 }

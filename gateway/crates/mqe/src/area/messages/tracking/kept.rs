@@ -8,7 +8,7 @@ use store::{Id, Location};
 
 use super::Tracking;
 use super::extras::{Extras, Kept};
-use super::record::{CopyState, FIRST_ID, LAST_ID, Record};
+use super::record::{CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
 use super::schedule::{Schedule, Scheduled};
 use crate::area::common::{
     DeviceNumber, Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version,
@@ -299,7 +299,7 @@ impl Messages {
     }
 
     pub(crate) fn cancel_scheduled(&mut self, id: Id, tx: &mut Transaction) {
-        self.end_held_copy(id, CopyState::Discarded);
+        self.tracking.end_held_copy(id, DeviceCopy { state: CopyState::Discarded, ..DeviceCopy::default() });
         self.tracking.records.mark_cancelled(id);
         self.stop_keeping(id, tx);
     }
@@ -426,10 +426,8 @@ impl Tracking {
             self.versions.update(version, record.msg_id, now_ms, |head| head.is_current = false);
         }
         self.kept.remove(id, record);
-        self.end_held_copy(
-            id,
-            if record.is_cancelled { CopyState::Cancelled } else { CopyState::DeadLettered },
-        );
+        let state = if record.is_cancelled { CopyState::Cancelled } else { CopyState::DeadLettered };
+        self.end_held_copy(id, DeviceCopy { state, ..DeviceCopy::default() });
         self.records.change_extras(id, |extras| extras.kept = None);
         true
     }

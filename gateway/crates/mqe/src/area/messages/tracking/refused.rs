@@ -91,7 +91,7 @@ impl Messages {
         }
         let id = unused_id(number, tx, batch);
         self.tracking.insert_record(id, NewRecord::new(record, reply), tx);
-        self.tracking.records.append(id, None, DeviceCopy::unwritten(number, state));
+        self.tracking.records.append(id, None, DeviceCopy { number, ..DeviceCopy::refused(state) });
         true
     }
 }
