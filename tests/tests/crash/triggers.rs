@@ -4,6 +4,7 @@
 //! generate a new trigger message, or the messages would wait forever.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use integration_tests::mq::{Mq, persistent};
@@ -30,14 +31,14 @@ struct Ledger {
     received: BTreeSet<u64>,
 }
 
-/// Puts messages until the service is killed, and drains the queue whenever a trigger message arrives.
-fn run_worker(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
+/// Puts the numbers, or as many as precede the kill, and drains the queue whenever a trigger message arrives.
+fn run_worker(options: &ConnectOptions, numbers: Range<u64>, in_units: bool) -> Ledger {
     let mut ledger = Ledger::default();
     let mut work = || -> Result<(), ClientError> {
         let mut mq = Mq::connect(options)?;
         let init = mq.open("INIT", "", OpenOptions::INPUT_SHARED)?;
         let jobs = mq.open("JOBS", "", OpenOptions::OUTPUT)?;
-        for number in first.. {
+        for number in numbers.clone() {
             let options = if in_units { PutOptions::SYNCPOINT } else { PutOptions::NO_SYNCPOINT };
             mq.put(jobs, persistent(), options, number.to_string())?;
             if in_units {
@@ -76,7 +77,12 @@ fn waiting_messages_trigger_again_after_kill() {
     let (mut first, mut kills_with_backlog) = (0, 0);
     for kill in 0..tools::count(100, 6) {
         let options = service.connect_options("DEV.ADMIN.SVRCONN");
-        let worker = std::thread::spawn(move || run_worker(&options, first, kill % 2 == 0));
+        // The first worker ends before it would drain the queue, so that one kill is sure to find a backlog.
+        let numbers = if kill == 0 { 1..3 } else { first..u64::MAX };
+        let worker = std::thread::spawn(move || run_worker(&options, numbers, kill % 2 == 0));
+        if kill == 0 {
+            wait::until("the first puts", Duration::from_secs(60), || worker.is_finished().then_some(()));
+        }
         wait::pause(Duration::from_micros(rng.random_range(20_000..80_000)));
         service.kill();
         let mut ledger = worker.join().unwrap();
