@@ -1,4 +1,4 @@
-//! What the records, summaries and traces say about a scheduled message that never enters a queue.
+//! Checks the record, summary and trace of a scheduled message that never enters a queue.
 
 use integration_tests::mq::persistent;
 use mq_wire::Mqmd;
