@@ -105,11 +105,7 @@ impl Stores {
 
     /// Records in the message history that a message which never entered a queue has this outcome.
     pub(in crate::core) fn trace_refusal(&mut self, to: &DeviceName, letter: &DeadLetter, state: CopyState) {
-        let reason = TraceEventKind::reason(letter.reason);
-        let event = match state {
-            CopyState::Discarded => TraceEventKind::Discarded(reason),
-            _ => TraceEventKind::Ended(Counter::DeadLettered, reason),
-        };
+        let event = refusal_event(letter.reason, state == CopyState::Discarded);
         self.area.note_undelivered_to(to, &letter.md.msg_id, event);
     }
 
@@ -120,15 +116,9 @@ impl Stores {
             Delivery::DiscardedByExit => Reason::NONE,
             _ => return,
         };
-        let event = match disposition {
-            Disposition::DeadLettered => {
-                TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(reason))
-            }
-            _ if matches!(transfer.delivery, Delivery::DiscardedByExit) => TraceEventKind::Discarded(None),
-            // An exit's own reason code may not fit an event.
-            _ => TraceEventKind::Discarded(
-                TraceEventKind::reason(reason).or(TraceEventKind::reason(mqe_exits::STOPPED_BY_MSG_EXIT)),
-            ),
+        let event = match transfer.delivery {
+            Delivery::DiscardedByExit => TraceEventKind::Discarded(None),
+            _ => refusal_event(reason, !matches!(disposition, Disposition::DeadLettered)),
         };
 
         let msg_id = dead_letter(&transfer.original, None, reason).md.msg_id;
@@ -155,5 +145,15 @@ impl Stores {
     /// Returns a device's id, unless that is its name.
     pub(crate) fn distinct_id(&self, name: &DeviceName) -> Option<String> {
         self.area.id_of(name).filter(|id| id.as_str() != name.as_str()).map(|id| id.to_string())
+    }
+}
+
+fn refusal_event(reason: Reason, is_discarded: bool) -> TraceEventKind {
+    let reason = TraceEventKind::reason(reason);
+    if is_discarded {
+        // An exit's own reason code may not fit an event, and one without a reason stands for an exit's discard.
+        TraceEventKind::Discarded(reason.or(TraceEventKind::reason(mqe_exits::STOPPED_BY_MSG_EXIT)))
+    } else {
+        TraceEventKind::Ended(Counter::DeadLettered, reason)
     }
 }
