@@ -62,11 +62,15 @@ impl Messages {
     /// Returns whether the summary for the message with this envelope must wait, because a letter is yet to be discarded.
     pub(super) fn awaits_discard(&self, msg_id: MsgId, envelope: &Bytes) -> bool {
         let records = &self.tracking.records;
-        let asks_for_discard = DeviceMessage::from_envelope(envelope, Bytes::new())
-            .is_ok_and(|message| message.descriptor.report.contains(ReportOptions::DISCARD_MSG));
+        let asks_for_discard = || {
+            DeviceMessage::from_envelope(envelope, Bytes::new())
+                .is_ok_and(|message| message.descriptor.report.contains(ReportOptions::DISCARD_MSG))
+        };
         // The last copy's letter is usually the last to be sent.
-        let mut letters = records.departed(msg_id, DeviceNumber::NONE..=DeviceNumber(u32::MAX)).rev();
-        asks_for_discard
+        let mut letters =
+            records.departed(msg_id, DeviceNumber::NONE..=DeviceNumber(u32::MAX)).rev().peekable();
+        letters.peek().is_some()
+            && asks_for_discard()
             && letters.any(|(_, at, _)| {
                 let id = records.copy(at).map_or(at.record, |(id, _)| id);
                 matches!(self.reports.get(id), Some(PendingReport::DeadLetter(_)))
