@@ -157,10 +157,16 @@ impl PendingReports {
             );
         }
 
+        let discard_reason = match pending {
+            PendingReport::DeadLetter(reason)
+                if message.descriptor.report.contains(ReportOptions::DISCARD_MSG) =>
+            {
+                Some(reason)
+            }
+            _ => None,
+        };
         // The outcome is known now, even if the exception report has to wait.
-        if let PendingReport::DeadLetter(reason) = pending
-            && message.descriptor.report.contains(ReportOptions::DISCARD_MSG)
-        {
+        if let Some(reason) = discard_reason {
             let mut unit = Unit::begin(stores, turn);
             unit.stores.area.record_discarded_letter(&device, id, reason, &mut unit.record);
             unit.commit(placement);
@@ -175,7 +181,10 @@ impl PendingReports {
             return stores.area.report_failed(id, turn.now.instant);
         }
         self.refusal.take_if(|(refused, _)| *refused == id);
-        let is_pending = unit.stores.area.report_sent(id, &mut unit.record);
+        let is_pending = match discard_reason {
+            Some(_) => unit.stores.area.letter_discarded(device, id, &mut unit.record),
+            None => unit.stores.area.report_sent(id, &mut unit.record),
+        };
         unit.commit_or_back_out(is_pending, placement);
     }
 }

@@ -355,6 +355,37 @@ fn parked_message_counters_survive_device_removal() {
     }
 }
 
+#[test]
+fn discarded_parked_message_never_shows_as_dead_lettered() {
+    let mut pair =
+        pair_without_enrolment(ParkLimits { time_max: Duration::from_secs(100), ..ParkLimits::default() });
+    let counts = |pair: &Pair| {
+        [Counter::Accepted, Counter::DeadLettered, Counter::Purged]
+            .map(|counter| pair.area.unknown_counters().get(counter))
+    };
+    park(&mut pair, 1).unwrap();
+    for _ in 0..6 {
+        pair.advance(Duration::from_secs(31));
+        pair.gateway_timeout();
+        pair.sync_all();
+        assert_eq!(counts(&pair), [1, 0, 0]);
+    }
+    let Some(AreaEffect::Owes { id, device, .. }) = pair.pending_reports.pop_front() else {
+        panic!("no letter is pending")
+    };
+    pair.crash_gateway();
+    assert_eq!(counts(&pair), [1, 0, 0]);
+
+    pair.turn(|area, _, batch, _| {
+        let mut commit = Commit::default();
+        assert!(area.letter_discarded(device, id, &mut commit));
+        batch.commit(commit);
+    });
+    pair.sync_all();
+    pair.crash_gateway();
+    assert_eq!(counts(&pair), [1, 0, 1]);
+}
+
 /// A message that commits late with an id below the high-water mark was never sent, so it is not in doubt and
 /// can still expire (exactly-once.md#gateway-to-device).
 #[test]

@@ -282,7 +282,10 @@ impl Messages {
         if let Some(reason) = plan.refusal
             && let Some(refused) = self.take_uncommitted(to, entry.id, unit)
         {
-            self.finish(refused, Outcome::DeadLettered(reason), tx);
+            let is_discarded = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
+            let outcome =
+                if is_discarded { Outcome::Discarded(reason) } else { Outcome::DeadLettered(reason) };
+            self.finish(refused, outcome, tx);
         }
         Some(entry)
     }

@@ -4,7 +4,7 @@
 //! The accepted count is not stored, but derived as the live messages plus the completed ones. Accepting a
 //! message therefore changes no counter, and a device that has only had messages queued stores no counters.
 
-use store::{Commit, DiskSpace};
+use store::{Commit, DiskSpace, Id};
 
 use super::Messages;
 use super::transaction::Transaction;
@@ -50,7 +50,7 @@ counters! {
     Expired, "expired";
     /// Messages that the device rejected, and that were put to the dead-letter queue unless they had MQRO_DISCARD_MSG.
     Rejected, "rejected";
-    /// Messages that an operator purged, or that were replaced or cancelled.
+    /// Messages that an operator purged, that were replaced or cancelled, or that MQRO_DISCARD_MSG kept out of `dead_lettered`.
     Purged, "purged";
     /// In-doubt messages removed by an operator or the age limit, or withdrawn after their device lost its store or session.
     Forced, "forced";
@@ -66,7 +66,7 @@ counters! {
     /// Messages from the device that were permanently refused.
     PutRefused, "put_refused";
     /// Messages dead-lettered because they were parked for too long, were poison messages, or were refused
-    /// copies of a class message. It includes those that MQRO_DISCARD_MSG then discarded.
+    /// copies of a class message.
     DeadLettered, "dead_lettered";
     /// Messages returned to MQ by an operator's command.
     Returned, "returned";
@@ -123,6 +123,13 @@ impl Counters {
         self.0[Counter::Accepted as usize] = live + completed;
         self
     }
+
+    /// Omits the dead letters that may yet be discarded. They stay accepted.
+    pub(crate) fn without_provisional(mut self, letters: usize) -> Self {
+        let count = &mut self.0[Counter::DeadLettered as usize];
+        *count = count.saturating_sub(letters as u64);
+        self
+    }
 }
 
 /// Refusals that are not counted yet: see [`Area::defer_refusals`](crate::area::Area::defer_refusals).
@@ -170,6 +177,17 @@ impl Counts {
                 }
             }
         }
+    }
+
+    /// Counts one dead letter as purged instead. Returns `false` if there is none.
+    fn discard_letter(&mut self) -> bool {
+        let mut counts = self.sparse.iter_mut().flat_map(|sparse| &mut sparse.0);
+        let Some((_, count @ 1..)) = counts.find(|(counter, _)| *counter == Counter::DeadLettered) else {
+            return false;
+        };
+        *count -= 1;
+        self.add(Counter::Purged, 1);
+        true
     }
 
     /// Adds all of the counts in `other`.
@@ -266,6 +284,26 @@ impl Messages {
         if self.disk_space != DiskSpace::Short {
             commit.changes.retain(|change| change.key != key);
             commit.set(key, counts.to_bytes());
+        }
+    }
+
+    /// Corrects the provisional count of a letter that is discarded. If its recipient has been deleted, the totals have that count.
+    pub(crate) fn count_discarded_letter(
+        &mut self,
+
+        number: Option<DeviceNumber>,
+        id: Id,
+        tx: &mut Transaction,
+    ) {
+        if !self.reports.is_provisional(id) {
+            return;
+        }
+        if let Some(number) = number
+            && self.mailboxes[number].counts.discard_letter()
+        {
+            tx.changes_of(number).counters = true;
+        } else if self.orphan_counters.counts.discard_letter() {
+            tx.set(keys::ORPHAN_COUNTERS, self.orphan_counters.counts.to_bytes());
         }
     }
 

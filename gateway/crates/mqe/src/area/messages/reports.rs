@@ -27,6 +27,19 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 impl PendingReport {
+    /// Returns whether this is the letter of a message that ended without being read, and so may yet turn out to be discarded.
+    /// Its count is stored as a dead letter's, but not shown until it is sent, because a counter must not drop.
+    pub(super) fn is_provisional(self) -> bool {
+        matches!(
+            self,
+            Self::DeadLetter(
+                Reason::BACKOUT_THRESHOLD_REACHED
+                    | Reason::UNKNOWN_REMOTE_Q_MGR
+                    | Reason::UNKNOWN_OBJECT_Q_MGR
+            )
+        )
+    }
+
     fn to_parts(self) -> (u8, i32) {
         match self {
             Self::Delivered => (1, 0),
@@ -148,6 +161,19 @@ impl PendingReports {
     pub(super) fn ids_for(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
         let all = (*device, Id::from_u64(0))..=(*device, Id::from_u64(u64::MAX));
         self.by_device.range(all).map(|(_, id)| *id)
+    }
+
+    /// Returns the address of each letter whose count is provisional.
+    pub(crate) fn provisional(&self) -> impl Iterator<Item = &DeviceName> {
+        self.all.values().filter(|entry| entry.report.is_provisional()).map(|entry| &entry.device)
+    }
+
+    pub(crate) fn provisional_for(&self, device: &DeviceName) -> usize {
+        self.ids_for(device).filter(|id| self.is_provisional(*id)).count()
+    }
+
+    pub(super) fn is_provisional(&self, id: Id) -> bool {
+        self.get(id).is_some_and(PendingReport::is_provisional)
     }
 
     pub(crate) fn len(&self) -> usize {

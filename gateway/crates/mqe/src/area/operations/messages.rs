@@ -126,6 +126,19 @@ impl Area {
         self.messages.report_sent(id, commit)
     }
 
+    /// Like [`Self::report_sent`], for a dead letter that MQRO_DISCARD_MSG has discarded.
+    #[doc(hidden)]
+    pub fn letter_discarded(&mut self, device: DeviceName, id: Id, commit: &mut Commit) -> bool {
+        let mut tx = Transaction::continuing(commit);
+        self.messages.count_discarded_letter(
+            self.registry.find(&device).map(|found| found.number),
+            id,
+            &mut tx,
+        );
+        *commit = self.messages.save(tx, None);
+        self.report_sent(id, commit)
+    }
+
     /// Schedules a retry for a pending report that could not be sent.
     pub fn report_failed(&mut self, id: Id, now: Instant) {
         self.messages.report_failed(id, now);

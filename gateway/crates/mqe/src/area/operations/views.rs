@@ -254,7 +254,9 @@ impl Area {
         let mut all = self.messages.orphan_counters().counts.clone();
         groups.iter().chain(parked).for_each(|number| all.add_all(&self.messages.mailbox(*number).counts));
         let waiting: usize = parked.iter().map(|number| self.messages.mailbox(*number).queue.len()).sum();
-        all.get().with_accepted(waiting as u64)
+        let provisional =
+            self.messages.reports().provisional().filter(|name| self.registry.device_number(name).is_none());
+        all.get().with_accepted(waiting as u64).without_provisional(provisional.count())
     }
 
     /// Returns how often counters have been transferred between a device and [`Self::unknown_counters`]. A
@@ -359,7 +361,9 @@ impl Area {
             session: link.map(|link| (link.conn, link.session)),
             resumed: link.is_some_and(|link| link.resumed),
             incarnation: recipient.device().map(|device| device.active_incarnation).unwrap_or_default(),
-            counters: mailbox.counters(offloaded.count),
+            counters: mailbox
+                .counters(offloaded.count)
+                .without_provisional(self.messages.reports().provisional_for(&recipient.name)),
         }
     }
 }
