@@ -1,15 +1,35 @@
 //! Makes a dead letter of an outbox entry at an operator's request.
 
-use mq_wire::Reason;
-use mqe::outbox::OutboxEntry;
+use mq_wire::{Feedback, Reason, ReportOptions};
+use mqe::DeviceMessage;
+use mqe::outbox::{EntryKind, OutboxEntry};
+use qmgr::{ReportKind, ReportMessage, report_message};
 use store::Id;
 
 use super::Interruption;
 use super::put::count_local_outcome;
-use crate::core::FailedEntry;
-use crate::core::set_aside_entry;
-use crate::core::{CoreHandle, LocalOutcome};
+use crate::core::{CoreHandle, DeadLetter, FailedEntry, LocalOutcome, entry_reporter, set_aside_entry};
+use crate::remote::qmgr_now;
 use crate::source::{SetAsideRequest, SourceControl};
+
+/// Returns the exception report of a dead letter that MQRO_DISCARD_MSG has discarded. Only that report can block, and the
+/// message must not return, because its sender may have been told that it is gone.
+pub(super) fn report_of_discarded(entry: &OutboxEntry) -> Option<OutboxEntry> {
+    let EntryKind::DeadLetter(reason) = entry.kind else { return None };
+    let DeviceMessage { via_queue, via_qmgr, origin_qmgr, .. } = entry.message;
+    if !entry.message.descriptor.report.contains(ReportOptions::DISCARD_MSG) {
+        return None;
+    }
+
+    let now = qmgr_now();
+    let letter = DeadLetter::of_entry(entry, via_queue, via_qmgr, reason, now.wall_ms);
+    let reporter = entry_reporter(entry).unwrap_or(origin_qmgr);
+    let kind = ReportKind::Exception(Feedback(reason.0));
+    let ReportMessage { queue, q_mgr, md, body } =
+        report_message(now, reporter, kind, &letter.md, &letter.body, letter.md.expiry)?;
+    let message = DeviceMessage::from_mq(queue, origin_qmgr, &md, body, now.wall_ms);
+    Some(OutboxEntry { kind: EntryKind::Report, device: entry.device, q_mgr, message })
+}
 
 /// Sets aside an entry that no queue manager has, and answers the request. Returns whether the entry is gone.
 pub(super) async fn set_aside(

@@ -65,11 +65,23 @@ impl UpstreamEntry {
         matches!(self.note, Upstream::Put | Upstream::Request { .. } | Upstream::Authorised { .. })
     }
 
+    /// Returns the kind of report, if the entry puts nothing else. That is also so for a letter that its member has discarded.
+    fn report_only(&self) -> Option<ReportKind> {
+        let is_discarded = self.entry.message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
+        match self.note {
+            Upstream::Report { feedback } => Some(report_kind(Feedback(feedback))),
+            Upstream::Letter { reason, .. } if is_discarded => Some(ReportKind::Exception(Feedback(reason))),
+            _ => None,
+        }
+    }
+
     /// Returns the queue and queue manager that the entry is for.
     pub(crate) fn destination(&self) -> (QName, QMgrName) {
         let message = &self.entry.message;
         match self.note {
-            Upstream::Report { .. } => (message.descriptor.reply_to_q, message.descriptor.reply_to_q_mgr),
+            _ if self.report_only().is_some() => {
+                (message.descriptor.reply_to_q, message.descriptor.reply_to_q_mgr)
+            }
             Upstream::Letter { .. } => (message.via_queue, message.via_qmgr),
             _ if !message.via_queue.is_blank() && !self.is_put() => (message.via_queue, message.via_qmgr),
             _ => (message.queue, self.entry.q_mgr),
@@ -79,10 +91,9 @@ impl UpstreamEntry {
     /// Returns the message that becomes a dead letter if the entry is refused. For a report that is the report itself.
     fn message_to_dispose_of(&self, own_name: QMgrName, turn: &Turn) -> Option<DeviceMessage> {
         let OutboxEntry { device, message, .. } = &self.entry;
-        let Upstream::Report { feedback } = self.note else { return Some(message.clone()) };
+        let Some(kind) = self.report_only() else { return Some(message.clone()) };
         let from = device.as_ref().and_then(reporter).unwrap_or(own_name);
-        let report =
-            RequestedReport::new(report_kind(Feedback(feedback)), message, turn).build(from, turn)?;
+        let report = RequestedReport::new(kind, message, turn).build(from, turn)?;
         Some(DeviceMessage::from_mq(
             report.queue,
             message.origin_qmgr,
@@ -192,6 +203,10 @@ impl Placement {
         let Err(reason) = self.apply_upstream_entry(member, upstream, unit) else {
             return Ok(None);
         };
+        if upstream.report_only().is_some_and(|kind| !kind.is_wanted(&upstream.entry.message.descriptor)) {
+            return Ok(None);
+        }
+
         let refusal = RefusedBy::Gateway(reason);
         if upstream.is_awaited && Custody::Sender.decide(refusal) == Verdict::Refuse {
             return Ok(Some(reason));
@@ -214,6 +229,7 @@ impl Placement {
         let (reason, explanation) =
             upstream.set_aside.clone().map_or((reason, None), |(reason, why)| (reason, Some(why)));
         let reason = match upstream.note {
+            _ if upstream.report_only().is_some() => reason,
             Upstream::Letter { reason, .. } | Upstream::Park { reason, .. } => Reason(reason),
             _ => reason,
         };
