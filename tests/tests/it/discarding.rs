@@ -1,19 +1,25 @@
 //! A copy that MQRO_DISCARD_MSG keeps from the dead-letter queue is reported as discarded.
 
+use std::time::Duration;
+
 use integration_tests::linked::app;
 use integration_tests::mq::persistent;
 use integration_tests::remote;
 use integration_tests::service::Service;
 use integration_tests::shards::{Layout, Shards};
+use integration_tests::wait;
 use mq_wire::{DataDescription, Mqmd, Properties, PropertyValue, ReportOptions, prepend_properties};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::delivery::{replies, report};
+use crate::exits::set_aside::wait_for_blocking;
 use crate::groups::{start, succeeds};
 use crate::returning::wait_for_output;
 use crate::rollouts::LISTED;
+use crate::sharding::{add_devices, one_of_each};
 use crate::{GATEWAY, http};
 
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SUMMARY: (&str, &str) = ("mqe_summary", "true");
 
 /// Puts a message with MQRO_DISCARD_MSG, and returns its MsgId.
@@ -55,9 +61,7 @@ fn refuse_in_every_way(queue_manager: &Service, gateway: &Service) -> [String; 5
         put(queue_manager, "REMOVED", &[]),
         put(queue_manager, "REJECTING", &[SUMMARY]),
     ];
-    let messages = "/v1/devices/REJECTING/messages";
-    let last = http::call(gateway, &format!("GET {messages}/next?wait=30"), &[], "");
-    http::call(gateway, &format!("POST {messages}/{}/reject?reason=2110", last.header("mq-uid")), &[], "");
+    settle_next(gateway, "REJECTING", "reject?reason=2110");
     succeeds(gateway, "devices remove REMOVED --mode return --yes", "");
 
     for summary in replies(queue_manager, 4) {
@@ -109,4 +113,94 @@ fn discarded_copy_is_a_failure_in_its_wave() {
     succeeds(&gateway, &format!("deliveries cancel {id}"), "");
     crate::delivery::wait_for_state(&gateway, &id, "finished");
     assert!(!crate::run_tool(&gateway, &["trace", &id, "--json"]).contains(r#""cancelled""#));
+}
+
+/// Fetches a device's next message, and settles it with an action such as `release`.
+fn settle_next(gateway: &Service, device: &str, action: &str) {
+    let messages = format!("/v1/devices/{device}/messages");
+    let next = http::call(gateway, &format!("GET {messages}/next?wait=30"), &[], "");
+    http::call(gateway, &format!("POST {messages}/{}/{action}", next.header("mq-uid")), &[], "");
+}
+
+fn with_exception_report() -> Mqmd {
+    Mqmd { report: ReportOptions::DISCARD_MSG | ReportOptions::EXCEPTION, ..persistent() }
+}
+
+fn set_puts_of_reports(queue_manager: &Service, state: &str) {
+    for queue in ["DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE"] {
+        queue_manager.mqsc(&format!("ALTER QLOCAL({queue}) PUT({state})"));
+    }
+}
+
+#[test]
+fn only_real_letters_are_counted_as_dead_lettered() {
+    let mut gateway = start(&[LISTED, "releases_max = 1"]);
+    succeeds(&gateway, "devices add REFUSING FAILING && gw groups add pilot REFUSING", "");
+    succeeds(&gateway, "devices disable REFUSING --intake refuse", "");
+    let counts = |gateway: &Service| {
+        let ends = &gateway.status()["area"]["ends"];
+        json!([ends["accepted"], ends["dead_lettered"], ends["purged"]])
+    };
+    let refuse_two = |md: Mqmd| {
+        let ids = ["/pilot", "FAILING"].map(|to| put_described(&gateway, to, md.clone(), &[]));
+        settle_next(&gateway, "FAILING", "release");
+        ids
+    };
+    refuse_two(persistent());
+    wait::until("two letters", TIMEOUT, || (gateway.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
+
+    set_puts_of_reports(&gateway, "DISABLED");
+    for id in refuse_two(with_exception_report()) {
+        wait_for_output(&gateway, &format!("trace {id}"), "discarded");
+    }
+    assert_eq!(counts(&gateway), json!([4, 2, 1]), "the poison message is kept for its report");
+
+    set_puts_of_reports(&gateway, "ENABLED");
+    for _ in 0..2 {
+        gateway.kill();
+        gateway.restart();
+        wait::until("two reports", TIMEOUT, || (gateway.depth("DEV.QUEUE.1") == 2).then_some(()));
+        assert_eq!(counts(&gateway), json!([4, 2, 2]));
+    }
+}
+
+/// Has a device reject a message whose exception report then blocks, sets that aside, and returns the message's MsgId.
+fn set_aside_report(queue_manager: &Service, gateway: &Service, owner: &Service, device: &str) -> String {
+    set_puts_of_reports(queue_manager, "DISABLED");
+    let id = put_described(queue_manager, device, with_exception_report(), &[]);
+    settle_next(owner, device, "reject?reason=2110");
+    let entry = wait_for_blocking(gateway, "outbox");
+    let blocking = gateway.status()["blocking"].take();
+    succeeds(gateway, &format!("messages set-aside {entry}"), "is now a dead letter");
+
+    // The device's later puts are no longer held up.
+    http::call(owner, &format!("POST /v1/devices/{device}/queues/DEV.QUEUE.2"), &[], "later");
+    wait::until("the later put", TIMEOUT, || (queue_manager.depth("DEV.QUEUE.2") == 1).then_some(()));
+    assert!(blocking[0]["destination"].as_str().unwrap().starts_with("DEV.QUEUE.1"), "{blocking}");
+    set_puts_of_reports(queue_manager, "ENABLED");
+    id
+}
+
+#[test]
+fn message_stays_discarded_when_its_report_is_set_aside_in_an_outbox() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", "").with_protocols();
+    gateway.restart();
+    let id = set_aside_report(&hq, &gateway, &gateway, "DEV1");
+    succeeds(&gateway, "dead-letters retry --all --yes", "1 dead letter");
+    wait::until("the report", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
+    assert_discarded(&report(&gateway, &id));
+}
+
+#[test]
+fn message_stays_discarded_when_its_report_is_set_aside_at_a_hub() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, ..Layout::default() });
+    shards.add(1);
+    let hub = &shards[0];
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    let id = set_aside_report(hub, hub, &shards[1], &device);
+    succeeds(hub, "park release GATE1", "");
+    wait::until("the report", TIMEOUT, || (hub.depth("DEV.QUEUE.1") == 1).then_some(()));
+    assert_discarded(&report(hub, &id));
 }
