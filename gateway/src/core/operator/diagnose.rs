@@ -263,7 +263,10 @@ fn diagnose_intake(view: &DeviceView, found: &mut DeviceDiagnosis) {
         0 if refusals.iter().any(|(times, _)| *times > 0) => {}
         0 => found.note(
             "empty",
-            Advice::new("no message has ever arrived for it", "; check the address with `route QUEUE QMGR`"),
+            Advice::new(
+                "no message has ever arrived for it at this gateway",
+                "; check the address with `route QUEUE QMGR`",
+            ),
         ),
         all => {
             let delivered = counted(Counter::Delivered);
