@@ -182,7 +182,7 @@ impl PendingReports {
         }
         self.refusal.take_if(|(refused, _)| *refused == id);
         let is_pending = match discard_reason {
-            Some(_) => unit.stores.area.letter_discarded(device, id, &mut unit.record),
+            Some(_) => unit.stores.area.letter_discarded(id, &mut unit.record),
             None => unit.stores.area.report_sent(id, &mut unit.record),
         };
         unit.commit_or_back_out(is_pending, placement);

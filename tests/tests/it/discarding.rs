@@ -154,6 +154,8 @@ fn only_real_letters_are_counted_as_dead_lettered() {
         wait_for_output(&gateway, &format!("trace {id}"), "discarded");
     }
     assert_eq!(counts(&gateway), json!([4, 2, 1]), "the poison message is kept for its report");
+    succeeds(&gateway, "devices remove FAILING --mode return --yes && gw devices add FAILING", "");
+    assert_eq!(counts(&gateway), json!([4, 2, 1]));
 
     set_puts_of_reports(&gateway, "ENABLED");
     for _ in 0..2 {
@@ -162,6 +164,11 @@ fn only_real_letters_are_counted_as_dead_lettered() {
         wait::until("two reports", TIMEOUT, || (gateway.depth("DEV.QUEUE.1") == 2).then_some(()));
         assert_eq!(counts(&gateway), json!([4, 2, 2]));
     }
+
+    put(&gateway, "FAILING", &[]);
+    settle_next(&gateway, "FAILING", "release");
+    wait_for_output(&gateway, "devices show FAILING --json | tr -d ' '", r#""purged":1"#);
+    assert_eq!(counts(&gateway), json!([5, 2, 3]));
 }
 
 /// Has a device reject a message whose exception report then blocks, sets that aside, and returns the message's MsgId.

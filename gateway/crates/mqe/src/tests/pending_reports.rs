@@ -370,7 +370,7 @@ fn discarded_parked_message_never_shows_as_dead_lettered() {
         pair.sync_all();
         assert_eq!(counts(&pair), [1, 0, 0]);
     }
-    let Some(AreaEffect::Owes { id, device, .. }) = pair.pending_reports.pop_front() else {
+    let Some(AreaEffect::Owes { id, .. }) = pair.pending_reports.pop_front() else {
         panic!("no letter is pending")
     };
     pair.crash_gateway();
@@ -378,7 +378,7 @@ fn discarded_parked_message_never_shows_as_dead_lettered() {
 
     pair.turn(|area, _, batch, _| {
         let mut commit = Commit::default();
-        assert!(area.letter_discarded(device, id, &mut commit));
+        assert!(area.letter_discarded(id, &mut commit));
         batch.commit(commit);
     });
     pair.sync_all();

@@ -9,6 +9,7 @@ use store::{Commit, DiskSpace, Id};
 use super::Messages;
 use super::transaction::Transaction;
 use crate::area::common::{DeviceNumber, keys};
+use crate::area::registry::Registry;
 use crate::wire::Cursor;
 
 macro_rules! counters {
@@ -179,15 +180,13 @@ impl Counts {
         }
     }
 
-    /// Counts one dead letter as purged instead. Returns `false` if there is none.
-    fn discard_letter(&mut self) -> bool {
+    /// Counts one dead letter as purged instead.
+    fn discard_letter(&mut self) {
         let mut counts = self.sparse.iter_mut().flat_map(|sparse| &mut sparse.0);
-        let Some((_, count @ 1..)) = counts.find(|(counter, _)| *counter == Counter::DeadLettered) else {
-            return false;
-        };
-        *count -= 1;
-        self.add(Counter::Purged, 1);
-        true
+        if let Some((_, count @ 1..)) = counts.find(|(counter, _)| *counter == Counter::DeadLettered) {
+            *count -= 1;
+            self.add(Counter::Purged, 1);
+        }
     }
 
     /// Adds all of the counts in `other`.
@@ -288,21 +287,13 @@ impl Messages {
     }
 
     /// Corrects the provisional count of a letter that is discarded. If its recipient has been deleted, the totals have that count.
-    pub(crate) fn count_discarded_letter(
-        &mut self,
-
-        number: Option<DeviceNumber>,
-        id: Id,
-        tx: &mut Transaction,
-    ) {
-        if !self.reports.is_provisional(id) {
-            return;
-        }
-        if let Some(number) = number
-            && self.mailboxes[number].counts.discard_letter()
-        {
+    pub(crate) fn count_discarded_letter(&mut self, registry: &Registry, id: Id, tx: &mut Transaction) {
+        let Some(number) = self.reports.provisional_owner(id) else { return };
+        if registry.get(number).is_some() {
+            self.mailboxes[number].counts.discard_letter();
             tx.changes_of(number).counters = true;
-        } else if self.orphan_counters.counts.discard_letter() {
+        } else {
+            self.orphan_counters.counts.discard_letter();
             tx.set(keys::ORPHAN_COUNTERS, self.orphan_counters.counts.to_bytes());
         }
     }

@@ -37,7 +37,7 @@ impl Messages {
         match outcome.follow_up(entry.requests_report()) {
             // It is deleted when its queue is next loaded.
             _ if is_offloaded => {}
-            Some(report) => self.reports.add(id, entry.location, owner.name, report, self.now.instant, tx),
+            Some(report) => self.reports.add(id, entry.location, owner, report, self.now.instant, tx),
             None => tx.delete(id, entry.location),
         }
         if let Some(counter) = outcome.counter() {

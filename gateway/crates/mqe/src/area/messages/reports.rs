@@ -15,7 +15,8 @@ use mq_wire::Reason;
 use store::{Commit, Id, Location};
 
 use super::Messages;
-use crate::area::common::{AreaEffect, PendingReport, keys};
+use crate::area::common::{AreaEffect, DeviceNumber, PendingReport, keys};
+use crate::area::registry::Recipient;
 use crate::slots::SlotSet;
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, DeviceName};
@@ -67,12 +68,20 @@ impl PendingReport {
 #[derive(Debug)]
 struct ReportEntry {
     device: DeviceName,
+    /// The recipient that has counted the message. A device that is added again under its name has another number.
+    number: DeviceNumber,
     report: PendingReport,
     /// The location of the message, or `None` until recovery has found it.
     location: Option<Location>,
     /// When the next attempt is due, or `None` while the caller is processing the report.
     due: Option<Instant>,
     tries: u32,
+}
+
+impl ReportEntry {
+    fn provisional_owner(&self) -> Option<DeviceNumber> {
+        self.report.is_provisional().then_some(self.number)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -93,20 +102,33 @@ impl PendingReports {
         &mut self,
         id: Id,
         location: Location,
-        device: DeviceName,
+        owner: &Recipient,
         report: PendingReport,
         now: Instant,
         commit: &mut Commit,
     ) {
-        let (code, reason) = report.to_parts();
+        let entry = ReportEntry {
+            device: owner.name,
+            number: owner.number,
+            report,
+            location: Some(location),
+            due: None,
+            tries: 0,
+        };
+        self.store(id, entry, now, commit);
+    }
+
+    /// Stores an entry, whose first attempt is at `due`.
+    fn store(&mut self, id: Id, entry: ReportEntry, due: Instant, commit: &mut Commit) {
+        let device = entry.device;
+        let (code, reason) = entry.report.to_parts();
         let mut value = Vec::with_capacity(5 + device.trimmed().len());
         value.put_u8(code);
         value.put_i32(reason);
         value.put_slice(device.trimmed());
         commit.set(keys::pending_report(id), value);
-        self.all
-            .insert(id, ReportEntry { device, report, location: Some(location), due: Some(now), tries: 0 });
-        self.due.insert((now, id));
+        self.all.insert(id, ReportEntry { due: Some(due), tries: 0, ..entry });
+        self.due.insert((due, id));
         self.by_device.insert((device, id));
     }
 
@@ -121,16 +143,28 @@ impl PendingReports {
             PendingReport::from_parts(code, reason).ok_or(error(DecodeErrorKind::Code { found: code }))?;
         let device = value.get(5..).and_then(DeviceName::from_stored);
         let device = device.ok_or(error(DecodeErrorKind::Name))?;
-        self.all.insert(id, ReportEntry { device, report, location: None, due: Some(now), tries: 0 });
+        self.all.insert(
+            id,
+            ReportEntry {
+                device,
+                number: DeviceNumber::NONE,
+                report,
+                location: None,
+                due: Some(now),
+                tries: 0,
+            },
+        );
         self.due.insert((now, id));
         self.by_device.insert((device, id));
         Ok(())
     }
 
-    /// Sets the location of a message if it has a pending report, and returns whether it has.
-    pub(super) fn locate(&mut self, id: Id, location: Location) -> bool {
-        let entry = self.all.get_mut(&id);
-        entry.map(|entry| entry.location = Some(location)).is_some()
+    /// Sets the owner and location of a message if it has a pending report, and returns whether it has.
+    pub(super) fn locate(&mut self, id: Id, number: DeviceNumber, location: Location) -> bool {
+        let Some(entry) = self.all.get_mut(&id) else { return false };
+        entry.number = number;
+        entry.location = Some(location);
+        true
     }
 
     /// Discards the pending reports whose messages were not found during recovery.
@@ -163,17 +197,17 @@ impl PendingReports {
         self.by_device.range(all).map(|(_, id)| *id)
     }
 
-    /// Returns the address of each letter whose count is provisional.
-    pub(crate) fn provisional(&self) -> impl Iterator<Item = &DeviceName> {
-        self.all.values().filter(|entry| entry.report.is_provisional()).map(|entry| &entry.device)
+    /// Returns the recipient of each letter whose count is provisional.
+    pub(crate) fn provisional_owners(&self) -> impl Iterator<Item = DeviceNumber> {
+        self.all.values().filter_map(ReportEntry::provisional_owner)
     }
 
-    pub(crate) fn provisional_for(&self, device: &DeviceName) -> usize {
-        self.ids_for(device).filter(|id| self.is_provisional(*id)).count()
+    pub(crate) fn provisional_count(&self, owner: &Recipient) -> usize {
+        self.ids_for(&owner.name).filter(|id| self.provisional_owner(*id) == Some(owner.number)).count()
     }
 
-    pub(super) fn is_provisional(&self, id: Id) -> bool {
-        self.get(id).is_some_and(PendingReport::is_provisional)
+    pub(crate) fn provisional_owner(&self, id: Id) -> Option<DeviceNumber> {
+        self.all.get(&id)?.provisional_owner()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -273,8 +307,8 @@ impl Messages {
 
     /// Replaces the pending action for a message, which also restarts its back-off.
     pub(crate) fn renew_report(&mut self, id: Id, report: PendingReport, due: Instant, commit: &mut Commit) {
-        if let Some(ReportEntry { device, location: Some(location), .. }) = self.reports.remove(id) {
-            self.reports.add(id, location, device, report, due, commit);
+        if let Some(entry @ ReportEntry { location: Some(_), .. }) = self.reports.remove(id) {
+            self.reports.store(id, ReportEntry { report, ..entry }, due, commit);
         }
     }
 

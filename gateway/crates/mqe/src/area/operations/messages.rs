@@ -128,13 +128,9 @@ impl Area {
 
     /// Like [`Self::report_sent`], for a dead letter that MQRO_DISCARD_MSG has discarded.
     #[doc(hidden)]
-    pub fn letter_discarded(&mut self, device: DeviceName, id: Id, commit: &mut Commit) -> bool {
+    pub fn letter_discarded(&mut self, id: Id, commit: &mut Commit) -> bool {
         let mut tx = Transaction::continuing(commit);
-        self.messages.count_discarded_letter(
-            self.registry.find(&device).map(|found| found.number),
-            id,
-            &mut tx,
-        );
+        self.messages.count_discarded_letter(&self.registry, id, &mut tx);
         *commit = self.messages.save(tx, None);
         self.report_sent(id, commit)
     }

@@ -254,8 +254,11 @@ impl Area {
         let mut all = self.messages.orphan_counters().counts.clone();
         groups.iter().chain(parked).for_each(|number| all.add_all(&self.messages.mailbox(*number).counts));
         let waiting: usize = parked.iter().map(|number| self.messages.mailbox(*number).queue.len()).sum();
-        let provisional =
-            self.messages.reports().provisional().filter(|name| self.registry.device_number(name).is_none());
+        let provisional = self
+            .messages
+            .reports()
+            .provisional_owners()
+            .filter(|number| !self.registry.get(*number).is_some_and(Recipient::is_device));
         all.get().with_accepted(waiting as u64).without_provisional(provisional.count())
     }
 
@@ -363,7 +366,7 @@ impl Area {
             incarnation: recipient.device().map(|device| device.active_incarnation).unwrap_or_default(),
             counters: mailbox
                 .counters(offloaded.count)
-                .without_provisional(self.messages.reports().provisional_for(&recipient.name)),
+                .without_provisional(self.messages.reports().provisional_count(recipient)),
         }
     }
 }
