@@ -137,25 +137,37 @@ impl Area {
 }
 
 /// Returns the owner ids whose messages must be passed to [`Area::new`] even if the store has a summary of
-/// them. These are the devices with messages in doubt, a purge, a move or a pending report, and those that
-/// are never offloaded.
+/// them. These are the devices with messages in doubt, a purge, a move or a pending report, those that
+/// are never offloaded, and deleted ones that may have left a pending report.
 pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
     let mut numbers = BTreeSet::new();
     let mut reporting = BTreeSet::new();
+    let mut deleted_below = 0;
     for (key, value) in &recovered.keyed {
         let number = || keys::parse_numbered(key).map(|(number, _)| number);
         match key.get(..2) {
             Some(keys::MARK | keys::PURGE | keys::TOMBSTONE) => numbers.extend(number()),
             Some(keys::MOVE_STATE) if is_locked_by_move(value) => numbers.extend(number()),
             Some(keys::PENDING_REPORT) => reporting.extend(value.get(5..)),
+            Some(keys::NEXT_NUMBER) => deleted_below = value[..].try_into().map_or(0, u32::from_be_bytes),
             _ => {}
         }
     }
-    let devices =
-        recovered.keyed.iter().filter_map(|(key, value)| Some((key.strip_prefix(keys::DEVICE)?, value)));
-    let devices = devices.filter_map(|(name, value)| {
-        let device = Recipient::decode(DeviceName::from_stored(name)?, value, &Classes::default()).ok()?;
-        (reporting.contains(name) || !device.is_device() || device.is_retiring()).then_some(device.number)
+
+    // A pending report has only the name of its recipient, which may have been deleted or added again since.
+    let mut deleted = BTreeSet::new();
+    if !reporting.is_empty() {
+        deleted.extend((1..deleted_below).map(DeviceNumber));
+    }
+    let devices = recovered.keyed.iter().filter_map(|(key, value)| {
+        let name = DeviceName::from_stored(key.strip_prefix(keys::DEVICE)?)?;
+        Recipient::decode(name, value, &Classes::default()).ok()
     });
-    numbers.into_iter().chain(devices).map(DeviceNumber::owner).collect()
+    for device in devices {
+        deleted.remove(&device.number);
+        if reporting.contains(device.name.trimmed()) || !device.is_device() || device.is_retiring() {
+            numbers.insert(device.number);
+        }
+    }
+    numbers.into_iter().chain(deleted).map(DeviceNumber::owner).collect()
 }
