@@ -297,16 +297,14 @@ impl OutboxTask {
                     continue;
                 }
             };
-            let report = set_aside::report_of_discarded(&entry);
-            let outgoing = report.as_ref().unwrap_or(&entry);
             // Earlier batches are settled, and this one has not put the entry, so no queue manager has it.
             if let Some(request) = self.control.blocking.take_request(|requested| requested == id.to_string())
-                && set_aside::set_aside(core, &self.control, id, outgoing, request).await?
+                && set_aside::set_aside(core, &self.control, id, &entry, request).await?
             {
                 continue;
             }
-            let OutboxEntry { device, q_mgr, .. } = *outgoing;
-            let queue = outgoing.message.queue;
+            let device = entry.device;
+            let (queue, q_mgr) = set_aside::blocked_destination(&entry);
             let (reason, detail) = match open.put(&self.settings, &entry, is_device_waiting).await {
                 Ok(PutResult::Done(completion)) => {
                     counts.add(completion);

@@ -6,7 +6,7 @@ use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::Stage;
-use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
+use qmgr::{ReportKind, Rights, TransactionalPut, report_message};
 
 use super::Placement;
 use super::sharding::member::{send_letter, send_report, send_reroute};
@@ -17,7 +17,7 @@ use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource,
 use crate::core::undelivered::trail::set_trail;
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
-use crate::core::unit::reports::{RequestedReport, entry_reporter, reporter};
+use crate::core::unit::reports::{RequestedReport, entry_reporter, report_entry, reporter};
 use crate::refusal::RefusedBy;
 
 /// The local outcome for an outbox entry that could not be put.
@@ -142,9 +142,7 @@ impl Placement {
         else {
             return Ok(());
         };
-        let ReportMessage { queue, q_mgr, md, body } = report;
-        let message = DeviceMessage::from_mq(queue, local_q_mgr, &md, body, unit.turn.now.wall_ms);
-        let entry = OutboxEntry { kind: EntryKind::Report, device, q_mgr, message };
+        let entry = report_entry(report, device, local_q_mgr, unit.turn.now.wall_ms);
         unit.add_outbox_entry(source, device.as_ref(), &entry).map(drop)
     }
 
@@ -165,10 +163,8 @@ impl Placement {
         let Some(source) = self.source_for(&origin, unit.stores) else {
             return Ok(unit.report(reporter, report));
         };
-        let report = report.build(reporter.unwrap_or(origin), unit.turn);
-        let Some(ReportMessage { queue, q_mgr, md, body }) = report else { return Ok(None) };
-        let message = DeviceMessage::from_mq(queue, origin, &md, body, unit.turn.now.wall_ms);
-        let entry = OutboxEntry { kind: EntryKind::Report, device: device.copied(), q_mgr, message };
+        let Some(report) = report.build(reporter.unwrap_or(origin), unit.turn) else { return Ok(None) };
+        let entry = report_entry(report, device.copied(), origin, unit.turn.now.wall_ms);
         unit.add_outbox_entry(&source, device, &entry).map(|_| None)
     }
 

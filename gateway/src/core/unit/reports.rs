@@ -46,6 +46,18 @@ pub(in crate::core) fn requested_report(
     kind.is_wanted(&message.descriptor).then(|| RequestedReport::new(kind, message, turn))
 }
 
+/// Returns the outbox entry that puts a report.
+pub(crate) fn report_entry(
+    report: ReportMessage,
+    device: Option<DeviceName>,
+    origin: QMgrName,
+    wall_ms: u64,
+) -> OutboxEntry {
+    let ReportMessage { queue, q_mgr, md, body } = report;
+    let message = DeviceMessage::from_mq(queue, origin, &md, body, wall_ms);
+    OutboxEntry { kind: EntryKind::Report, device, q_mgr, message }
+}
+
 /// Returns the queue manager that a report names: the device, unless the message is for a whole group.
 pub(crate) fn reporter(device: &DeviceName) -> Option<QMgrName> {
     (!device.is_class()).then(|| device.queue_manager())
