@@ -120,6 +120,13 @@ impl Model<'_> {
                 format!("it became a dead letter against the undelivered rule: {reason}"),
             );
         }
+        let must_be_discarded =
+            message.report.contains(ReportOptions::DISCARD_MSG) && !self.may_be_set_aside(message);
+        self.require(
+            message,
+            dead_letters.is_empty() || !must_be_discarded,
+            "it became a dead letter despite MQRO_DISCARD_MSG",
+        );
         let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
         let anonymous = self.count(message, &Event::ReportedDelivered { device: None });
         self.require(message, anonymous == 0, "a delivery report names no device");

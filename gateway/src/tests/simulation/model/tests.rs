@@ -234,6 +234,16 @@ fn only_a_hopeless_or_chosen_message_may_be_set_aside() {
 }
 
 #[test]
+fn message_stays_discarded_when_its_report_is_set_aside() {
+    let message = Message { report: ReportOptions::DISCARD_MSG, ..device_message() };
+    let letter = dead_letter(mqe_exits::STOPPED_BY_MSG_EXIT);
+    for (event, expected) in [(Event::SetAsideEarly, ""), (Event::LetterSetAside, "despite MQRO_DISCARD_MSG")]
+    {
+        assert_violation(&message, &[], &[event, letter.clone()], Counters::default(), expected);
+    }
+}
+
+#[test]
 fn split_message_has_either_a_letter_or_parts() {
     let original = Message { exit: ExitAction::Split(1), ..device_message() };
     let messages = [original, Message { is_emitted: true, ..device_message() }];
