@@ -157,19 +157,15 @@ impl PendingReports {
             );
         }
 
-        let discard_reason = match pending {
-            PendingReport::DeadLetter(reason)
-                if message.descriptor.report.contains(ReportOptions::DISCARD_MSG) =>
-            {
-                Some(reason)
+        // The outcome is known now, even if the letter or the exception report has to wait.
+        if let PendingReport::DeadLetter(reason) = pending {
+            let is_discarded = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
+            stores.area.letter_read(id, is_discarded, &mut turn.batch);
+            if is_discarded {
+                let mut unit = Unit::begin(stores, turn);
+                unit.stores.area.record_discarded_letter(&device, id, reason, &mut unit.record);
+                unit.commit(placement);
             }
-            _ => None,
-        };
-        // The outcome is known now, even if the exception report has to wait.
-        if let Some(reason) = discard_reason {
-            let mut unit = Unit::begin(stores, turn);
-            unit.stores.area.record_discarded_letter(&device, id, reason, &mut unit.record);
-            unit.commit(placement);
         }
 
         let mut unit = Unit::begin(stores, turn);
@@ -181,10 +177,7 @@ impl PendingReports {
             return stores.area.report_failed(id, turn.now.instant);
         }
         self.refusal.take_if(|(refused, _)| *refused == id);
-        let is_pending = match discard_reason {
-            Some(_) => unit.stores.area.letter_discarded(id, &mut unit.record),
-            None => unit.stores.area.report_sent(id, &mut unit.record),
-        };
+        let is_pending = unit.stores.area.report_sent(id, &mut unit.record);
         unit.commit_or_back_out(is_pending, placement);
     }
 }

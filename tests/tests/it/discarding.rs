@@ -141,34 +141,66 @@ fn only_real_letters_are_counted_as_dead_lettered() {
         let ends = &gateway.status()["area"]["ends"];
         json!([ends["accepted"], ends["dead_lettered"], ends["purged"]])
     };
-    let refuse_two = |md: Mqmd| {
-        let ids = ["/pilot", "FAILING"].map(|to| put_described(&gateway, to, md.clone(), &[]));
-        settle_next(&gateway, "FAILING", "release");
-        ids
-    };
-    refuse_two(persistent());
-    wait::until("two letters", TIMEOUT, || (gateway.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
 
     set_puts_of_reports(&gateway, "DISABLED");
-    for id in refuse_two(with_exception_report()) {
-        wait_for_output(&gateway, &format!("trace {id}"), "discarded");
+    for md in [persistent(), with_exception_report()] {
+        for to in ["/pilot", "FAILING"] {
+            put_described(&gateway, to, md.clone(), &[]);
+        }
+        settle_next(&gateway, "FAILING", "release");
     }
-    assert_eq!(counts(&gateway), json!([4, 2, 1]), "the poison message is kept for its report");
+    let expected = json!([4, 2, 2]);
+    wait::until("the counts of the waiting letters", TIMEOUT, || {
+        (counts(&gateway) == expected).then_some(())
+    });
     succeeds(&gateway, "devices remove FAILING --mode return --yes && gw devices add FAILING", "");
-    assert_eq!(counts(&gateway), json!([4, 2, 1]));
+    assert_eq!(counts(&gateway), expected);
 
     set_puts_of_reports(&gateway, "ENABLED");
-    for _ in 0..2 {
-        gateway.kill();
+    succeeds(&gateway, "store backup backup", "");
+    gateway.kill();
+    let restored = Service::prepare(GATEWAY).with_protocols().with_config(LISTED);
+    succeeds(&restored, &format!("store restore {}/backup", gateway.folder().display()), "");
+    for mut gateway in [gateway, restored] {
         gateway.restart();
-        wait::until("two reports", TIMEOUT, || (gateway.depth("DEV.QUEUE.1") == 2).then_some(()));
-        assert_eq!(counts(&gateway), json!([4, 2, 2]));
+        let depths = || ["DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE"].map(|queue| gateway.depth(queue));
+        wait::until("two reports and two letters", TIMEOUT, || (depths() == [2, 2]).then_some(()));
+        assert_eq!(counts(&gateway), expected);
     }
+}
 
-    put(&gateway, "FAILING", &[]);
-    settle_next(&gateway, "FAILING", "release");
-    wait_for_output(&gateway, "devices show FAILING --json | tr -d ' '", r#""purged":1"#);
-    assert_eq!(counts(&gateway), json!([5, 2, 3]));
+#[test]
+fn letter_of_a_removed_device_survives_a_rebuild_of_the_index() {
+    let mut gateway = start(&[LISTED]);
+    succeeds(&gateway, "devices add SHOP && gw send SHOP Q --empty", "");
+    set_puts_of_reports(&gateway, "DISABLED");
+    succeeds(&gateway, "devices remove SHOP --mode return --yes", "");
+    wait::until("the removal", TIMEOUT, || gateway.device("SHOP").is_none().then_some(()));
+    succeeds(&gateway, "store backup backup", "");
+
+    gateway.kill();
+    std::fs::remove_dir_all(gateway.data()).unwrap();
+    succeeds(&gateway, "store restore backup", "");
+    gateway.restart();
+    set_puts_of_reports(&gateway, "ENABLED");
+    wait::until("the letter", TIMEOUT, || (gateway.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+}
+
+#[test]
+fn forced_message_counts_as_forced_whatever_reason_its_device_gave() {
+    let mut gateway = start(&[LISTED, "in_doubt_seconds_max = 2"]);
+    succeeds(&gateway, "devices add SHOP", "");
+    gateway.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) MAXDEPTH(0)");
+    put_described(&gateway, "SHOP", persistent(), &[]);
+    settle_next(&gateway, "SHOP", "reject?reason=2362");
+    wait_for_output(&gateway, "devices show SHOP --json | tr -d ' '", r#""forced":1"#);
+
+    gateway.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) MAXDEPTH(1)");
+    gateway.kill();
+    gateway.restart();
+    wait::until("the letter", TIMEOUT, || (gateway.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+    let ends = &gateway.status()["area"]["ends"];
+    assert_eq!([&ends["accepted"], &ends["forced"], &ends["dead_lettered"]], [1, 1, 0]);
 }
 
 /// Has a device reject a message whose exception report then blocks, sets that aside, and returns the message's MsgId.
@@ -207,7 +239,10 @@ fn message_stays_discarded_when_its_report_is_set_aside_at_a_hub() {
     let hub = &shards[0];
     let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
     let id = set_aside_report(hub, hub, &shards[1], &device);
+    assert_discarded(&report(hub, &id));
+
+    shards.members("drain M1").assert_success();
     succeeds(hub, "park release GATE1", "");
     wait::until("the report", TIMEOUT, || (hub.depth("DEV.QUEUE.1") == 1).then_some(()));
-    assert_discarded(&report(hub, &id));
+    assert_eq!(hub.device(&device).unwrap()["waiting"], 0);
 }

@@ -67,6 +67,7 @@ const COUNTERS: &str = "
 ## Device counters
 
 `mqe-gateway devices show` prints these for one device. `mqe_device_messages_counted_total` has their totals, with the name in the label `kind`.
+Each gateway or member counts what happened there, and counts do not move with a device. A hub's `status` adds up its current members.
 
 A message is *in doubt* from when it is sent until the device confirms it. A device's *incarnation* is not a counter of messages: it numbers the device's
 stored state, and rises when the device starts again without it.

@@ -32,6 +32,7 @@ mod totals;
 mod tracking;
 mod transaction;
 mod units;
+mod unread_letters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,6 +86,7 @@ pub(crate) use tracking::{ImportedDeliveries, Mark, Selection};
 use transaction::Changes;
 pub(crate) use transaction::Transaction;
 use units::OpenUnit;
+use unread_letters::UnreadLetters;
 
 /// See the module documentation. Other parts of the area can read the state, but only these methods change it.
 #[derive(Debug)]
@@ -113,6 +115,7 @@ pub(crate) struct Messages {
     residents: Residents,
     parked: ParkIndex,
     reports: PendingReports,
+    unread_letters: UnreadLetters,
     tracking: Tracking,
     history: History,
     arrivals: ArrivalTimes,
@@ -151,6 +154,7 @@ impl Messages {
             residents: Residents::default(),
             parked: ParkIndex::new(now),
             reports: PendingReports::default(),
+            unread_letters: UnreadLetters::default(),
             tracking: Tracking::default(),
             history: History::new(settings.history_events_max, now.wall_ms),
             arrivals: ArrivalTimes::default(),

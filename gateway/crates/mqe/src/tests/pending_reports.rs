@@ -376,14 +376,27 @@ fn discarded_parked_message_never_shows_as_dead_lettered() {
     pair.crash_gateway();
     assert_eq!(counts(&pair), [1, 0, 0]);
 
-    pair.turn(|area, _, batch, _| {
+    for _ in 0..2 {
+        pair.turn(|area, _, batch, _| area.letter_read(id, true, batch));
+        pair.sync_all();
+        pair.crash_gateway();
+        assert_eq!(counts(&pair), [1, 0, 1]);
+    }
+}
+
+#[test]
+fn mark_of_a_letter_that_an_older_version_has_sent_is_removed() {
+    let mut pair = Pair::new();
+    pair.turn(|_, _, batch, _| {
         let mut commit = Commit::default();
-        assert!(area.letter_discarded(id, &mut commit));
+        commit.set([&b"eL"[..], &[1; 12]].concat(), Vec::new());
         batch.commit(commit);
     });
     pair.sync_all();
+    assert_eq!(pair.disk.values(b"eL").len(), 1);
     pair.crash_gateway();
-    assert_eq!(counts(&pair), [1, 0, 1]);
+    pair.sync_all();
+    assert_eq!(pair.disk.values(b"eL").len(), 0);
 }
 
 /// A message that commits late with an id below the high-water mark was never sent, so it is not in doubt and

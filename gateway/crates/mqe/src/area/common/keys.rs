@@ -1,5 +1,5 @@
-//! The layout of the area's keyed state in the store. All keys start with `d`, and all integers are
-//! big-endian.
+//! The layout of the area's keyed state in the store. A version refuses a store with a `d` key that it does not know, and
+//! ignores such an `e` key. All integers are big-endian.
 //!
 //! | key | value |
 //! |---|---|
@@ -41,6 +41,7 @@
 //! | `dE` | accumulated counters of removed and unknown devices |
 //! | `dI` | identities of the store, each with the first start that used it |
 //! | `dN` | the next device number |
+//! | `eL` number id | empty; the message counts as a dead letter, but has not been read yet |
 
 use bytes::Buf;
 use store::Id;
@@ -85,6 +86,7 @@ pub(crate) const FORMER_NAME: &[u8] = b"dn";
 pub(crate) const ORPHAN_COUNTERS: &[u8] = b"dE";
 pub(crate) const IDENTITIES: &[u8] = b"dI";
 pub(crate) const NEXT_NUMBER: &[u8] = b"dN";
+pub(crate) const UNREAD_LETTER: &[u8] = b"eL";
 
 pub(crate) fn device(name: &DeviceName) -> Vec<u8> {
     [DEVICE, name.trimmed()].concat()
@@ -112,6 +114,10 @@ pub(crate) fn early_copy(number: DeviceNumber, id: Id) -> Vec<u8> {
 
 pub(crate) fn group_members(chunk: u32, group: &DeviceName) -> Vec<u8> {
     [GROUP_MEMBERS, &chunk.to_be_bytes(), group.trimmed()].concat()
+}
+
+pub(crate) fn unread_letter(number: DeviceNumber, id: Id) -> Vec<u8> {
+    [UNREAD_LETTER, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
 }
 
 pub(crate) fn release_count(number: DeviceNumber, id: Id) -> Vec<u8> {

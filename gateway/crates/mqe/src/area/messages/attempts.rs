@@ -261,7 +261,7 @@ impl Messages {
         notices: &mut Notices,
     ) {
         if self.mailboxes[device.number].is_unsettled(id) {
-            self.finish_id(device, id, Outcome::DeadLettered(Reason::BACKOUT_THRESHOLD_REACHED), tx);
+            self.finish_id(device, id, Outcome::Undeliverable(Reason::BACKOUT_THRESHOLD_REACHED), tx);
             let text = format!("message {id} {cause}; moving it to the dead-letter queue");
             notices.push(device.name, NoticeKind::Poison, text);
         }

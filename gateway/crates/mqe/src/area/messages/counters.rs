@@ -4,7 +4,7 @@
 //! The accepted count is not stored, but derived as the live messages plus the completed ones. Accepting a
 //! message therefore changes no counter, and a device that has only had messages queued stores no counters.
 
-use store::{Commit, DiskSpace, Id};
+use store::{Commit, DiskSpace};
 
 use super::Messages;
 use super::transaction::Transaction;
@@ -126,7 +126,7 @@ impl Counters {
     }
 
     /// Omits the dead letters that may yet be discarded. They stay accepted.
-    pub(crate) fn without_provisional(mut self, letters: usize) -> Self {
+    pub(crate) fn without_unread(mut self, letters: usize) -> Self {
         let count = &mut self.0[Counter::DeadLettered as usize];
         *count = count.saturating_sub(letters as u64);
         self
@@ -286,9 +286,13 @@ impl Messages {
         }
     }
 
-    /// Corrects the provisional count of a letter that is discarded. If its recipient has been deleted, the totals have that count.
-    pub(crate) fn count_discarded_letter(&mut self, registry: &Registry, id: Id, tx: &mut Transaction) {
-        let Some(number) = self.reports.provisional_owner(id) else { return };
+    /// Corrects the count of a letter that is discarded. If its recipient has been deleted, the totals have that count.
+    pub(super) fn count_discarded_letter(
+        &mut self,
+        registry: &Registry,
+        number: DeviceNumber,
+        tx: &mut Transaction,
+    ) {
         if registry.get(number).is_some() {
             self.mailboxes[number].counts.discard_letter();
             tx.changes_of(number).counters = true;

@@ -37,8 +37,11 @@ impl Messages {
         match outcome.follow_up(entry.requests_report()) {
             // It is deleted when its queue is next loaded.
             _ if is_offloaded => {}
-            Some(report) => self.reports.add(id, entry.location, owner, report, self.now.instant, tx),
+            Some(report) => self.reports.add(id, entry.location, owner.name, report, self.now.instant, tx),
             None => tx.delete(id, entry.location),
+        }
+        if matches!(outcome, Outcome::Undeliverable(_)) && !is_offloaded {
+            self.unread_letters.add(id, number, tx);
         }
         if let Some(counter) = outcome.counter() {
             self.count(number, counter, 1, tx);

@@ -22,6 +22,8 @@ pub(crate) enum Outcome {
     DeadLettered(Reason),
     /// It cannot be delivered, and is known to have MQRO_DISCARD_MSG. Its pending letter is only read for the exception report.
     Discarded(Reason),
+    /// It is dead-lettered or discarded, which is known only once it has been read.
+    Undeliverable(Reason),
     /// It made room for a newer message.
     Displaced,
     Purged,
@@ -52,12 +54,10 @@ pub(crate) enum Outcome {
 impl Outcome {
     pub(super) fn counter(self) -> Option<Counter> {
         Some(match self {
-            // A device or an exit may give such a reason too, and after a restart only the reason is known.
-            _ if self.follow_up(false).is_some_and(PendingReport::is_provisional) => Counter::DeadLettered,
             Self::Delivered | Self::SentUnconfirmed => Counter::Delivered,
             Self::Expired => Counter::Expired,
             Self::Rejected(_) => Counter::Rejected,
-            Self::DeadLettered(_) => Counter::DeadLettered,
+            Self::DeadLettered(_) | Self::Undeliverable(_) => Counter::DeadLettered,
             Self::Displaced => Counter::Displaced,
             Self::Purged | Self::Replaced | Self::Cancelled | Self::Discarded(_) => Counter::Purged,
             Self::Forced(_) => Counter::Forced,
@@ -89,7 +89,6 @@ impl Outcome {
             Self::Cancelled => Some(TraceEventKind::CANCELLED),
             Self::Redirected => Some(TraceEventKind::REDIRECTED),
             Self::RolledBack | Self::HeldAgain => Some(TraceEventKind::Withdrawn),
-            Self::Forced(_) => Some(TraceEventKind::Ended(Counter::Forced, reason)),
             // Every discard gets its event, and its reported state, when its letter is read.
             Self::Discarded(_) => None,
             _ => Some(TraceEventKind::Ended(self.counter()?, reason)),
@@ -109,7 +108,10 @@ impl Outcome {
 
     fn dead_letter_reason(self) -> Option<Reason> {
         match self {
-            Self::Rejected(reason) | Self::DeadLettered(reason) | Self::Discarded(reason) => Some(reason),
+            Self::Rejected(reason)
+            | Self::DeadLettered(reason)
+            | Self::Discarded(reason)
+            | Self::Undeliverable(reason) => Some(reason),
             Self::Forced(reason) => reason,
             Self::Returned => Some(Reason::Q_DELETED),
             _ => None,

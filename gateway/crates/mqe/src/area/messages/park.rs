@@ -111,7 +111,7 @@ impl Messages {
             self.finish_id(
                 &registry[number],
                 id,
-                Outcome::DeadLettered(Reason::UNKNOWN_REMOTE_Q_MGR),
+                Outcome::Undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR),
                 &mut tx,
             );
         }

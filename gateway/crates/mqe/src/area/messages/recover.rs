@@ -94,7 +94,7 @@ impl Messages {
         // First count each device's messages, so that its queue is allocated once.
         let mut remaining = Table::<usize>::default();
         for (number, message) in owned() {
-            let is_pending = self.reports.locate(message.id, number, message.place);
+            let is_pending = self.reports.locate(message.id, message.place);
             if registry.get(number).is_some() {
                 self.residents.add(number);
                 remaining[number] += usize::from(!is_pending);
@@ -135,6 +135,7 @@ impl Messages {
             self.tracking.recover_staged(prepared)?;
         }
         self.reports.discard_missing(&mut tx);
+        self.recover_unread_letters(recovered, &mut tx)?;
         self.recover_kept(&mut tx);
         self.record_identity(batch.start(), &mut tx);
         self.commit(tx, batch);

@@ -10,7 +10,7 @@ impl Messages {
     /// Records the new location of a live message. Returns whether no reference to the old location remains.
     pub(crate) fn relocate(&mut self, &MovedMessage { owner, id, to, .. }: &MovedMessage) -> bool {
         let Some(number) = DeviceNumber::of_owner(owner) else { return true };
-        if self.reports.locate(id, number, to) {
+        if self.reports.locate(id, to) {
             return true;
         }
         let mailbox = &mut self.mailboxes[number];

@@ -15,8 +15,7 @@ use mq_wire::Reason;
 use store::{Commit, Id, Location};
 
 use super::Messages;
-use crate::area::common::{AreaEffect, DeviceNumber, PendingReport, keys};
-use crate::area::registry::Recipient;
+use crate::area::common::{AreaEffect, PendingReport, keys};
 use crate::slots::SlotSet;
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, DeviceName};
@@ -28,19 +27,6 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 impl PendingReport {
-    /// Returns whether this is the letter of a message that ended without being read, and so may yet turn out to be discarded.
-    /// Its count is stored as a dead letter's, but not shown until it is sent, because a counter must not drop.
-    pub(super) fn is_provisional(self) -> bool {
-        matches!(
-            self,
-            Self::DeadLetter(
-                Reason::BACKOUT_THRESHOLD_REACHED
-                    | Reason::UNKNOWN_REMOTE_Q_MGR
-                    | Reason::UNKNOWN_OBJECT_Q_MGR
-            )
-        )
-    }
-
     fn to_parts(self) -> (u8, i32) {
         match self {
             Self::Delivered => (1, 0),
@@ -68,20 +54,12 @@ impl PendingReport {
 #[derive(Debug)]
 struct ReportEntry {
     device: DeviceName,
-    /// The recipient that has counted the message. A device that is added again under its name has another number.
-    number: DeviceNumber,
     report: PendingReport,
     /// The location of the message, or `None` until recovery has found it.
     location: Option<Location>,
     /// When the next attempt is due, or `None` while the caller is processing the report.
     due: Option<Instant>,
     tries: u32,
-}
-
-impl ReportEntry {
-    fn provisional_owner(&self) -> Option<DeviceNumber> {
-        self.report.is_provisional().then_some(self.number)
-    }
 }
 
 #[derive(Debug, Default)]
@@ -102,33 +80,20 @@ impl PendingReports {
         &mut self,
         id: Id,
         location: Location,
-        owner: &Recipient,
+        device: DeviceName,
         report: PendingReport,
         now: Instant,
         commit: &mut Commit,
     ) {
-        let entry = ReportEntry {
-            device: owner.name,
-            number: owner.number,
-            report,
-            location: Some(location),
-            due: None,
-            tries: 0,
-        };
-        self.store(id, entry, now, commit);
-    }
-
-    /// Stores an entry, whose first attempt is at `due`.
-    fn store(&mut self, id: Id, entry: ReportEntry, due: Instant, commit: &mut Commit) {
-        let device = entry.device;
-        let (code, reason) = entry.report.to_parts();
+        let (code, reason) = report.to_parts();
         let mut value = Vec::with_capacity(5 + device.trimmed().len());
         value.put_u8(code);
         value.put_i32(reason);
         value.put_slice(device.trimmed());
         commit.set(keys::pending_report(id), value);
-        self.all.insert(id, ReportEntry { due: Some(due), tries: 0, ..entry });
-        self.due.insert((due, id));
+        self.all
+            .insert(id, ReportEntry { device, report, location: Some(location), due: Some(now), tries: 0 });
+        self.due.insert((now, id));
         self.by_device.insert((device, id));
     }
 
@@ -143,28 +108,16 @@ impl PendingReports {
             PendingReport::from_parts(code, reason).ok_or(error(DecodeErrorKind::Code { found: code }))?;
         let device = value.get(5..).and_then(DeviceName::from_stored);
         let device = device.ok_or(error(DecodeErrorKind::Name))?;
-        self.all.insert(
-            id,
-            ReportEntry {
-                device,
-                number: DeviceNumber::NONE,
-                report,
-                location: None,
-                due: Some(now),
-                tries: 0,
-            },
-        );
+        self.all.insert(id, ReportEntry { device, report, location: None, due: Some(now), tries: 0 });
         self.due.insert((now, id));
         self.by_device.insert((device, id));
         Ok(())
     }
 
-    /// Sets the owner and location of a message if it has a pending report, and returns whether it has.
-    pub(super) fn locate(&mut self, id: Id, number: DeviceNumber, location: Location) -> bool {
-        let Some(entry) = self.all.get_mut(&id) else { return false };
-        entry.number = number;
-        entry.location = Some(location);
-        true
+    /// Sets the location of a message if it has a pending report, and returns whether it has.
+    pub(super) fn locate(&mut self, id: Id, location: Location) -> bool {
+        let entry = self.all.get_mut(&id);
+        entry.map(|entry| entry.location = Some(location)).is_some()
     }
 
     /// Discards the pending reports whose messages were not found during recovery.
@@ -195,19 +148,6 @@ impl PendingReports {
     pub(super) fn ids_for(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
         let all = (*device, Id::from_u64(0))..=(*device, Id::from_u64(u64::MAX));
         self.by_device.range(all).map(|(_, id)| *id)
-    }
-
-    /// Returns the recipient of each letter whose count is provisional.
-    pub(crate) fn provisional_owners(&self) -> impl Iterator<Item = DeviceNumber> {
-        self.all.values().filter_map(ReportEntry::provisional_owner)
-    }
-
-    pub(crate) fn provisional_count(&self, owner: &Recipient) -> usize {
-        self.ids_for(&owner.name).filter(|id| self.provisional_owner(*id) == Some(owner.number)).count()
-    }
-
-    pub(crate) fn provisional_owner(&self, id: Id) -> Option<DeviceNumber> {
-        self.all.get(&id)?.provisional_owner()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -282,6 +222,7 @@ impl Messages {
         }
         if matches!(report, PendingReport::DeadLetter(_)) {
             self.tracking.on_letter_sent(id);
+            self.unread_letters.remove(id, commit);
         }
         commit.delete(id, location);
         commit.remove(keys::pending_report(id));
@@ -307,8 +248,8 @@ impl Messages {
 
     /// Replaces the pending action for a message, which also restarts its back-off.
     pub(crate) fn renew_report(&mut self, id: Id, report: PendingReport, due: Instant, commit: &mut Commit) {
-        if let Some(entry @ ReportEntry { location: Some(_), .. }) = self.reports.remove(id) {
-            self.reports.store(id, ReportEntry { report, ..entry }, due, commit);
+        if let Some(ReportEntry { device, location: Some(location), .. }) = self.reports.remove(id) {
+            self.reports.add(id, location, device, report, due, commit);
         }
     }
 

@@ -126,13 +126,12 @@ impl Area {
         self.messages.report_sent(id, commit)
     }
 
-    /// Like [`Self::report_sent`], for a dead letter that MQRO_DISCARD_MSG has discarded.
+    /// Completes the counting of a pending dead letter, whose descriptor has shown whether it is discarded.
     #[doc(hidden)]
-    pub fn letter_discarded(&mut self, id: Id, commit: &mut Commit) -> bool {
-        let mut tx = Transaction::continuing(commit);
-        self.messages.count_discarded_letter(&self.registry, id, &mut tx);
-        *commit = self.messages.save(tx, None);
-        self.report_sent(id, commit)
+    pub fn letter_read(&mut self, id: Id, is_discarded: bool, batch: &mut Batch) {
+        let mut tx = Transaction::default();
+        self.messages.letter_read(&self.registry, id, is_discarded, &mut tx);
+        self.messages.commit(tx, batch);
     }
 
     /// Schedules a retry for a pending report that could not be sent.

@@ -254,12 +254,9 @@ impl Area {
         let mut all = self.messages.orphan_counters().counts.clone();
         groups.iter().chain(parked).for_each(|number| all.add_all(&self.messages.mailbox(*number).counts));
         let waiting: usize = parked.iter().map(|number| self.messages.mailbox(*number).queue.len()).sum();
-        let provisional = self
-            .messages
-            .reports()
-            .provisional_owners()
-            .filter(|number| !self.registry.get(*number).is_some_and(Recipient::is_device));
-        all.get().with_accepted(waiting as u64).without_provisional(provisional.count())
+        let is_unknown = |number| !self.registry.get(number).is_some_and(Recipient::is_device);
+        let unread = self.messages.unread_letters().count_where(is_unknown);
+        all.get().with_accepted(waiting as u64).without_unread(unread)
     }
 
     /// Returns how often counters have been transferred between a device and [`Self::unknown_counters`]. A
@@ -366,7 +363,7 @@ impl Area {
             incarnation: recipient.device().map(|device| device.active_incarnation).unwrap_or_default(),
             counters: mailbox
                 .counters(offloaded.count)
-                .without_provisional(self.messages.reports().provisional_count(recipient)),
+                .without_unread(self.messages.unread_letters().count_of(recipient.number)),
         }
     }
 }

@@ -522,6 +522,7 @@ impl Messages {
             let letter = PendingReport::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR);
             self.renew_report(original, letter, self.now.instant, tx);
             self.count(group, Counter::DeadLettered, 1, tx);
+            self.unread_letters.add(original, group, tx);
         }
     }
 
