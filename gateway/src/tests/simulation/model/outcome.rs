@@ -119,14 +119,16 @@ impl Model<'_> {
                 !self.defies_rule(message, *reason),
                 format!("it became a dead letter against the undelivered rule: {reason}"),
             );
+            // An operator also sets aside a message that can never fit.
+            let may_be_set_aside = self.may_be_set_aside(message)
+                || *reason == Reason::MSG_TOO_BIG_FOR_Q && self.may_never_fit(message);
+            self.require(
+                message,
+                may_be_set_aside || !message.report.contains(ReportOptions::DISCARD_MSG),
+                "it became a dead letter despite MQRO_DISCARD_MSG",
+            );
         }
-        let must_be_discarded =
-            message.report.contains(ReportOptions::DISCARD_MSG) && !self.may_be_set_aside(message);
-        self.require(
-            message,
-            dead_letters.is_empty() || !must_be_discarded,
-            "it became a dead letter despite MQRO_DISCARD_MSG",
-        );
+
         let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
         let anonymous = self.count(message, &Event::ReportedDelivered { device: None });
         self.require(message, anonymous == 0, "a delivery report names no device");
