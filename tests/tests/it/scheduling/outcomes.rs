@@ -51,6 +51,8 @@ fn message_that_expires_during_an_outage_counts_as_expired() {
             put_described(gateway, to, expiring(6), &[("mqe_not_before", &due_ms), ("mqe_summary", "true")]);
         }
         gateway.wait_until_transferred();
+        // The status can be ahead of the disk, and a message that expires on the transmission queue gets no summary.
+        succeeds(gateway, "devices pause SHOP1", "");
         gateway.kill();
     }
     wait::pause(Duration::from_secs(6));
