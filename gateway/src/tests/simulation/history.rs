@@ -137,6 +137,8 @@ pub(super) enum Event {
     SetAsideEarly,
     /// The operator set aside the message's dead letter in an outbox. If that parks it, a release retries the message.
     LetterSetAside,
+    /// The operator sets aside the message with this number, which cannot succeed.
+    HopelessSetAside(usize),
     /// A record with the message's data became durable.
     Written {
         host: &'static str,

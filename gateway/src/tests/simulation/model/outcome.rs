@@ -119,9 +119,9 @@ impl Model<'_> {
                 !self.defies_rule(message, *reason),
                 format!("it became a dead letter against the undelivered rule: {reason}"),
             );
-            // An operator also sets aside a message that can never fit.
-            let may_be_set_aside = self.may_be_set_aside(message)
-                || *reason == Reason::MSG_TOO_BIG_FOR_Q && self.may_never_fit(message);
+            let set_aside = Event::HopelessSetAside(self.original(message).number);
+            let may_be_set_aside =
+                self.may_be_set_aside(message) || self.history.iter().any(|entry| entry.event == set_aside);
             self.require(
                 message,
                 may_be_set_aside || !message.report.contains(ReportOptions::DISCARD_MSG),

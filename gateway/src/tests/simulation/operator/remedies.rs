@@ -220,9 +220,13 @@ impl Operator<'_> {
 
     async fn set_aside(&self, message: &BlockingMessage, status: &Status) {
         let command = format!("`mqe-gateway messages set-aside {}`", message.id);
-        if status.report.problems.iter().any(|problem| problem.contains(&command))
-            && self.operate(Operation::SetAside { id: message.id.clone() }).await
-        {
+        if !status.report.problems.iter().any(|problem| problem.contains(&command)) {
+            return;
+        }
+        if let Some(number) = self.identify(message) {
+            self.host.run.record_global(Event::HopelessSetAside(number));
+        }
+        if self.operate(Operation::SetAside { id: message.id.clone() }).await {
             self.record_remedy(&format!("messages set-aside, {:?}", message.blocks));
         }
     }
