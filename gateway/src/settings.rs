@@ -74,6 +74,7 @@ pub use values::{
 };
 
 pub(crate) use changes::section_values;
+pub(crate) use exits::RoutingGap;
 use exits::{default_exit, read_exits};
 pub(crate) use secret_file::SecretFile;
 use section::read_section;

@@ -179,6 +179,7 @@ fn startup_errors_for_service_user(config: &Config, registry: &Registry) -> Vec<
 /// Returns warnings about settings that `run` accepts but that are unsafe.
 fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
     let mut warnings = insecure_flag_warnings(config);
+    warnings.extend(config.routing_gap().map(|gap| gap.to_string()));
     if !config.queue_manager.listen.ip().is_loopback() {
         // The developer objects stay in the store after `dev_objects` is turned off, so query the store if
         // there is one.

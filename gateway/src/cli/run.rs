@@ -93,6 +93,9 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     telemetry::init_buffered(&config.log)?;
     tracing::info!(program = program::name(), version = program::version(), "starting");
     log_exposure_warnings(&config);
+    if let Some(gap) = config.routing_gap() {
+        tracing::warn!("{gap}");
+    }
     let invocation = Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool };
     service::run(config, invocation, super::check::ensure_usable)
 }

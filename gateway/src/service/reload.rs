@@ -18,7 +18,7 @@ use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
 use crate::schema::{Problem, RemoveMode};
-use crate::settings::{Config, Overrides};
+use crate::settings::{Config, Overrides, RoutingGap};
 
 /// The arguments and exit registry with which the service was started.
 #[derive(Clone)]
@@ -197,10 +197,15 @@ impl Reloader {
             .then(|| format!("changes to {} are not in force: restart the service", keys.join(", ")))
     }
 
-    /// Returns the problems of the paths in the configuration. There are none during a reload, which `status` must not
+    /// Returns the problems of the paths and exits in the configuration. There are none during a reload, which `status` must not
     /// wait for.
-    pub(super) fn path_problems(&self) -> Vec<String> {
-        self.current.try_lock().map(|current| super::sandbox::problems(&current.config)).unwrap_or_default()
+    pub(super) fn config_problems(&self) -> Vec<String> {
+        let Ok(current) = self.current.try_lock() else { return Vec::new() };
+        let mut problems = super::sandbox::problems(&current.config);
+        problems.extend(
+            current.config.routing_gap().filter(|gap| *gap == RoutingGap::Certain).map(|gap| gap.to_string()),
+        );
+        problems
     }
 
     fn load_config(&self) -> anyhow::Result<Config> {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use mqe_exits::{DataOptions, DestinationRewrite, Direction, ExitConfig, ExitSection};
+use mqe_exits::{
+    AccessList, Audit, DataOptions, Decompress, Deduplicate, DestinationFrom, DestinationRewrite, Direction,
+    ExitConfig, ExitSection, HeaderStamp, RateLimit, SizeLimit,
+};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use toml::Spanned;
@@ -10,7 +13,43 @@ use toml::de::DeValue;
 
 use super::{Config, LOCAL_SOURCE, Problem, Source, nearest, suggestion};
 
+/// The shipped exits that never change an address.
+const NON_ROUTING_KINDS: [&str; 7] = [
+    AccessList::KIND,
+    Audit::KIND,
+    Decompress::KIND,
+    Deduplicate::KIND,
+    HeaderStamp::KIND,
+    RateLimit::KIND,
+    SizeLimit::KIND,
+];
+const ROUTING_ADVICE: &str =
+    "[[exit]] sections replace the default chain, so add one with kind = \"destination-rewrite\"";
+
+/// A chain that lacks the shipped exits that find a message's device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RoutingGap {
+    #[error("no exit routes QUEUE%DEVICE, so such a message is undelivered: {ROUTING_ADVICE}")]
+    Certain,
+    #[error("no exit routes QUEUE%DEVICE, unless one of your own does: {ROUTING_ADVICE}")]
+    Possible,
+}
+
 impl Config {
+    pub(crate) fn routing_gap(&self) -> Option<RoutingGap> {
+        let from_mq = self.exits.iter().filter(|exit| exit.selector.direction != Some(Direction::FromDevice));
+        let kinds = Vec::from_iter(from_mq.map(|exit| exit.config.kind.as_str()));
+        // A member's messages have been routed by its hub.
+        if self.is_member()
+            || kinds.contains(&DestinationRewrite::KIND)
+            || kinds.contains(&DestinationFrom::KIND)
+        {
+            return None;
+        }
+        let is_certain = kinds.iter().all(|kind| NON_ROUTING_KINDS.contains(kind));
+        Some(if is_certain { RoutingGap::Certain } else { RoutingGap::Possible })
+    }
+
     /// Returns the effective exit chain. `destination-rewrite` uses the gateway's separator unless its data
     /// sets one.
     pub fn chain(&self) -> Vec<ExitSection> {

@@ -246,3 +246,20 @@ fn status_lists_closed_queue_with_uncommitted_get() {
     let queue = status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "DEV.QUEUE.1");
     assert_eq!(queue.map(|queue| &queue["uncommitted"]), Some(&1.into()));
 }
+
+#[test]
+fn chain_without_a_routing_exit_is_reported() {
+    const WARNING: &str = "no exit routes QUEUE%DEVICE";
+    let only_for_devices = "[[exit]]\nkind = 'destination-rewrite'\ndirection = 'from-device'\n";
+    for (further, is_reported) in
+        [("", true), (only_for_devices, true), ("[[exit]]\nkind = 'destination-rewrite'\n", false)]
+    {
+        let chain = format!("[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:id'\n{further}");
+        let mut gateway = crate::groups::start(&[&chain]);
+        let check =
+            crate::inputs::assert_shell(&gateway, "gw check --config under-test.toml || true", true, "");
+        for output in [check, gateway.status().to_string(), gateway.stop().stderr] {
+            assert_eq!(output.contains(WARNING), is_reported, "{chain}{output}");
+        }
+    }
+}
