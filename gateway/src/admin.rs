@@ -109,8 +109,8 @@ pub(crate) trait AdminService: Send + Sync + 'static {
     fn slot_table(&self) -> Option<String> {
         None
     }
-    /// Serves an authenticated operator's connection as an MQ client with every permission.
-    fn serve_mq(&self, stream: Stream, peer: SocketAddr);
+    /// Serves an authenticated operator's connection as an MQ client with every permission. Its messages are from `user`.
+    fn serve_mq(&self, stream: Stream, peer: SocketAddr, user: mq_wire::UserId);
 }
 
 /// The reason a backup failed.

@@ -137,8 +137,8 @@ pub(crate) struct AcceptedConnection {
     pub(crate) peer: SocketAddr,
     /// The limit that the connection exceeds, if any. It must then be refused in its own protocol.
     pub(crate) over_limit: Option<ConnectionLimit>,
-    /// Whether the connection came through the admin listener, which has checked its token.
-    pub(crate) admin: bool,
+    /// The operator's MQ user, if the connection came through the admin listener, which has checked its token.
+    pub(crate) operator: Option<mq_wire::UserId>,
     /// Whether other hosts can reach the listener.
     pub(crate) exposed: bool,
     /// The connection's slot in the listener's limit, held until it closes.
@@ -205,7 +205,7 @@ pub(crate) async fn accept<F, Fut>(
                     over_limit,
                     exposed,
                     permit,
-                    admin: false,
+                    operator: None,
                 }));
             }
             Err(error) => {

@@ -129,6 +129,11 @@ pub(crate) fn parse_group(name: &str) -> Option<DeviceName> {
     DeviceName::of_class(&name.strip_prefix('/').unwrap_or(name).replace(['-', ':'], "_")).ok()
 }
 
+/// Like [`sender_id`], and `admin` for the data directory's token, which has no name.
+pub(crate) fn operator_user(operator: Option<&str>) -> UserId {
+    sender_id(operator.unwrap_or("admin"))
+}
+
 /// Returns the MQ user as which an operator sends. A name that MQ cannot hold is shortened with a digest, because
 /// truncating it would give people with similar names each other's rights.
 pub(crate) fn sender_id(operator: &str) -> UserId {

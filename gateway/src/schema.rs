@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use crate::rights::{Grant, Role, Scope, sender_id};
+pub(crate) use crate::rights::{Grant, Role, Scope};
 pub(crate) use blocking::{Blocked, BlockingMessage};
 pub(crate) use dead_letters::{
     DeadLetter, DeadLetterAction, DeadLetterCause, DeadLetterCauses, DeadLetterFailure, DeadLetterOutcome,

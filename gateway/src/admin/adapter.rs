@@ -126,7 +126,7 @@ impl AdminService for Adapter {
         Ok((schema::StatusReport { ha: self.ha(), ..convert(&status) }, health))
     }
 
-    fn serve_mq(&self, stream: Stream, peer: SocketAddr) {
+    fn serve_mq(&self, stream: Stream, peer: SocketAddr, _user: mq_wire::UserId) {
         match stream {
             Stream::Tcp(stream) => self.0.serve_mq(stream, peer),
             Stream::Tls(stream) => self.0.serve_mq_over_tls(*stream, peer),

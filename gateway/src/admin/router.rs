@@ -135,13 +135,14 @@ async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) 
     if request.headers().get(header::UPGRADE).is_none_or(|requested| requested != protocol) {
         return Err(Problem::malformed(format!("send `Upgrade: {protocol}`")));
     }
+    let user = crate::rights::operator_user(context.actor.operator.as_deref());
     // As for any operation, continue if the audit trail cannot be written. The entry is then in the log.
     let _ = shared.backend.audit().record(Entry::new(context.actor, AUDIT_ACTION, Value::Null)).await;
     let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
     shared.tracker.spawn(boxed(async move {
         if let Some(stream) = upgrade.await.ok().and_then(into_stream) {
             // A connection to the admin socket has no address.
-            backend.serve_mq(stream, peer.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()));
+            backend.serve_mq(stream, peer.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()), user);
         }
     }));
     Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)])

@@ -108,8 +108,8 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
     let count_guard = server.count.register();
     async {
         tracing::debug!("connected");
-        let AcceptedConnection { mut pipe, peer, over_limit, exposed, permit, admin, .. } = accepted;
-        if let Some(acceptor) = server.tls.as_ref().filter(|_| !admin) {
+        let AcceptedConnection { mut pipe, peer, over_limit, exposed, permit, operator, .. } = accepted;
+        if let Some(acceptor) = server.tls.as_ref().filter(|_| operator.is_none()) {
             let secured = Box::pin(server.stop.run_until_cancelled(accept_optional_tls(
                 pipe,
                 acceptor,
@@ -135,7 +135,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
             first_bytes: Some(BytesMut::new()),
             over_limit,
             exposed,
-            admin,
+            operator,
             conversations: HashMap::new(),
             pending: HashMap::new(),
             upload: server.incoming.upload(SenderKind::Server),
@@ -233,8 +233,8 @@ struct Socket<'a> {
     /// The initial bytes, buffered until they show whether the peer is a client or a queue manager.
     first_bytes: Option<BytesMut>,
     over_limit: Option<ConnectionLimit>,
-    /// Whether the socket belongs to the admin listener, which needs no channel and grants all permissions.
-    admin: bool,
+    /// The operator's user if the socket belongs to the admin listener, which needs no channel and grants all permissions.
+    operator: Option<UserId>,
     /// Whether other hosts can reach the listener.
     exposed: bool,
     conversations: HashMap<u32, Conversation>,

@@ -368,3 +368,12 @@ fn older_store_finishes_copying_without_a_record() {
     assert_eq!(pull(&gateway, "SHOP3", 3), ["monday", "tuesday", "friday"]);
     assert_eq!(states(&gateway, &id), ["waiting", "delivered"]);
 }
+
+#[test]
+fn local_amqsput_gets_its_summary_and_cancels_its_message() {
+    let gateway = start(&[]);
+    gateway.mqsc("DEFINE QLOCAL(ANSWERS)");
+    let id = put(&gateway, "Q%DEV1", "list", "--data data --reply-to ANSWERS --property mqe_summary=true");
+    put(&gateway, CANCEL, &id, "--data data");
+    crate::returning::wait_for_output(&gateway, "amqsget ANSWERS --data data --wait 0", r#""cancelled":1"#);
+}

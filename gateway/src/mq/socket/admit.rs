@@ -24,7 +24,7 @@ impl Socket<'_> {
             return Ok(self.state_machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
         }
         let tls = self.pipe.tls_session();
-        if !self.admin
+        if self.operator.is_none()
             && let Err(refusal) = self.server.channels.check_encrypted(&self.pipe)
         {
             tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
@@ -32,7 +32,7 @@ impl Socket<'_> {
         }
         let context =
             ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
-        let mut settings = if self.admin {
+        let mut settings = if self.operator.is_some() {
             Some(core::ChannelSettings::for_admin())
         } else {
             self.core.channel(name).await?
@@ -72,7 +72,7 @@ impl Socket<'_> {
         self.exits = (!exits.is_empty()).then(|| Box::new(SocketExits::new(exits)));
         self.server.users.refresh();
         // Readable passwords limit the protocol level, so they are requested only if there are users.
-        let reads_passwords = !self.admin && !self.server.users.is_empty();
+        let reads_passwords = self.operator.is_none() && !self.server.users.is_empty();
         let (fail_delay, ccsid) = (settings.fail_delay, settings.ccsid);
         let mut status = ClientSocket::default();
         status.job = u64::from(std::process::id()) << 32 | self.core.conn().0 & u64::from(u32::MAX);
@@ -125,10 +125,10 @@ impl Socket<'_> {
                 Some(b'*') => QMgrName::BLANK,
                 _ => connect.qmgr_name,
             },
-            user,
+            user: if user.is_blank() { self.operator.unwrap_or(user) } else { user },
             appl_name: connect.appl_name,
             appl_type: connect.appl_type,
-            entrance: if self.admin {
+            entrance: if self.operator.is_some() {
                 ConnectionKind::Owner(qmgr::Rights::Admin)
             } else {
                 ConnectionKind::Channel(origin)

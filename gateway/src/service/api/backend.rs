@@ -176,7 +176,7 @@ impl AdminService for Backend {
         self.hub().ok().map(|hub| members::slot_table(&hub.topology(), clock::now().wall_ms))
     }
 
-    fn serve_mq(&self, stream: Stream, peer: SocketAddr) {
+    fn serve_mq(&self, stream: Stream, peer: SocketAddr, user: mq_wire::UserId) {
         if let Stream::Tcp(stream) = &stream {
             // Ignore an error, because calls are only slower without `TCP_NODELAY`.
             let _ = stream.set_nodelay(true);
@@ -187,7 +187,7 @@ impl AdminService for Backend {
             opened: OpeningOrder::next(),
             peer,
             over_limit: None,
-            admin: true,
+            operator: Some(user),
             exposed: false,
             permit: None,
         };

@@ -17,14 +17,11 @@ use super::submitter::{
 };
 use crate::admin::ApiBuilder;
 use crate::core::{Delivery, ExitAttempt, Submission, SubmitError, Transfer};
-use crate::schema::{
-    Problem, RouteRequest, SEND_DATA_MIB_MAX, Scope, SendReport, SendRequest, StoredAt, sender_id,
-};
+use crate::rights::operator_user;
+use crate::schema::{Problem, RouteRequest, SEND_DATA_MIB_MAX, Scope, SendReport, SendRequest, StoredAt};
 use crate::source::Exits;
 use crate::{clock, system};
 
-/// The user of a message that is sent with the data directory's token, which has no name.
-const UNNAMED_OPERATOR: &str = "admin";
 /// The longest expiry that an MQMD can hold.
 const EXPIRY_S_MAX: u64 = 99_999_999;
 
@@ -38,7 +35,7 @@ async fn send(context: Context, request: SendRequest) -> Result<SendReport, Prob
     system::random(&mut msg_id.0).map_err(Problem::unavailable)?;
     // The audit trail gets no content, but the MsgId with which `trace` resolves an unknown outcome.
     let details = json!({ "to": request.to, "queue": request.queue, "message_id": msg_id.to_string() });
-    let user = sender_id(context.actor.operator.as_deref().unwrap_or(UNNAMED_OPERATOR));
+    let user = operator_user(context.actor.operator.as_deref());
     let work = async {
         let backend = &context.backend;
         let source = request.from.clone();

@@ -46,7 +46,7 @@ async fn connect(context: &Context, queue: Option<&str>) -> Result<(Connection, 
     let (client, server, peer) = socket_pair()
         .await
         .map_err(|error| Problem::unavailable(format!("cannot connect to the queue manager: {error}")))?;
-    context.backend.serve_mq(Stream::Tcp(server), peer);
+    context.backend.serve_mq(Stream::Tcp(server), peer, mq_wire::UserId::BLANK);
     let channel = mq_wire::ChannelName(mq_wire::Chars::truncated("SYSTEM.ADMIN.SVRCONN"));
     let options =
         ConnectOptions { appl_name: ApplName::truncated("admin API"), ..ConnectOptions::new(channel, "", 0) };
