@@ -38,6 +38,13 @@ class ReceivingTest(DeviceTest):
         (headers,) = [headers for line, headers in self.gateway.requests if line.endswith("/a/release")]
         self.assertEqual((self.ledger(), headers["If-Match"]), ([], '"7"'))
 
+    def test_unconverted_text_has_its_ccsid(self):
+        found = []
+        for uid, headers in [("a", {}), ("b", {"Mq-Ccsid": "943"})]:
+            self.gateway.add(uid, headers)
+            self.device.receive(lambda message: found.append(message.ccsid), TIMEOUT)
+        self.assertEqual(found, [None, 943])
+
     def test_declining_rolls_back(self):
         for decision, path in [(Reject(7), "/a/reject?reason=7"), (Release(9), "/a/release?delay=9")]:
 

@@ -22,7 +22,10 @@ _CONTENT_TYPE = re.compile(r"[!-~][ -~]{0,254}")
 
 @dataclass(frozen=True)
 class Message:
-    """A received message. Its ids are hexadecimal, and `expiry` is its remaining lifetime in seconds."""
+    """A received message. Its ids are hexadecimal, and `expiry` is its remaining lifetime in seconds.
+
+    `ccsid` is the code page of a body that has an MQ format and was not converted to UTF-8.
+    """
 
     uid: str
     queue: str
@@ -34,6 +37,7 @@ class Message:
     reply_to: str | None
     priority: int
     expiry: int | None
+    ccsid: int | None = None
 
     @property
     def text(self) -> str:
@@ -88,6 +92,7 @@ class Put:
 def parse_message(headers: Mapping[str, str], body: bytes) -> Message:
     """Build a message from a response whose header names are in lower case."""
     expiry = headers.get("mq-expiry")
+    ccsid = headers.get("mq-ccsid")
     return Message(
         uid=headers["mq-uid"],
         queue=headers["mq-queue"],
@@ -99,6 +104,7 @@ def parse_message(headers: Mapping[str, str], body: bytes) -> Message:
         reply_to=headers.get("mq-reply-to"),
         priority=int(headers.get("mq-priority", "0")),
         expiry=None if expiry is None else int(expiry),
+        ccsid=None if ccsid is None else int(ccsid),
     )
 
 
