@@ -17,6 +17,7 @@ mod peer_link;
 mod pending_logins;
 mod policy;
 mod puts;
+mod text;
 mod traffic;
 
 use std::sync::Arc;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mq_wire::{
-    Ccsid, Coding, Converter, DataDescription, EbcdicNewline, Encoding, FormatName, Mqmde, PropertyHeaders,
-    PropertyValue, QMgrName, QName, Reader, Reason, Writer, check_property_name, decode_text,
-    parse_properties,
+    Ccsid, Coding, DataDescription, FormatName, Mqmde, PropertyHeaders, PropertyValue, QMgrName, QName,
+    Reader, Reason, TextDecoder, Writer, check_property_name, parse_properties,
 };
 
 use super::{Content, ExitMessage};
@@ -279,13 +278,7 @@ const NAME_BYTES_MAX: usize = 255;
 /// Decodes text in the given code page and byte order.
 pub(crate) fn decode(data: &[u8], description: DataDescription) -> Result<Cow<'_, str>, ExitError> {
     let ccsid = if description.ccsid.0 > 0 { description.ccsid } else { Ccsid::UTF_8 };
-    let convert = || {
-        let (from, to) = ((ccsid, description.encoding), (Ccsid::UTF_8, Encoding::NATIVE));
-        let mut converted = Vec::new();
-        Converter::new(from, to, EbcdicNewline::default()).ok()?.convert(data, &mut converted).ok()?;
-        String::from_utf8(converted).ok().map(Cow::Owned)
-    };
-    let text = if ccsid == Ccsid::UTF_8 { decode_text(data, ccsid) } else { convert() };
+    let text = TextDecoder::new(ccsid, description.encoding).and_then(|decoder| decoder.decode(data).ok());
     text.ok_or_else(|| {
         failure(Reason::FORMAT_ERROR, format!("cannot read the data as text in CCSID {}", ccsid.0))
     })

@@ -48,6 +48,10 @@ pub(crate) enum Command {
         id: Id,
         description: String,
     },
+    /// Reports that a device was sent text that could not be converted.
+    UnconvertedText {
+        problem: String,
+    },
     /// An operator's query about devices or their messages.
     Inspect(InspectCommand),
     /// Begins shutdown: new connections are refused, and calls with a FAIL_IF_QUIESCING option fail,

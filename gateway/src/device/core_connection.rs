@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 use super::download::DownloadLink;
 use super::pacing::Backlog;
+use super::text::PayloadForm;
 use super::traffic::{FlowControl, RetryLater};
 use super::{DeviceServer, handshake};
 use crate::clock;
@@ -144,6 +145,7 @@ pub(super) struct CoreConnection<'a> {
     pub(super) flow: FlowControl<'a>,
     /// The longest payload that the device may put.
     pub(super) put_bytes_max: u32,
+    pub(super) payload_form: PayloadForm,
     /// Memory permits for bodies that have been read but not yet written to the socket.
     pub(super) permits: Vec<MemoryPermit>,
     /// The messages to check first, which arrive with a resumed MQTT session to save a round trip.
@@ -170,6 +172,7 @@ impl<'a> CoreConnection<'a> {
             backlog,
             flow,
             put_bytes_max,
+            payload_form: PayloadForm::Converted,
             permits,
             first_candidates,
             disconnect_guard,
@@ -178,12 +181,19 @@ impl<'a> CoreConnection<'a> {
 
     pub(super) fn set_rules(&mut self, rules: TransferRules) {
         self.put_bytes_max = rules.put_bytes_max;
+        self.payload_form = PayloadForm::of_class(rules.convert_text);
         self.flow.set_class_rate(rules.bytes_per_second_max);
     }
 
     /// Returns what the downloads of this connection need.
     pub(super) fn download_link(&self, device: DeviceName) -> DownloadLink {
-        DownloadLink::new(Arc::clone(self.core), (self.conn, device), self.flow.rates().clone(), self.server)
+        DownloadLink::new(
+            Arc::clone(self.core),
+            (self.conn, device),
+            self.flow.rates().clone(),
+            self.payload_form,
+            self.server,
+        )
     }
 
     /// Releases the connection's share of the rate and memory budgets, and notifies the core.

@@ -23,7 +23,7 @@ pub(crate) use turns::Turns;
 
 use super::DeviceServer;
 use super::core_connection::{Failure, Refusal, report_damaged};
-use super::metadata::TextCoding;
+use super::text::PayloadForm;
 use super::traffic::ByteRates;
 use crate::clock;
 use crate::core::{
@@ -55,14 +55,6 @@ impl<T: Into<Failure>> From<T> for DownloadError {
     }
 }
 
-/// The form in which a protocol carries a payload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PayloadForm {
-    Stored,
-    /// Text is converted to UTF-8.
-    Converted,
-}
-
 /// The parts of a device's connection that its downloads use. They can run in other tasks.
 #[derive(Debug, Clone)]
 pub(super) struct DownloadLink {
@@ -73,6 +65,8 @@ pub(super) struct DownloadLink {
     bodies: BodyBudget,
     layouts: Arc<Layouts>,
     turns: Turns,
+    /// The form in which the device gets payloads over HTTP.
+    pub(super) form: PayloadForm,
 }
 
 impl DownloadLink {
@@ -80,6 +74,7 @@ impl DownloadLink {
         core: Arc<CoreHandle>,
         (conn, device): (ConnId, DeviceName),
         rates: ByteRates,
+        form: PayloadForm,
         server: &DeviceServer,
     ) -> Self {
         Self {
@@ -90,6 +85,7 @@ impl DownloadLink {
             bodies: server.bodies.clone(),
             layouts: Arc::clone(&server.layouts),
             turns: server.download_turns.clone(),
+            form,
         }
     }
 
@@ -127,7 +123,7 @@ impl DownloadLink {
             let OpenRecord { envelope, body, .. } = core::open(body).await?;
             drop(permit);
             let message = DeviceMessage::from_envelope(&envelope, Bytes::new())?;
-            let coding = TextCoding::of(&message.descriptor).filter(|_| form == PayloadForm::Converted);
+            let coding = form.coding(&message.descriptor);
             anyhow::Ok((self.layouts.payload(body, coding).await?, envelope, message))
         };
         let (payload, envelope, message) = match prepare.await {
@@ -146,6 +142,21 @@ impl DownloadLink {
             _descriptor: descriptor,
         };
         Ok(Opened { envelope, message, download })
+    }
+
+    /// Adds a problem to `status` if the payload of a first delivery should have been converted.
+    pub(super) async fn report_unconverted_text(
+        &self,
+        head: &mqe::frame::MessageHead,
+        message: &DeviceMessage,
+        is_text: bool,
+    ) {
+        if !head.resent
+            && let Some(problem) = self.form.problem(self.device, &message.descriptor, is_text)
+        {
+            // A core that has stopped has no status.
+            _ = self.core.send(Lane::Control, Command::UnconvertedText { problem }).await;
+        }
     }
 
     async fn wait_durable(&self, position: Position) -> Result<(), Failure> {

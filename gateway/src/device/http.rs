@@ -28,6 +28,7 @@ use tracing::Instrument;
 pub(super) use messages::body_path;
 pub(super) use routes::router;
 
+pub(super) use self::headers::MediaType;
 use super::core_connection::ClientOrigin;
 use super::{DeviceServer, handshake};
 use crate::core::{Command, Lane, SessionCommand};

@@ -1,19 +1,15 @@
 //! Converts between a message's MQTT properties or HTTP headers and its MQ descriptor and properties.
 
-use std::cell::RefCell;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mq_wire::{
-    Ccsid, Chars, Converter, CorrelId, EbcdicNewline, Encoding, FormatName, Mqmd, MsgId, MsgType,
-    Persistence, ReportOptions,
-};
+use mq_wire::{Ccsid, Chars, CorrelId, FormatName, MsgId, MsgType, Persistence, ReportOptions};
 use mqe::fields::{self, FieldError, Value};
 use mqe::frame::{MessageHead, Put};
 use mqe::message::ENVELOPE_BYTES_MAX;
 use mqe::{DeviceMessage, Sequence};
 
+use super::http::MediaType;
 use crate::settings::QueueAddress;
 
 /// The MQ property with the content type.
@@ -21,12 +17,6 @@ pub(super) const CONTENT_TYPE: &str = "_mqtt_content_type";
 /// The MQ property that holds, as a JSON array of pairs, the properties whose names are duplicated or invalid
 /// in MQ.
 const OTHER_PROPERTIES: &str = "_mqtt_user";
-
-thread_local! {
-    /// The converters to UTF-8 for the supported character sets that have occurred. Creating one takes longer
-    /// than converting a typical message.
-    static CONVERTERS: RefCell<HashMap<TextCoding, Converter>> = RefCell::default();
-}
 
 /// All of a message's attributes except its destination and payload. `Name` is the type of the field names,
 /// which are constants in a message to a device.
@@ -124,12 +114,6 @@ impl Metadata {
 }
 
 impl Metadata<&'static str> {
-    /// Returns the metadata and payload to send to a device. Text is converted to UTF-8.
-    pub(super) fn from_message(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
-        let text = utf8_payload(message);
-        (Self::describe(message, head, text.is_some()), text.unwrap_or_else(|| message.payload.clone()))
-    }
-
     /// Returns the metadata of a message whose payload is sent as UTF-8 text, or unchanged.
     pub(super) fn describe(message: &DeviceMessage, head: &MessageHead, is_text: bool) -> Self {
         let md = &message.descriptor;
@@ -147,9 +131,16 @@ impl Metadata<&'static str> {
             ("mq-format", (!is_text && !md.format.is_blank()).then(|| md.format.text())),
             ("mq-ccsid", (!is_text && !md.format.is_blank()).then(|| md.ccsid.0.to_string())),
         ];
+        let declared_type = message.properties.get(CONTENT_TYPE).and_then(as_text);
+        let content_type = declared_type.and_then(|declared| match MediaType::parse(&declared) {
+            MediaType { essence, charset: Some(_) } if is_text => Some(format!("{essence}; charset=utf-8")),
+            // A type without another character set promises UTF-8, or is read as that.
+            MediaType { charset: None, .. } if !is_text && md.format == FormatName::STRING => None,
+            _ => Some(declared),
+        });
         Self {
             is_text,
-            content_type: message.properties.get(CONTENT_TYPE).and_then(as_text),
+            content_type,
             expiry_s: head.remaining_ms.map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX)),
             reply_to,
             correl_id: (!correl_id.is_none()).then_some(correl_id),
@@ -172,11 +163,6 @@ pub(super) fn device_properties(message: &DeviceMessage) -> Vec<(String, String)
         }
     }
     properties
-}
-
-/// Returns the payload of [`Metadata::from_message`], for a protocol that has no metadata.
-pub(super) fn device_payload(message: &DeviceMessage) -> Bytes {
-    utf8_payload(message).unwrap_or_else(|| message.payload.clone())
 }
 
 /// The reason why a device's result cannot be read.
@@ -221,62 +207,6 @@ fn is_usr_property_name(name: &str) -> bool {
         && mq_wire::check_property_name(name).is_ok()
 }
 
-/// Returns the payload in UTF-8, if it is MQSTR and converts without loss.
-fn utf8_payload(message: &DeviceMessage) -> Option<Bytes> {
-    TextCoding::of(&message.descriptor)?.to_utf8(&message.payload)
-}
-
-/// The character set of an MQSTR payload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct TextCoding {
-    ccsid: Ccsid,
-    is_big_endian: bool,
-}
-
-impl TextCoding {
-    pub(super) fn of(md: &Mqmd) -> Option<Self> {
-        let is_big_endian = md.encoding.byte_order() == Encoding::BIG.byte_order();
-        (md.format == FormatName::STRING).then_some(Self { ccsid: md.ccsid, is_big_endian })
-    }
-
-    /// Returns the text in UTF-8, if it converts without loss.
-    pub(super) fn to_utf8(self, payload: &Bytes) -> Option<Bytes> {
-        if self.is_utf8() {
-            return std::str::from_utf8(payload).is_ok().then(|| payload.clone());
-        }
-        CONVERTERS.with_borrow_mut(|converters| {
-            let converter = match converters.entry(self) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    let encoding = if self.is_big_endian { Encoding::BIG } else { Encoding::LITTLE };
-                    let utf8 = (Ccsid::UTF_8, encoding);
-                    new.insert(Converter::new((self.ccsid, encoding), utf8, EbcdicNewline::NlToLf).ok()?)
-                }
-            };
-            // All other supported character sets are extensions of ASCII.
-            if !self.ccsid.is_ebcdic() && !self.ccsid.is_utf_16() && payload.is_ascii() {
-                return Some(payload.clone());
-            }
-            let mut text = Vec::with_capacity(payload.len());
-            (converter.convert(payload, &mut text) == Ok(0)).then(|| text.into())
-        })
-    }
-
-    /// Returns the start of the character that covers the even offset `at`. The text must continue for two bytes after it.
-    pub(super) fn character_start(self, text: &[u8], at: usize) -> usize {
-        let is_continuation = |at: &usize| text[*at] & 0xC0 == 0x80;
-        if self.is_utf8() {
-            return (at.saturating_sub(3)..=at).rfind(|at| !is_continuation(at)).unwrap_or(at);
-        }
-        let is_low_surrogate = text[at + usize::from(!self.is_big_endian)] & 0xFC == 0xDC;
-        if self.ccsid.is_utf_16() && is_low_surrogate { at - 2 } else { at }
-    }
-
-    fn is_utf8(self) -> bool {
-        [Ccsid::UTF_8, Ccsid::Q_MGR].contains(&self.ccsid)
-    }
-}
-
 pub(super) fn as_text(value: &Value) -> Option<String> {
     Some(match value {
         Value::Ascii(text) | Value::Unicode(text) => text.clone(),
@@ -290,36 +220,4 @@ pub(super) fn as_text(value: &Value) -> Option<String> {
         Value::Double(value) => value.to_string(),
         Value::Array(_) | Value::Fields(_) => return None,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use mq_wire::QName;
-
-    use super::*;
-
-    #[test]
-    fn text_matches_a_new_converter() {
-        let (ascii, all) = (Vec::from_iter(0..0x80), Vec::from_iter(0..=0xFF));
-        let payloads =
-            [&b""[..], b"odd", &ascii, &all, "grün".as_bytes(), b"\xD8\x3D"].map(Bytes::copy_from_slice);
-        let known = (1..20_000).map(Ccsid).filter(|ccsid| ccsid.is_known());
-        for ccsid in known.chain([Ccsid(943), Ccsid::INHERIT]) {
-            for encoding in [Encoding::BIG, Encoding::LITTLE] {
-                let converter =
-                    Converter::new((ccsid, encoding), (Ccsid::UTF_8, encoding), EbcdicNewline::NlToLf);
-                for payload in &payloads {
-                    let mut message = DeviceMessage::new(QName::BLANK, payload.clone());
-                    (message.descriptor.ccsid, message.descriptor.encoding) = (ccsid, encoding);
-                    assert_eq!(utf8_payload(&message), None, "only MQSTR is text");
-                    message.descriptor.format = FormatName::STRING;
-                    let mut text = Vec::new();
-                    let is_text =
-                        converter.as_ref().is_ok_and(|new| new.convert(payload, &mut text) == Ok(0));
-                    let expected = is_text.then(|| Bytes::from(text));
-                    assert_eq!(utf8_payload(&message), expected, "{ccsid:?} {encoding:?} {payload:?}");
-                }
-            }
-        }
-    }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use mq_wire::{ByteOrder, Ccsid, DataDescription, Encoding};
+use mq_wire::{ByteOrder, Ccsid, DataDescription, Encoding, TextDecoder, decode_text};
 use serde_json::{Map, Value as Json, json};
 
 use super::Message;
@@ -60,6 +60,8 @@ impl<'a> Text<'a> {
     fn decode(data: &'a [u8], encoding: Encoding, ccsid: Ccsid) -> Option<Self> {
         let decoded = if ccsid.is_utf_16() {
             utf_16(data, encoding).map(|text| Self::Decoded(text.into()))
+        } else if TextDecoder::new(ccsid, encoding).is_some_and(|decoder| decoder.needs_context()) {
+            decode_text(data, ccsid).map(Self::Decoded)
         } else if ccsid == Ccsid::UTF_8 || !ccsid.is_known() {
             None
         } else {

@@ -52,6 +52,7 @@ impl Section for DeviceClass {
         "may_put",
         "may_reply_to",
         "sender_property",
+        "convert_text",
         "topics",
         "qos",
         "qos_min",

@@ -185,6 +185,8 @@ section! {
         /// Whether each message from a device gets the property _device_id with the device's authenticated
         /// id.
         sender_property: bool = false;
+        /// Whether MQTT and HTTP devices get text in UTF-8. If not, they get the original bytes.
+        convert_text: bool = true;
         /// Maximum size of the data of one message to or from a device, in bytes.
         message_bytes_max: u32 = MESSAGE_BYTES_DEFAULT, in 1024..=mqe::frame::download::PAYLOAD_BYTES_MAX;
         /// Size above which an MQTT device is sent a notice, and fetches the message over HTTP.

@@ -1,5 +1,8 @@
 //! Non-ASCII text, and headers whose code page differs from the one declared in their descriptor.
 
+mod jdk;
+mod text;
+
 use bytes::{Bytes, BytesMut};
 use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::mq::{dead_letter, persistent};

@@ -1,6 +1,6 @@
 //! Tests the application's view of messages with every combination of headers.
 
-use mq_wire::{Mqrfh2, encode_text};
+use mq_wire::{Encoding, Mqrfh2, encode_text};
 
 use super::*;
 use crate::testing::TestMessage;

@@ -1,19 +1,21 @@
-//! Text encoding and decoding by CCSID (IBM's CDRA numbering): the single-byte code pages in [`pages`], UTF-8
+//! Text encoding and decoding by CCSID (IBM's CDRA numbering): the code pages in [`index`], UTF-8
 //! and UTF-16.
 //!
 //! The `convert` module decides which parts of a message are text.
 
-mod ascii;
 mod charset;
 mod converter;
-mod ebcdic;
+mod decoder;
 mod field;
+mod index;
 mod pages;
+mod table;
 
 use std::borrow::Cow;
 
 pub(crate) use self::charset::Charset;
 pub use self::converter::{Converter, EbcdicNewline, InvalidText, UnknownCcsid};
+pub use self::decoder::TextDecoder;
 pub use self::field::{decode_field, encode_field, field_text, text_field};
 use self::pages::{Latin1Map, Page};
 use crate::{Ccsid, Encoding};
@@ -39,6 +41,12 @@ impl Ccsid {
         Charset::lookup(self, Encoding::NATIVE).is_some()
     }
 
+    /// Returns `true` for the common Latin pages, in which headers are written if their data is.
+    pub(crate) const fn is_latin(self) -> bool {
+        matches!(self.0, 37 | 273 | 277 | 278 | 280 | 284 | 285 | 297 | 500 | 871 | 1047 | 1140..=1149)
+            || matches!(self.0, 367 | 437 | 819 | 850 | 858 | 923 | 1250 | 1252 | 5348)
+    }
+
     /// Returns `true` for UTF-16 and for its older two-byte subsets.
     pub const fn is_utf_16(self) -> bool {
         matches!(self.0, 1200 | 13488 | 17584)
@@ -48,47 +56,50 @@ impl Ccsid {
 /// Decodes `bytes` as text. Returns `None` if the character set is unsupported or the bytes are invalid in
 /// it. UTF-16 is read as big-endian; use [`Converter`] for little-endian.
 pub fn decode_text(bytes: &[u8], ccsid: Ccsid) -> Option<Cow<'_, str>> {
-    decode_with_charset(bytes, Charset::lookup(ccsid, Encoding::BIG)?, ccsid)
+    decode_with_charset(bytes, Charset::lookup(ccsid, Encoding::BIG)?)
 }
 
 /// Encodes `text`. Returns `None` if the character set is unsupported or lacks one of the characters. UTF-16
 /// is written as big-endian.
 pub fn encode_text(text: &str, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
-    encode_with_charset(text, Charset::lookup(ccsid, Encoding::BIG)?, ccsid)
+    encode_with_charset(text, Charset::lookup(ccsid, Encoding::BIG)?)
 }
 
 /// Like [`decode_text`], for a character set that has already been looked up.
-pub(crate) fn decode_with_charset(bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, str>> {
-    let has_ascii = !ccsid.is_ebcdic() && !ccsid.is_utf_16();
-    if charset == Charset::Utf8 || (has_ascii && bytes.is_ascii()) {
-        return std::str::from_utf8(bytes).ok().map(Cow::Borrowed);
+pub(crate) fn decode_with_charset(bytes: &[u8], charset: Charset) -> Option<Cow<'_, str>> {
+    if charset.equals_utf8(bytes) {
+        return str::from_utf8(bytes).ok().map(Cow::Borrowed);
     }
-    let (mut text, mut valid) = (String::new(), true);
-    charset
-        .decode(bytes, |character| match character {
-            Some(character) => text.push(character),
-            None => valid = false,
-        })
-        .ok()?;
-    valid.then_some(Cow::Owned(text))
+    let mut text = String::new();
+    let decoded = charset.decode(bytes, |character| {
+        text.extend(character);
+        character.is_some()
+    });
+    decoded.is_ok().then_some(Cow::Owned(text))
 }
 
 /// Like [`encode_text`], for a character set that has already been looked up.
-pub(crate) fn encode_with_charset(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
-    let has_ascii = !ccsid.is_ebcdic() && !ccsid.is_utf_16();
-    if charset == Charset::Utf8 || (has_ascii && text.is_ascii()) {
+pub(crate) fn encode_with_charset(text: &str, charset: Charset) -> Option<Cow<'_, [u8]>> {
+    if charset.equals_utf8(text.as_bytes()) {
         return Some(Cow::Borrowed(text.as_bytes()));
     }
     let mut bytes = Vec::new();
-    text.chars().all(|character| charset.encode(character, &mut bytes)).then_some(Cow::Owned(bytes))
+    (charset.encode(text, &mut bytes) == 0).then_some(Cow::Owned(bytes))
 }
 
-/// Returns the byte-for-byte mapping between a single-byte page and ISO 8859-1; `None` for ISO 8859-1 itself,
-/// for unknown sets, and for UTF-8, which has no such mapping.
+pub(crate) const fn is_ebcdic(ccsid: i32) -> bool {
+    matches!(index::position(ccsid), Some(..index::EBCDIC_COUNT))
+}
+
+/// Returns the byte-for-byte mapping between a page and ISO 8859-1, unless fields keep their bytes. They do in the extensions
+/// of ASCII for other scripts, whose letters have no counterparts.
 fn latin_1_map(ccsid: Ccsid) -> Option<&'static Latin1Map> {
     match ccsid {
         Ccsid::LATIN_1 | Ccsid::UTF_8 | Ccsid::Q_MGR => None,
-        _ => Page::lookup(ccsid.0).map(Page::latin_1_map),
+        // The Katakana pages have the small letters elsewhere, but names must be the same in all EBCDIC pages.
+        Ccsid(290 | 930 | 1390 | 5026 | 8482) => latin_1_map(Ccsid(500)),
+        _ if ccsid.is_latin() || ccsid.is_ebcdic() => Page::lookup(ccsid.0).map(Page::latin_1_map),
+        _ => None,
     }
 }
 
@@ -125,7 +136,7 @@ mod tests {
         assert_eq!(decode_text(b"\0Q\x20\xAC", Ccsid::UTF_16).as_deref(), Some("Q€"));
         assert_eq!(decode_text(b"QM1", Ccsid::UTF_16), None);
         assert_eq!(encode_text("Q", Ccsid(13488)).as_deref(), Some(&b"\0Q"[..]));
-        assert_eq!(decode_text(b"QM1", Ccsid(943)), None);
+        assert_eq!(decode_text(b"QM1", Ccsid(806)), None);
         assert_eq!(encode_text("QM1", Ccsid::Q_MGR), None);
     }
 
@@ -134,12 +145,12 @@ mod tests {
         for ccsid in [367, 437, 819, 850, 858, 923, 1200, 1208, 1250, 1252, 5348, 13488, 17584] {
             assert!(Ccsid(ccsid).is_known() && !Ccsid(ccsid).is_ebcdic(), "{ccsid}");
         }
-        for ccsid in (0..2_000).map(Ccsid).filter(|ccsid| ccsid.is_ebcdic()) {
+        for ccsid in (0..65_536).map(Ccsid).filter(|ccsid| ccsid.is_ebcdic()) {
             assert!(ccsid.is_known(), "{}", ccsid.0);
             assert_eq!(latin_1_map(ccsid).map(|map| map.to_latin_1[0x40]), Some(b' '), "{}", ccsid.0);
         }
         for ccsid in
-            [Ccsid::Q_MGR, Ccsid::EMBEDDED, Ccsid::INHERIT, Ccsid(943), Ccsid(65_535), Ccsid(i32::MIN)]
+            [Ccsid::Q_MGR, Ccsid::EMBEDDED, Ccsid::INHERIT, Ccsid(806), Ccsid(65_535), Ccsid(i32::MIN)]
         {
             assert!(!ccsid.is_known(), "{}", ccsid.0);
         }
@@ -148,7 +159,7 @@ mod tests {
     #[test]
     fn name_characters_match_across_ebcdic_pages() {
         let first = latin_1_map(Ccsid(500)).unwrap();
-        for ccsid in (0..2_000).map(Ccsid).filter(|ccsid| ccsid.is_ebcdic()) {
+        for ccsid in (0..65_536).map(Ccsid).filter(|ccsid| ccsid.is_ebcdic()) {
             let map = latin_1_map(ccsid).unwrap();
             for byte in (0..=255_u8).filter(|byte| is_name_byte(*byte) || *byte == b' ' || *byte == 0) {
                 let encoded = map.from_latin_1[usize::from(byte)];

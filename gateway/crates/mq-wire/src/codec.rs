@@ -26,10 +26,9 @@ impl Ccsid {
     /// UTF-8.
     pub const UTF_8: Self = Self(1208);
 
-    /// Returns `true` if names in this character set are EBCDIC. Names use only the characters that all
-    /// EBCDIC pages share.
+    /// Returns `true` if this is a supported EBCDIC code page.
     pub const fn is_ebcdic(self) -> bool {
-        matches!(self.0, 37 | 273 | 277 | 278 | 280 | 284 | 285 | 297 | 500 | 871 | 1047 | 1140..=1149)
+        crate::ccsid::is_ebcdic(self.0)
     }
 }
 

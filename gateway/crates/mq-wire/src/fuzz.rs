@@ -57,7 +57,7 @@ pub fn structures(bytes: &[u8]) {
 
 /// Decodes the bytes as text in a range of character sets, and checks that the text round-trips.
 pub fn text(bytes: &[u8]) {
-    for ccsid in [819, 1208, 1200, 367, 437, 850, 923, 1252, 37, 500, 1047, 1141, 0, -1, 943].map(Ccsid) {
+    for ccsid in [819, 1208, 1200, 367, 437, 850, 923, 1252, 37, 500, 1047, 1141, 0, -1, 806].map(Ccsid) {
         if let Some(text) = decode_text(bytes, ccsid) {
             assert!(encode_text(&text, ccsid).as_deref() == Some(bytes), "text of {} differs", ccsid.0);
         }

@@ -57,8 +57,8 @@ pub use call::{
     StatBody,
 };
 pub use ccsid::{
-    Converter, EbcdicNewline, InvalidText, UnknownCcsid, decode_field, decode_text, encode_field,
-    encode_text, field_text, text_field,
+    Converter, EbcdicNewline, InvalidText, TextDecoder, UnknownCcsid, decode_field, decode_text,
+    encode_field, encode_text, field_text, text_field,
 };
 pub use chars::{
     ApplName, ChannelName, Chars, FormatName, NameError, ObjectName, QMgrName, QName, UserId, is_name_byte,

@@ -22,7 +22,7 @@ pub use self::properties::{
 };
 pub use self::value::PropertyValue;
 
-use crate::ccsid::{Charset, decode_with_charset, encode_with_charset};
+use crate::ccsid::{Charset, decode_with_charset};
 use crate::{Ccsid, DecodeError, DecodeErrorKind, Encoding, FormatName, Reader, Writer};
 
 /// An MQRFH2 header and its folders.
@@ -120,7 +120,7 @@ impl Mqrfh2 {
             };
             let at_text = reader.clone();
             let bytes = reader.take(Self::TITLE, "NameValueData", length)?;
-            let text = decode_with_charset(bytes, charset, header.name_value_ccsid).ok_or_else(|| {
+            let text = decode_with_charset(bytes, charset).ok_or_else(|| {
                 let kind = out_of_range(length as i32, 0, 0);
                 at_text.error(Self::TITLE, "NameValueData", kind)
             })?;
@@ -139,11 +139,10 @@ impl Mqrfh2 {
             .folders
             .iter()
             .map(|text| {
-                // This cannot fail, because UTF-8 and UTF-16 can encode every character.
-                let bytes = encode_with_charset(text, charset, self.name_value_ccsid).unwrap_or_default();
-                let mut bytes = bytes.into_owned();
+                let mut bytes = Vec::new();
+                charset.encode(text, &mut bytes);
                 while !bytes.len().is_multiple_of(4) {
-                    _ = charset.encode(' ', &mut bytes);
+                    charset.encode(" ", &mut bytes);
                 }
                 bytes
             })

@@ -26,6 +26,7 @@ pub(in crate::core) enum IncidentKind {
     OldRepeat,
     IgnoredProperty,
     UnreadableHeader,
+    UnconvertedText,
 }
 
 #[derive(Debug)]

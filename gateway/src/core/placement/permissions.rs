@@ -43,10 +43,12 @@ pub(crate) struct TransferRules {
     pub(crate) put_bytes_max: u32,
     /// The rate of each device, or 0 for that of `[limits]`.
     pub(crate) bytes_per_second_max: u64,
+    pub(crate) convert_text: bool,
 }
 
 impl TransferRules {
-    pub(crate) const DEFAULT: Self = Self { put_bytes_max: FRAME_BYTES_MAX as u32, bytes_per_second_max: 0 };
+    pub(crate) const DEFAULT: Self =
+        Self { put_bytes_max: FRAME_BYTES_MAX as u32, bytes_per_second_max: 0, convert_text: true };
 
     fn from_settings(devices: &Devices) -> Self {
         let put_bytes_max = match devices.message_bytes_max {
@@ -54,7 +56,11 @@ impl TransferRules {
             MESSAGE_BYTES_DEFAULT => Self::DEFAULT.put_bytes_max,
             bytes => bytes,
         };
-        Self { put_bytes_max, bytes_per_second_max: devices.bytes_per_second_max }
+        Self {
+            put_bytes_max,
+            bytes_per_second_max: devices.bytes_per_second_max,
+            convert_text: devices.convert_text,
+        }
     }
 }
 

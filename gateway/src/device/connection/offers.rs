@@ -11,7 +11,8 @@ use super::{CloseReason, Connection};
 use crate::clock;
 use crate::core::{Command, DeviceCommand, DownloadSource, Lane, RefusedAction, SessionCommand};
 use crate::device::core_connection::Refusal;
-use crate::device::download::{Chunk, DownloadError, Opened, PayloadForm};
+use crate::device::download::{Chunk, DownloadError, Opened};
+use crate::device::text::PayloadForm;
 
 /// The length above which a message is offered, whatever the device asks for.
 pub(super) const DOWNLOAD_BYTES_MAX: u32 = 4 << 20;

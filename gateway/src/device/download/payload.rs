@@ -7,17 +7,18 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use mq_wire::TextDecoder;
 use mqe::frame::download::PayloadSummary;
 use sha2::{Digest, Sha256};
 use store::{BlockChecksums, BodyIdentity, BodyReader, StoreError};
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::core::read_blocking;
-use crate::device::metadata::TextCoding;
+use crate::device::text::{TextCoding, XML_UTF_8, declared_encoding};
 
 /// The number of stored bytes of text that are converted at a time.
 const PIECE_BYTES: usize = 32 << 10;
-/// The number of layouts that are kept. One takes up to 50 KiB.
+/// The number of layouts that are kept. One takes up to 150 KiB.
 const LAYOUTS_MAX: usize = 256;
 /// The number of payloads that are scanned at a time.
 const SCANS_MAX: usize = 2;
@@ -28,21 +29,18 @@ struct Layout {
     summary: PayloadSummary,
     blocks: BlockChecksums,
     is_text: bool,
-    conversion: Option<Conversion>,
+    /// The boundaries of the pieces in which the text is converted, starting with 0. `None` if it is served as stored.
+    conversion: Option<Vec<Boundary>>,
+    /// The name of an XML document's encoding in the first converted piece, if it is replaced.
+    replaced_name: Option<Range<usize>>,
 }
 
-/// The pieces in which a text is converted, each of which ends with a whole character.
-#[derive(Debug)]
-struct Conversion {
-    coding: TextCoding,
-    /// The boundaries of the pieces, starting with 0.
-    boundaries: Vec<Boundary>,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
+/// A position between two characters.
+#[derive(Debug, Clone, Copy)]
 struct Boundary {
     stored: u32,
     converted: u32,
+    decoder: TextDecoder,
 }
 
 type LayoutKey = (BodyIdentity, Option<TextCoding>);
@@ -108,15 +106,21 @@ impl Payload {
 
     /// Reads and verifies a range, which must be within the payload and not empty.
     pub(super) async fn read(&self, range: Range<u32>) -> Result<Bytes, StoreError> {
-        let Some(Conversion { coding, boundaries }) = &self.layout.conversion else {
+        let Some(boundaries) = &self.layout.conversion else {
             return self.read_stored(range).await;
         };
         let first = boundaries[boundaries.partition_point(|at| at.converted <= range.start) - 1];
         let last = boundaries[boundaries.partition_point(|at| at.converted < range.end)];
         // The scan has converted the same bytes.
-        let text =
-            coding.to_utf8(&self.read_stored(first.stored..last.stored).await?).ok_or(StoreError::Stopped)?;
-        Ok(text.slice((range.start - first.converted) as usize..(range.end - first.converted) as usize))
+        let stored = self.read_stored(first.stored..last.stored).await?;
+        let mut text = first.decoder.decode(&stored).map_err(|_| StoreError::Stopped)?.into_owned();
+        if first.stored == 0
+            && let Some(name) = self.layout.replaced_name.clone()
+        {
+            text.replace_range(name, XML_UTF_8);
+        }
+        Ok(Bytes::from(text)
+            .slice((range.start - first.converted) as usize..(range.end - first.converted) as usize))
     }
 
     async fn read_stored(&self, range: Range<u32>) -> Result<Bytes, StoreError> {
@@ -130,45 +134,69 @@ impl Payload {
 }
 
 fn scan(body: &BodyReader, coding: Option<TextCoding>) -> Result<Layout, StoreError> {
-    if let Some(coding) = coding
-        && let Some(layout) = scan_text(body, coding)?
+    if let Some(decoder) = coding.and_then(TextCoding::decoder)
+        && let Some(layout) = scan_text(body, decoder, None)?
     {
         return Ok(layout);
     }
     let mut digest = Sha256::new();
     let blocks = body.scan(|bytes| digest.update(bytes))?;
     let summary = PayloadSummary::new(body.length() as u32, digest.finalize().into());
-    Ok(Layout { summary, blocks, is_text: false, conversion: None })
+    Ok(Layout { summary, blocks, is_text: false, conversion: None, replaced_name: None })
 }
 
 /// Returns `None` if the payload does not convert without loss.
-fn scan_text(body: &BodyReader, coding: TextCoding) -> Result<Option<Layout>, StoreError> {
+fn scan_text(
+    body: &BodyReader,
+    decoder: TextDecoder,
+    replaced_name: Option<Range<usize>>,
+) -> Result<Option<Layout>, StoreError> {
     let mut digest = Sha256::new();
-    let mut end = Boundary::default();
+    let mut end = Boundary { stored: 0, converted: 0, decoder };
     let mut boundaries = vec![end];
     let mut is_valid = true;
     let mut is_changed = false;
-    let mut convert = |piece: Bytes| {
-        let Some(text) = is_valid.then(|| coding.to_utf8(&piece)).flatten() else { return is_valid = false };
-        is_changed |= text != piece;
-        digest.update(&text);
-        end = Boundary {
-            stored: end.stored + piece.len() as u32,
-            converted: end.converted + text.len() as u32,
-        };
-        boundaries.push(end);
-    };
-    let mut pending = Bytes::new();
+    let mut declared_name = None;
+
+    // The start of a character that continues in the next piece.
+    let mut pending = Vec::new();
     let blocks = body.scan(|bytes| {
-        pending = [&pending, bytes].concat().into();
-        while pending.len() >= PIECE_BYTES + 2 {
-            convert(pending.split_to(coding.character_start(&pending, PIECE_BYTES)));
+        for piece in bytes.chunks(PIECE_BYTES) {
+            if !is_valid {
+                return;
+            }
+            pending.extend_from_slice(piece);
+            let Ok((mut text, length)) = end.decoder.decode_piece(&pending) else { return is_valid = false };
+            is_changed |= text.as_bytes() != &pending[..length];
+            if boundaries.len() == 1 {
+                declared_name = declared_encoding(&text);
+                if replaced_name.is_some()
+                    && let Some(name) = declared_name.take()
+                {
+                    text.to_mut().replace_range(name, XML_UTF_8);
+                }
+            }
+            digest.update(text.as_bytes());
+            end.stored += length as u32;
+            end.converted += text.len() as u32;
+            boundaries.push(end);
+            pending.drain(..length);
         }
     })?;
-    convert(pending);
+
+    // Only the whole text shows whether its declaration has become wrong.
+    if is_valid && is_changed && declared_name.is_some() {
+        return scan_text(body, decoder, declared_name);
+    }
     let summary = PayloadSummary::new(end.converted, digest.finalize().into());
-    let conversion = is_changed.then_some(Conversion { coding, boundaries });
-    Ok(is_valid.then_some(Layout { summary, blocks, is_text: true, conversion }))
+    let conversion = is_changed.then_some(boundaries);
+    Ok((is_valid && pending.is_empty()).then_some(Layout {
+        summary,
+        blocks,
+        is_text: true,
+        conversion,
+        replaced_name,
+    }))
 }
 
 #[cfg(test)]
@@ -177,11 +205,15 @@ mod tests {
     use store::{OpenRecord, OwnerId, Record};
 
     use super::*;
+    use crate::device::text::PayloadForm;
 
     async fn payload_of(stored: Vec<u8>, ccsid: i32, encoding: Encoding) -> Payload {
         let record = Record { owner: OwnerId(0), envelope: Bytes::new(), body: stored.into(), file: None };
         let md = Mqmd { format: FormatName::STRING, ccsid: Ccsid(ccsid), encoding, ..Mqmd::default() };
-        Layouts::default().payload(OpenRecord::from(record).body, TextCoding::of(&md)).await.unwrap()
+        Layouts::default()
+            .payload(OpenRecord::from(record).body, PayloadForm::Converted.coding(&md))
+            .await
+            .unwrap()
     }
 
     #[tokio::test]
@@ -191,6 +223,9 @@ mod tests {
             (1200, Encoding::BIG, "a😀"),
             (1200, Encoding::LITTLE, "a😀"),
             (819, Encoding::BIG, "grün"),
+            (943, Encoding::BIG, "a表"),
+            (930, Encoding::BIG, "a日本"),
+            (5488, Encoding::BIG, "1😀中"),
             (500, Encoding::BIG, "Preis\n"),
         ] {
             let text = unit.repeat(40_000).into_bytes();

@@ -20,15 +20,15 @@ pub(super) fn trace_context(headers: &HeaderMap) -> Vec<(String, String)> {
 }
 
 /// The parts of a content type, in lower case.
-pub(super) struct MediaType {
+pub(in crate::device) struct MediaType {
     /// The type and subtype, such as `text/plain`.
-    pub(super) essence: String,
+    pub(in crate::device) essence: String,
     /// The character set, unless it is UTF-8.
-    pub(super) charset: Option<String>,
+    pub(in crate::device) charset: Option<String>,
 }
 
 impl MediaType {
-    pub(super) fn parse(text: &str) -> Self {
+    pub(in crate::device) fn parse(text: &str) -> Self {
         let text = text.to_ascii_lowercase();
         let mut parts = split_unquoted(&text, ';');
         let essence = parts.next().unwrap_or_default().to_owned();

@@ -19,14 +19,15 @@ use mqe::{DeviceId, DeviceMessage, Uid};
 use serde::Deserialize;
 
 use super::Connection;
-use super::headers::{MediaType, TRACE_CONTEXT};
+use super::headers::TRACE_CONTEXT;
 use super::problem::Problem;
 use super::range::{RangeRequest, Selection};
 use super::routes::Device;
 use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests};
 use crate::core::{DownloadSource, MemoryPermit};
-use crate::device::download::{Chunk, Download, DownloadError, Opened, PayloadForm};
+use crate::device::download::{Chunk, Download, DownloadError, Opened};
 use crate::device::metadata::Metadata;
+use crate::device::text::DevicePayload;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
@@ -71,7 +72,11 @@ pub(super) async fn next(
         let Delivery { packet, source, whole } = *delivery;
         let head = source.head;
         let (response, has_end) = match whole.filter(|_| range.is_none()) {
-            Some((message, permits)) => (whole_response(packet, &head, &message, permits), true),
+            Some((message, permits)) => {
+                let payload = device.link.form.payload(&message);
+                device.link.report_unconverted_text(&head, &message, payload.is_text).await;
+                (whole_response(packet, &head, &message, payload, permits), true)
+            }
             None => match Streamer::new(&device, &connection, range.as_ref()).deliver(packet, source).await {
                 // The message has been withdrawn, so the one after it is next.
                 Err(DownloadError::Gone(_)) => continue,
@@ -98,7 +103,7 @@ pub(super) async fn body(
     connection.replace_redelivered(None);
     let (source, packet) = device.link.find(parse_uid(&device.uid_or_queue)?).await?;
     let head = source.head;
-    let mut opened = device.link.clone().open(source, PayloadForm::Converted).await?;
+    let mut opened = device.link.clone().open(source, device.link.form).await?;
     let tag = entity_tag(packet, &opened.download);
     let streamer = Streamer::new(&device, &connection, range.as_ref());
     let selection = streamer.select(&opened.download, &tag);
@@ -143,9 +148,10 @@ impl<'a> Streamer<'a> {
     /// Returns the response for a delivery, and whether it leaves the device with the end of the payload.
     async fn deliver(&self, packet: u16, source: DownloadSource) -> Result<(Response, bool), DownloadError> {
         let head = source.head;
-        let mut opened = self.device.link.clone().open(source, PayloadForm::Converted).await?;
+        let mut opened = self.device.link.clone().open(source, self.device.link.form).await?;
         let download = &mut opened.download;
         download.announce(!head.resent).await?;
+        self.device.link.report_unconverted_text(&head, &opened.message, download.payload().is_text()).await;
         download.charge(opened.envelope.len()).await;
         let tag = entity_tag(packet, download);
         if let Some(offset) = self.range.and_then(RangeRequest::unconditional_resumption)
@@ -264,22 +270,17 @@ fn whole_response(
     packet: u16,
     head: &MessageHead,
     message: &DeviceMessage,
+    payload: DevicePayload,
     permits: Vec<MemoryPermit>,
 ) -> Response {
-    let (metadata, payload) = Metadata::from_message(message, head);
+    let metadata = Metadata::describe(message, head, payload.is_text);
     let headers = message_headers(message.queue, metadata, &packet.to_string());
-    (headers, Body::from(Bytes::from_owner(DataWithPermits(payload, permits)))).into_response()
+    (headers, Body::from(Bytes::from_owner(DataWithPermits(payload.data, permits)))).into_response()
 }
 
 fn message_headers(queue: QName, metadata: Metadata<&'static str>, tag: &str) -> HeaderMap {
     let content_type = match metadata.content_type {
-        // Text has been converted to UTF-8, whatever its sender declared.
-        Some(declared) => match MediaType::parse(&declared) {
-            MediaType { essence, charset: Some(_) } if metadata.is_text => {
-                format!("{essence}; charset=utf-8")
-            }
-            _ => declared,
-        },
+        Some(declared) => declared,
         None if metadata.is_text => "text/plain; charset=utf-8".to_owned(),
         None => "application/octet-stream".to_owned(),
     };
@@ -313,6 +314,7 @@ mod tests {
     use mqe::fields::Value;
 
     use super::*;
+    use crate::device::text::PayloadForm;
 
     #[tokio::test]
     async fn response_has_all_metadata() {
@@ -335,7 +337,9 @@ mod tests {
             ("A\nB", "application/octet-stream", " mq-ccsid=819", b"gr\xFCn"),
         ] {
             message.descriptor.format = Chars::truncated(format);
-            let (parts, found) = whole_response(5, &head, &message, Vec::new()).into_parts();
+            let (parts, found) =
+                whole_response(5, &head, &message, PayloadForm::Converted.payload(&message), Vec::new())
+                    .into_parts();
             let headers =
                 parts.headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap()));
             assert_eq!(

@@ -18,6 +18,7 @@ use super::reason::{self, MqttError};
 use super::replies;
 use super::topics::TopicMapper;
 use crate::device::metadata::{self, Metadata, MetadataError};
+use crate::device::text::DevicePayload;
 use crate::settings::QueueAddress;
 
 /// The maximum length of correlation data, in bytes.
@@ -146,15 +147,13 @@ pub(super) fn from_message(
     correlations: &CorrelationCache,
     topic: ByteString,
     message: &DeviceMessage,
+    payload: &DevicePayload,
     head: &MessageHead,
     is_v5: bool,
 ) -> Publish {
-    let (properties, payload) = if is_v5 {
-        let (metadata, payload) = Metadata::from_message(message, head);
-        (Some(to_properties(topics, correlations, metadata)), payload)
-    } else {
-        (None, metadata::device_payload(message))
-    };
+    let properties = is_v5
+        .then(|| to_properties(topics, correlations, Metadata::describe(message, head, payload.is_text)));
+    let payload = payload.data.clone();
     Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
 }
 
@@ -227,6 +226,7 @@ mod tests {
 
     use super::*;
     use crate::core::TopicRules;
+    use crate::device::text::PayloadForm;
     use crate::settings::Devices;
 
     const UID: Uid = Uid { store: mqe::StoreIdentity([1; 16]), id: store::Id::from_u64(7) };
@@ -237,7 +237,15 @@ mod tests {
         let head = MessageHead { uid: UID, deliveries: 1, resent: false, remaining_ms: Some(1_500) };
         let stored = DeviceMessage::from_envelope(&message.envelope(), message.payload.clone()).unwrap();
         let topic = topics.delivery_topic(&stored).unwrap().into();
-        from_message(&topics, &CorrelationCache::default(), topic, &stored, &head, is_v5)
+        from_message(
+            &topics,
+            &CorrelationCache::default(),
+            topic,
+            &stored,
+            &PayloadForm::Converted.payload(&stored),
+            &head,
+            is_v5,
+        )
     }
 
     fn request(format: &str, ccsid: i32, payload: &'static [u8]) -> DeviceMessage {

@@ -1,13 +1,12 @@
 //! Conversion between bytes and characters for one character set and byte order. The caller decides how to
 //! handle unmappable characters.
 
-use super::pages::{ASCII, Family, Page};
+use super::pages::{Family, Page};
 use crate::{ByteOrder, Ccsid, Encoding};
 
 /// A supported character set.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Charset {
-    /// A single-byte code page.
     Page(&'static Page),
     /// CCSID 1208.
     Utf8,
@@ -32,12 +31,12 @@ impl Charset {
         match ccsid {
             Ccsid::UTF_8 => Some(Self::Utf8),
             _ if ccsid.is_utf_16() => Some(Self::Utf16(encoding.byte_order())),
-            Ccsid::ASCII => Some(Self::Page(&ASCII)),
+
             _ => Page::lookup(ccsid.0).map(Self::Page),
         }
     }
 
-    /// Returns the family of a single-byte code page, or `None` for UTF-8 and UTF-16.
+    /// Returns the family of a code page, or `None` for UTF-8 and UTF-16.
     pub(crate) fn family(self) -> Option<Family> {
         match self {
             Self::Page(page) => Some(page.family),
@@ -45,14 +44,37 @@ impl Charset {
         }
     }
 
-    /// Calls `each` with every character, or with `None` for a byte that the code page does not define. Fails
-    /// with the offset of the first invalid UTF-8 or UTF-16 sequence.
-    pub(crate) fn decode(self, bytes: &[u8], mut each: impl FnMut(Option<char>)) -> Result<(), usize> {
+    /// Returns whether `bytes` mean the same in this character set as in UTF-8.
+    pub(super) fn equals_utf8(self, bytes: &[u8]) -> bool {
         match self {
-            Self::Page(page) => bytes.iter().for_each(|byte| each(page.character(*byte))),
+            Self::Page(page) => page.extends_ascii() && bytes.is_ascii(),
+            Self::Utf8 => true,
+            Self::Utf16(_) => false,
+        }
+    }
+
+    /// Like [`Self::decode_piece`], for a whole text.
+    pub(super) fn decode(self, bytes: &[u8], accept: impl FnMut(Option<char>) -> bool) -> Result<(), usize> {
+        let length = self.decode_piece(bytes, &mut false, accept)?;
+        if length < bytes.len() { Err(length) } else { Ok(()) }
+    }
+
+    /// Calls `accept` with every whole character, or with `None` for a code that the page does not define, and returns their
+    /// length. Fails with the offset of a malformed character, or of an undefined one that is not accepted.
+    pub(super) fn decode_piece(
+        self,
+        bytes: &[u8],
+        is_shifted: &mut bool,
+        mut accept: impl FnMut(Option<char>) -> bool,
+    ) -> Result<usize, usize> {
+        match self {
+            Self::Page(page) => page.decode_piece(bytes, is_shifted, accept),
             Self::Utf8 => {
-                let text = std::str::from_utf8(bytes).map_err(|error| error.valid_up_to())?;
-                text.chars().for_each(|character| each(Some(character)));
+                let text = utf8_prefix(bytes)?;
+                for character in text.chars() {
+                    accept(Some(character));
+                }
+                Ok(text.len())
             }
             Self::Utf16(order) => {
                 let units = bytes.chunks_exact(2).map(|pair| match order {
@@ -61,44 +83,38 @@ impl Charset {
                 });
                 let mut offset = 0;
                 for character in char::decode_utf16(units) {
-                    let character = character.map_err(|_| offset)?;
+                    let character = match character {
+                        Ok(character) => character,
+                        // The low surrogate may be in the next piece.
+                        Err(error) if error.unpaired_surrogate() < 0xDC00 && bytes.len() < offset + 4 => {
+                            break;
+                        }
+                        Err(_) => return Err(offset),
+                    };
                     offset += 2 * character.len_utf16();
-                    each(Some(character));
+                    accept(Some(character));
                 }
-                if bytes.len() % 2 == 1 {
-                    return Err(bytes.len() - 1);
-                }
+                Ok(offset)
             }
         }
-        Ok(())
     }
 
-    /// Appends a character. Returns `false` and appends nothing if this character set lacks it.
-    #[must_use]
-    pub(crate) fn encode(self, character: char, out: &mut Vec<u8>) -> bool {
+    /// Appends text, with the substitution character SUB for those that this character set lacks. Returns their number.
+    pub(crate) fn encode(self, text: &str, out: &mut Vec<u8>) -> usize {
         match self {
-            Self::Page(page) => match page.byte(character) {
-                Some(byte) => out.push(byte),
-                None => return false,
-            },
-            Self::Utf8 => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
-            Self::Utf16(order) => {
-                for unit in character.encode_utf16(&mut [0; 2]) {
-                    match order {
-                        ByteOrder::Big => out.extend_from_slice(&unit.to_be_bytes()),
-                        ByteOrder::Little => out.extend_from_slice(&unit.to_le_bytes()),
-                    }
-                }
-            }
+            Self::Page(page) => return page.encode(text, out),
+            Self::Utf8 => out.extend_from_slice(text.as_bytes()),
+            Self::Utf16(ByteOrder::Big) => out.extend(text.encode_utf16().flat_map(u16::to_be_bytes)),
+            Self::Utf16(ByteOrder::Little) => out.extend(text.encode_utf16().flat_map(u16::to_le_bytes)),
         }
-        true
+        0
     }
+}
 
-    /// Appends the substitution character SUB (0x3F in EBCDIC, otherwise 0x1A).
-    pub(crate) fn substitute(self, out: &mut Vec<u8>) {
-        match self {
-            Self::Page(page) => out.push(page.substitute()),
-            _ => _ = self.encode('\u{1A}', out),
-        }
-    }
+/// Returns the text without an incomplete last character, or the offset of an invalid one.
+pub(super) fn utf8_prefix(bytes: &[u8]) -> Result<&str, usize> {
+    str::from_utf8(bytes).or_else(|error| match error.error_len() {
+        None => utf8_prefix(&bytes[..error.valid_up_to()]),
+        Some(_) => Err(error.valid_up_to()),
+    })
 }

@@ -39,15 +39,15 @@ pub struct InvalidText {
 
 /// Converts text from one character set to another.
 ///
-/// As in MQ, a character that the target lacks, or a byte that the source does not define, is not an error.
-/// It becomes the substitution character (0x3F in EBCDIC, otherwise 0x1A). Invalid UTF-8 or UTF-16 is an
-/// error.
+/// As in MQ, a character that the target lacks, or a code that the source does not define, is not an error.
+/// It becomes the substitution character (0x3F in EBCDIC, otherwise 0x1A). A malformed or incomplete
+/// character is an error.
 #[derive(Debug, Clone)]
 pub struct Converter {
     from: Charset,
     to: Charset,
     newline_to_line_feed: bool,
-    /// The precomputed output for each byte, if the source is a single-byte code page.
+    /// The precomputed output for each byte, if the source is a single-byte code page and the target has no longer codes or is Unicode.
     map: Option<Box<[Encoded; 256]>>,
 }
 
@@ -77,12 +77,18 @@ impl Converter {
                 EbcdicNewline::Iso => target.family() != Some(Family::Iso),
             };
         let mut converter = Self { from: source, to: target, newline_to_line_feed, map: None };
-        if let Charset::Page(source) = source {
+        if let Charset::Page(source) = source
+            && source.is_single_byte()
+            && !matches!(target, Charset::Page(page) if !page.is_single_byte())
+        {
             let mut map = Box::new([Encoded::default(); 256]);
             let mut one = Vec::with_capacity(4);
             for (byte, to) in (0..=u8::MAX).zip(map.iter_mut()) {
                 one.clear();
-                to.is_substitute = !converter.append(source.character(byte), &mut one);
+                let character = source.character(byte);
+                let substituted =
+                    target.encode(converter.translate(character).encode_utf8(&mut [0; 4]), &mut one);
+                to.is_substitute = character.is_none() || substituted > 0;
                 for (slot, byte) in to.bytes.iter_mut().zip(&one) {
                     *slot = *byte;
                     to.length += 1;
@@ -100,7 +106,7 @@ impl Converter {
 
     /// Appends the converted text and returns the number of substituted characters. Appends nothing on error.
     pub fn convert(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, InvalidText> {
-        let (start, mut substituted) = (out.len(), 0);
+        let mut substituted = 0;
         out.reserve(bytes.len());
         if let Some(map) = &self.map {
             if let Charset::Page(_) = self.to {
@@ -121,24 +127,28 @@ impl Converter {
             }
             return Ok(substituted);
         }
-        let result = self.from.decode(bytes, |character| {
-            substituted += usize::from(!self.append(character, out));
+        if self.from == Charset::Utf8 {
+            let text = str::from_utf8(bytes).map_err(|error| InvalidText { offset: error.valid_up_to() })?;
+            return Ok(self.to.encode(text, out));
+        }
+
+        let mut text = String::with_capacity(bytes.len());
+        let decoded = self.from.decode(bytes, |character| {
+            substituted += usize::from(character.is_none());
+            text.push(self.translate(character));
+            true
         });
-        result.map(|()| substituted).map_err(|offset| {
-            out.truncate(start);
-            InvalidText { offset }
-        })
+        decoded.map_err(|offset| InvalidText { offset })?;
+        Ok(substituted + self.to.encode(&text, out))
     }
 
-    /// Appends a character. If it cannot be mapped, appends the substitution character and returns `false`.
-    fn append(&self, character: Option<char>, out: &mut Vec<u8>) -> bool {
-        let is_newline = character == Some('\u{85}') && self.newline_to_line_feed;
-        let character = if is_newline { Some('\n') } else { character };
-        let encoded = character.is_some_and(|character| self.to.encode(character, out));
-        if !encoded {
-            self.to.substitute(out);
+    /// Returns the character to write for one that was read, or for an undefined code.
+    fn translate(&self, character: Option<char>) -> char {
+        match character {
+            Some('\u{85}') if self.newline_to_line_feed => '\n',
+            Some(character) => character,
+            None => '\u{1A}',
         }
-        encoded
     }
 }
 
@@ -187,6 +197,8 @@ mod tests {
         check(1252, 437, b"\x80", b"\x1A", 1);
         check(1252, 37, b"\x80", b"\x3F", 1);
         check(367, 1208, b"\x80", b"\x1A", 1);
+        check(1208, 939, "日😀本".as_bytes(), b"\x0E\x45\x62\x0F\x3F\x0E\x45\x66\x0F", 1);
+        check(930, 943, b"\x0E\xFE\xFE\x45\x62\x0F\x15", b"\x1A\x93\xFA\n", 1);
     }
 
     #[test]
@@ -227,7 +239,7 @@ mod tests {
             let (from, to) = ((Ccsid(from), Encoding::BIG), (Ccsid(to), Encoding::BIG));
             Converter::new(from, to, EbcdicNewline::default()).map(|_| ())
         };
-        assert_eq!(new(943, 819), Err(UnknownCcsid::Source(Ccsid(943))));
+        assert_eq!(new(806, 819), Err(UnknownCcsid::Source(Ccsid(806))));
         assert_eq!(new(819, 0), Err(UnknownCcsid::Target(Ccsid(0))));
         assert_eq!(new(0, 0), Err(UnknownCcsid::Source(Ccsid(0))));
         assert_eq!(new(1208, 37), Ok(()));
@@ -267,8 +279,8 @@ mod tests {
         #[test]
         fn any_bytes_are_converted_or_refused(
             bytes in prop::collection::vec(any::<u8>(), 0..80),
-            from in prop::sample::select(vec![367, 437, 819, 500, 1200, 1208, 13488, 17584]),
-            to in prop::sample::select(vec![367, 437, 819, 500, 1200, 1208, 13488, 17584]),
+            from in prop::sample::select(vec![367, 930, 943, 964, 1399, 5488, 437, 819, 500, 1200, 1208, 13488, 17584]),
+            to in prop::sample::select(vec![367, 930, 943, 964, 1399, 5488, 437, 819, 500, 1200, 1208, 13488, 17584]),
         ) {
             if let Err(error) = convert_bytes(from, to, EbcdicNewline::NlToLf, &bytes) {
                 prop_assert!(error.offset < bytes.len());

@@ -55,9 +55,9 @@ pub fn text_field(text: &str, length: usize, ccsid: Ccsid) -> Vec<u8> {
             _ => break,
         }
     }
-    // Only UTF-8 can leave unused bytes, when a multi-byte character does not fit.
-    field.resize(length, b' ');
     decode_field(&mut field, ccsid);
+    // A multi-byte character that does not fit leaves unused bytes.
+    field.resize(length, b' ');
     field
 }
 

@@ -1,21 +1,21 @@
-//! Single-byte code pages by CCSID: mappings between bytes and characters, and a lossless mapping to ISO
-//! 8859-1 for names. UTF-8 and UTF-16 are in `charset`.
+//! Reads and writes text in a code page, and maps its single bytes to ISO 8859-1 for names. UTF-8 and UTF-16 are in `charset`.
 
 use std::sync::OnceLock;
 
-use super::ascii::{CP437, CP850, CP923, CP1250, CP1252};
-use super::ebcdic::{CP37, CP273, CP277, CP278, CP280, CP284, CP285, CP297, CP500, CP871, CP1047};
+use super::index::{PAGES, position};
+use super::table::{Source, Table, code_of, length_of};
 
-/// A single-byte code page.
+/// The bytes that start and end the double-byte characters in a mixed EBCDIC page.
+const SHIFT_OUT: u8 = 0x0E;
+const SHIFT_IN: u8 = 0x0F;
+
+/// A code page, whose tables are loaded when they are first used.
 #[derive(Debug)]
 pub(crate) struct Page {
-    ccsid: i32,
-    /// The code point of each byte; [`UNDEFINED`] where there is none.
-    codes: [u16; 256],
-    /// The page's family: EBCDIC, ISO 8859, or another extension of ASCII.
     pub(crate) family: Family,
-    reverse: OnceLock<ReverseMap>,
-    latin_1_map: OnceLock<Latin1Map>,
+    source: Source,
+    table: OnceLock<Box<Table>>,
+    latin_1_map: OnceLock<Box<Latin1Map>>,
 }
 
 /// The family of a code page, which determines newline handling and the substitution character.
@@ -24,15 +24,6 @@ pub(crate) enum Family {
     Ebcdic,
     Iso,
     Pc,
-}
-
-/// The reverse mapping of a code page, from code points to bytes.
-#[derive(Debug)]
-struct ReverseMap {
-    /// The bytes for code points below 256, which cover most lookups.
-    low: [Option<u8>; 256],
-    /// All pairs of code point and byte, sorted by code point.
-    all: Vec<(u16, u8)>,
 }
 
 /// A one-to-one mapping between a code page's bytes and ISO 8859-1.
@@ -44,48 +35,102 @@ pub(crate) struct Latin1Map {
     pub(crate) from_latin_1: [u8; 256],
 }
 
-const UNDEFINED: u16 = 0xFFFF;
-const EURO: u16 = 0x20AC;
-
 impl Page {
+    pub(super) const fn new(family: Family, source: Source) -> Self {
+        Self { family, source, table: OnceLock::new(), latin_1_map: OnceLock::new() }
+    }
+
     /// Looks up the code page for `ccsid`.
     pub(crate) fn lookup(ccsid: i32) -> Option<&'static Self> {
-        PAGES.iter().find(|page| page.ccsid == ccsid)
+        Some(&PAGES[position(ccsid)?])
     }
 
-    /// Returns the character that `byte` encodes, if it is defined.
-    pub(crate) fn character(&self, byte: u8) -> Option<char> {
-        match self.codes[usize::from(byte)] {
-            UNDEFINED => None,
-            code => char::from_u32(u32::from(code)),
+    pub(super) fn is_single_byte(&self) -> bool {
+        self.table().is_single_byte
+    }
+
+    pub(super) fn extends_ascii(&self) -> bool {
+        self.table().extends_ascii
+    }
+
+    /// Returns the character that `byte` encodes on its own, if any.
+    pub(super) fn character(&self, byte: u8) -> Option<char> {
+        self.table().character(byte.into())
+    }
+
+    /// Implements [`Charset::decode_piece`](super::Charset::decode_piece).
+    pub(super) fn decode_piece(
+        &self,
+        bytes: &[u8],
+        is_shifted: &mut bool,
+        mut accept: impl FnMut(Option<char>) -> bool,
+    ) -> Result<usize, usize> {
+        let table = self.table();
+        if table.is_single_byte {
+            let refused = bytes.iter().position(|byte| !accept(table.character((*byte).into())));
+            return refused.map_or(Ok(bytes.len()), Err);
         }
-    }
 
-    /// Returns the byte that encodes `character`, if there is one.
-    pub(crate) fn byte(&self, character: char) -> Option<u8> {
-        let code = u16::try_from(u32::from(character)).ok()?;
-        let reverse = self.reverse.get_or_init(|| {
-            let mut all: Vec<_> = self.codes.iter().copied().zip(0..=u8::MAX).collect();
-            all.retain(|(code, _)| *code != UNDEFINED);
-            all.sort_unstable();
-            let mut low = [None; 256];
-            for (code, byte) in &all {
-                if let Some(slot) = low.get_mut(usize::from(*code)) {
-                    *slot = Some(*byte);
-                }
+        let has_shifts = self.family == Family::Ebcdic;
+        let mut offset = 0;
+        while let rest @ [first, ..] = &bytes[offset..] {
+            if has_shifts && matches!(*first, SHIFT_OUT | SHIFT_IN) {
+                *is_shifted = *first == SHIFT_OUT;
+                offset += 1;
+                continue;
             }
-            ReverseMap { low, all }
-        });
-        if let Some(slot) = reverse.low.get(usize::from(code)) {
-            return *slot;
+            let length = if has_shifts { 1 + usize::from(*is_shifted) } else { table.code_length(rest) };
+            let Some(encoded) = rest.get(..length) else { break };
+            // No page has such a byte in a longer code, so the character has been cut short.
+            if length > 1 && encoded.iter().any(|byte| *byte < b'0') {
+                return Err(offset);
+            }
+
+            let code = code_of(encoded);
+            let is_accepted = match table.character(code) {
+                None if let Some((_, pair)) = table.pairs.iter().find(|(known, _)| *known == code) => {
+                    pair.iter().all(|character| accept(Some(*character)))
+                }
+                character => accept(character),
+            };
+            if !is_accepted {
+                return Err(offset);
+            }
+            offset += length;
         }
-        let slot = reverse.all.binary_search_by_key(&code, |(code, _)| *code).ok()?;
-        Some(reverse.all[slot].1)
+        Ok(offset)
     }
 
-    /// Returns the substitution character SUB, which replaces characters that the page lacks.
-    pub(crate) fn substitute(&self) -> u8 {
-        if self.family == Family::Ebcdic { 0x3F } else { 0x1A }
+    /// Implements [`Charset::encode`](super::Charset::encode).
+    pub(super) fn encode(&self, text: &str, out: &mut Vec<u8>) -> usize {
+        let table = self.table();
+        let is_ebcdic = self.family == Family::Ebcdic;
+        let mut is_shifted = false;
+        let mut substituted = 0;
+
+        let mut characters = text.chars().peekable();
+        while let Some(character) = characters.next() {
+            let pair = table
+                .pairs
+                .iter()
+                .find(|(_, [first, second])| *first == character && characters.next_if_eq(second).is_some());
+            let code = pair.map(|(code, _)| *code).or_else(|| table.code(character));
+            substituted += usize::from(code.is_none());
+            let code = code.unwrap_or(if is_ebcdic { 0x3F } else { 0x1A });
+
+            if is_ebcdic && is_shifted != (code > 0xFF) {
+                is_shifted = !is_shifted;
+                out.push(if is_shifted { SHIFT_OUT } else { SHIFT_IN });
+            }
+            match u8::try_from(code) {
+                Ok(byte) => out.push(byte),
+                Err(_) => out.extend_from_slice(&code.to_be_bytes()[4 - length_of(code)..]),
+            }
+        }
+        if is_shifted {
+            out.push(SHIFT_IN);
+        }
+        substituted
     }
 
     /// Returns the lossless mapping to and from ISO 8859-1 that is used for names and other fixed-length
@@ -96,17 +141,17 @@ impl Page {
     /// the euro sign, that sign pairs with the currency sign.
     pub(crate) fn latin_1_map(&self) -> &Latin1Map {
         self.latin_1_map.get_or_init(|| {
-            let mut map = Latin1Map { to_latin_1: [0; 256], from_latin_1: [0; 256] };
+            let mut map = Box::new(Latin1Map { to_latin_1: [0; 256], from_latin_1: [0; 256] });
             let mut taken = [false; 256];
             let mut unmapped = Vec::new();
             for byte in 0..=u8::MAX {
-                match u8::try_from(self.codes[usize::from(byte)]) {
-                    Ok(latin_1) => {
+                match self.character(byte).map(u8::try_from) {
+                    Some(Ok(latin_1)) if !taken[usize::from(latin_1)] => {
                         map.to_latin_1[usize::from(byte)] = latin_1;
                         map.from_latin_1[usize::from(latin_1)] = byte;
                         taken[usize::from(latin_1)] = true;
                     }
-                    Err(_) => unmapped.push(byte),
+                    _ => unmapped.push(byte),
                 }
             }
             let free = (0..=u8::MAX).filter(|latin_1| !taken[usize::from(*latin_1)]);
@@ -118,157 +163,46 @@ impl Page {
         })
     }
 
-    const fn new(ccsid: i32, family: Family, codes: [u16; 256]) -> Self {
-        Self { ccsid, codes, family, reverse: OnceLock::new(), latin_1_map: OnceLock::new() }
+    fn table(&self) -> &Table {
+        self.table.get_or_init(|| Box::new(Table::load(&self.source)))
     }
-
-    const fn ebcdic(ccsid: i32, latin_1: &[u8; 256]) -> Self {
-        Self::new(ccsid, Family::Ebcdic, widen(latin_1))
-    }
-
-    const fn ebcdic_with_euro(ccsid: i32, latin_1: &[u8; 256]) -> Self {
-        let mut codes = widen(latin_1);
-        let mut byte = 0;
-        while byte < 256 {
-            if codes[byte] == '¤' as u16 {
-                codes[byte] = EURO;
-            }
-            byte += 1;
-        }
-        Self::new(ccsid, Family::Ebcdic, codes)
-    }
-}
-
-const fn widen(latin_1: &[u8; 256]) -> [u16; 256] {
-    let mut codes = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        codes[byte] = latin_1[byte] as u16;
-        byte += 1;
-    }
-    codes
-}
-
-/// The supported one-to-one code pages. 858 is 850 with the euro sign in place of the dotless i. 5348 is
-/// IBM's number for 1252 with the euro sign.
-static PAGES: [Page; 29] = [
-    Page::new(819, Family::Iso, LATIN_1),
-    Page::new(437, Family::Pc, with_overrides(LATIN_1, 0x80, CP437)),
-    Page::new(850, Family::Pc, with_overrides(LATIN_1, 0x80, CP850)),
-    Page::ebcdic(37, &CP37),
-    Page::ebcdic(273, &CP273),
-    Page::ebcdic(277, &CP277),
-    Page::ebcdic(278, &CP278),
-    Page::ebcdic(280, &CP280),
-    Page::ebcdic(284, &CP284),
-    Page::ebcdic(285, &CP285),
-    Page::ebcdic(297, &CP297),
-    Page::ebcdic(500, &CP500),
-    Page::ebcdic(871, &CP871),
-    Page::ebcdic(1047, &CP1047),
-    Page::ebcdic_with_euro(1140, &CP37),
-    Page::ebcdic_with_euro(1141, &CP273),
-    Page::ebcdic_with_euro(1142, &CP277),
-    Page::ebcdic_with_euro(1143, &CP278),
-    Page::ebcdic_with_euro(1144, &CP280),
-    Page::ebcdic_with_euro(1145, &CP284),
-    Page::ebcdic_with_euro(1146, &CP285),
-    Page::ebcdic_with_euro(1147, &CP297),
-    Page::ebcdic_with_euro(1148, &CP500),
-    Page::ebcdic_with_euro(1149, &CP871),
-    Page::new(858, Family::Pc, with_overrides(with_overrides(LATIN_1, 0x80, CP850), 0xD5, "€")),
-    Page::new(923, Family::Iso, LATIN_9),
-    Page::new(1250, Family::Pc, with_overrides(LATIN_1, 0x80, CP1250)),
-    Page::new(1252, Family::Pc, with_overrides(LATIN_1, 0x80, CP1252)),
-    Page::new(5348, Family::Pc, with_overrides(LATIN_1, 0x80, CP1252)),
-];
-
-/// CCSID 367, 7-bit ASCII. It is kept out of [`PAGES`] because those are all one-to-one.
-pub(crate) static ASCII: Page = Page::new(367, Family::Iso, {
-    let mut codes = LATIN_1;
-    let mut byte = 0x80;
-    while byte < 256 {
-        codes[byte] = UNDEFINED;
-        byte += 1;
-    }
-    codes
-});
-
-const LATIN_1: [u16; 256] = {
-    let mut codes = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        codes[byte] = byte as u16;
-        byte += 1;
-    }
-    codes
-};
-
-const LATIN_9: [u16; 256] = {
-    let mut codes = LATIN_1;
-    let mut next = 0;
-    while next < CP923.len() {
-        let (byte, character) = CP923[next];
-        codes[byte as usize] = character as u16;
-        next += 1;
-    }
-    codes
-};
-
-/// Returns `codes` with the entries starting at `first` replaced by `characters`. Each character must take at
-/// most three bytes in UTF-8.
-const fn with_overrides(mut codes: [u16; 256], first: usize, characters: &str) -> [u16; 256] {
-    let bytes = characters.as_bytes();
-    let (mut at, mut byte) = (0, first);
-    while at < bytes.len() {
-        let lead = bytes[at] as u16;
-        let (code, length) = if lead < 0x80 {
-            (lead, 1)
-        } else if lead < 0xE0 {
-            ((lead & 0x1F) << 6 | (bytes[at + 1] & 0x3F) as u16, 2)
-        } else {
-            ((lead & 0x0F) << 12 | ((bytes[at + 1] & 0x3F) as u16) << 6 | (bytes[at + 2] & 0x3F) as u16, 3)
-        };
-        codes[byte] = code;
-        byte += 1;
-        at += length;
-    }
-    codes
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+
     use std::io::Write;
     use std::process::{Command, Stdio};
 
     use super::*;
+    use crate::{Ccsid, decode_text, encode_text};
+
+    fn latin_pages() -> impl Iterator<Item = (i32, &'static Page)> {
+        (1..6_000)
+            .filter(|ccsid| Ccsid(*ccsid).is_latin() && *ccsid != 367)
+            .map(|ccsid| (ccsid, Page::lookup(ccsid).unwrap()))
+    }
 
     #[test]
-    fn pages_are_complete_and_one_to_one() {
-        for page in &PAGES {
-            let codes: BTreeSet<_> = page.codes.iter().collect();
-            assert_eq!(codes.len(), 256, "{}", page.ccsid);
-            assert!(!codes.contains(&UNDEFINED), "{}", page.ccsid);
-            for byte in 0..=255 {
-                let character = page.character(byte).unwrap();
-                assert_eq!(page.byte(character), Some(byte), "{} {byte:02X}", page.ccsid);
-            }
-            assert_eq!(Page::lookup(page.ccsid).unwrap().ccsid, page.ccsid);
-            assert_eq!((page.byte('€').is_some(), page.byte('漢')), (page.codes.contains(&EURO), None));
+    fn latin_pages_are_complete_and_one_to_one() {
+        let all = Vec::from_iter(0..=u8::MAX);
+        for (ccsid, _) in latin_pages() {
+            let text = decode_text(&all, Ccsid(ccsid)).unwrap();
+            assert_eq!(encode_text(&text, Ccsid(ccsid)).unwrap(), all, "{ccsid}");
         }
     }
 
     #[test]
     fn latin_1_mapping_is_lossless() {
-        for page in PAGES.iter().chain([&ASCII]) {
+        for page in &PAGES {
             let map = page.latin_1_map();
-            for byte in 0..=255_u8 {
-                let latin_1 = map.to_latin_1[usize::from(byte)];
-                assert_eq!(map.from_latin_1[usize::from(latin_1)], byte, "{} {byte:02X}", page.ccsid);
-                let same = page.character(byte) == Some(char::from(latin_1));
-                let has_none = page.character(byte).is_none_or(|character| u32::from(character) > 0xFF);
-                assert!(same || (has_none && latin_1 >= 0x80), "{} {byte:02X}", page.ccsid);
+            for byte in 0..=u8::MAX {
+                assert_eq!(
+                    map.from_latin_1[usize::from(map.to_latin_1[usize::from(byte)])],
+                    byte,
+                    "{:?}",
+                    page.source
+                );
             }
         }
     }
@@ -283,17 +217,15 @@ mod tests {
             (1047, [0x5B, 0x7B, 0x7C, 0x5A, 0xAD, 0xBD, 0xC0, 0xD0]),
             (285, [0x4A, 0x7B, 0x7C, 0x5A, 0xB1, 0xBB, 0xC0, 0xD0]),
         ] {
-            let page = Page::lookup(ccsid).unwrap();
-            let found: Vec<_> = "$#@![]{}".chars().map(|character| page.byte(character).unwrap()).collect();
-            assert_eq!(found, bytes, "{ccsid}");
+            assert_eq!(*encode_text("$#@![]{}", Ccsid(ccsid)).unwrap(), bytes, "{ccsid}");
         }
         for (ccsid, euro) in
             [(1140, 0x9F), (1141, 0x9F), (1142, 0x5A), (1143, 0x5A), (858, 0xD5), (923, 0xA4), (1252, 0x80)]
         {
-            assert_eq!(Page::lookup(ccsid).unwrap().byte('€'), Some(euro), "{ccsid}");
+            assert_eq!(*encode_text("€", Ccsid(ccsid)).unwrap(), [euro], "{ccsid}");
         }
-        assert_eq!(Page::lookup(1144).unwrap().byte('¤'), None);
-        assert!(Page::lookup(943).is_none() && Page::lookup(0).is_none() && Page::lookup(-1).is_none());
+        assert_eq!(encode_text("¤", Ccsid(1144)), None);
+        assert!(Page::lookup(806).is_none() && Page::lookup(0).is_none() && Page::lookup(-1).is_none());
     }
 
     /// Decodes `bytes` with iconv. Returns `None` if iconv does not support the code page.
@@ -320,27 +252,28 @@ mod tests {
     #[suite::tools]
     #[test]
     fn pages_match_iconv() {
-        for page in &PAGES {
-            let name = match page.ccsid {
+        for (ccsid, page) in latin_pages() {
+            let code = |byte| page.character(byte).unwrap() as u16;
+            let name = match ccsid {
                 37 => "CP037".to_owned(),
                 923 => "ISO-8859-15".to_owned(),
-                1250 | 1252 => format!("CP{}", page.ccsid),
+                1250 | 1252 => format!("CP{ccsid}"),
                 5348 => "CP1252".to_owned(),
                 ccsid => format!("IBM{ccsid}"),
             };
             let known = ICONV_DIFFERENCES
                 .iter()
-                .find(|(ccsid, _)| *ccsid == page.ccsid)
+                .find(|(other, _)| *other == ccsid)
                 .map_or(&[][..], |(_, bytes)| *bytes);
             let windows = name.starts_with("CP125");
             let input: Vec<u8> = (0..=255_u8)
                 .filter(|byte| !known.contains(byte))
-                .filter(|byte| !windows || !(0x80..0xA0).contains(&page.codes[usize::from(*byte)]))
+                .filter(|byte| !windows || !(0x80..0xA0).contains(&code(*byte)))
                 .collect();
             let Some(expected) = iconv(&name, &input) else { continue };
             assert_eq!(expected.len(), input.len(), "{name}");
             for (byte, expected) in input.iter().zip(expected) {
-                assert_eq!(page.codes[usize::from(*byte)], expected, "{name} {byte:02X}");
+                assert_eq!(code(*byte), expected, "{name} {byte:02X}");
             }
         }
     }

@@ -91,8 +91,8 @@ fn converts_string_message() {
 fn matching_data_is_not_copied() {
     let data = Bytes::from_static(b"\x80\x81 broken whatever it says it is");
     for format in [FormatName::STRING, FormatName::ADMIN, FormatName::NONE, FormatName::RF_HEADER_2] {
-        let source = description(format, LITTLE, Ccsid(943));
-        let found = convert_message(source, &data, &options(LITTLE, Ccsid(943)));
+        let source = description(format, LITTLE, Ccsid(806));
+        let found = convert_message(source, &data, &options(LITTLE, Ccsid(806)));
         assert_eq!((found.described, found.warning), (source, Reason::NONE), "{format}");
         assert_eq!(found.data.as_ptr(), data.as_ptr(), "{format}");
     }
@@ -148,9 +148,9 @@ fn unconvertible_data_is_returned_with_reason() {
             Reason::FORMAT_ERROR,
         ),
         (description(FormatName::COMMAND_1, BIG, EBCDIC), (LITTLE, LATIN_1), b"x", Reason::FORMAT_ERROR),
-        (description(text, BIG, Ccsid(943)), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
+        (description(text, BIG, Ccsid(806)), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
         (description(text, BIG, Ccsid::EMBEDDED), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
-        (description(text, BIG, EBCDIC), (LITTLE, Ccsid(943)), b"x", Reason::TARGET_CCSID_ERROR),
+        (description(text, BIG, EBCDIC), (LITTLE, Ccsid(806)), b"x", Reason::TARGET_CCSID_ERROR),
         (description(text, BIG, EBCDIC), (LITTLE, Ccsid::INHERIT), b"x", Reason::TARGET_CCSID_ERROR),
         (
             description(text, Encoding(0x113), EBCDIC),

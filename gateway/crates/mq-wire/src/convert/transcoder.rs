@@ -43,8 +43,7 @@ impl Transcoder {
         transcoder.text = transcoder.converter(from.ccsid)?;
         if let Some(charset) = Charset::lookup(to.ccsid, to.encoding) {
             transcoder.blank.clear();
-            // This cannot fail, because every character set has a blank.
-            _ = charset.encode(' ', &mut transcoder.blank);
+            charset.encode(" ", &mut transcoder.blank);
         }
         Ok(transcoder)
     }
@@ -166,8 +165,8 @@ impl Transcoder {
         out.resize(end.max(out.len()), 0);
     }
 
-    /// Returns the string up to its first zero, without trailing blanks. Assumes a single-byte or UTF-8
-    /// source, because fixed-length fields are never converted from UTF-16.
+    /// Returns the string up to its first zero, without trailing blanks. Assumes that a blank
+    /// is one byte, because fixed-length fields are never converted from UTF-16.
     fn trim_padding<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         let blank = if self.from.ccsid.is_ebcdic() { 0x40 } else { b' ' };
         let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();

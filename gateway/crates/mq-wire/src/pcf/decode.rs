@@ -252,7 +252,7 @@ impl<'a> Decoder<'a> {
 
     /// Decodes the string that was just read, and trims trailing blanks and zeros.
     fn text(&self, bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Result<String> {
-        let text = decode_with_charset(bytes, charset, ccsid)
+        let text = decode_with_charset(bytes, charset)
             .ok_or_else(|| self.error(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))?;
         let length = text.trim_end_matches([' ', '\0']).len();
         Ok(match text {

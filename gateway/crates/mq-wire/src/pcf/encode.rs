@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::decode::resolve_charset;
 use super::kind::ParameterLayout;
 use super::{Header, Parameter, ParameterValue};
-use crate::ccsid::{Charset, encode_with_charset};
+use crate::ccsid::Charset;
 use crate::{Ccsid, Coding, Field};
 
 /// Encodes one message sequentially.
@@ -137,13 +137,9 @@ impl Encoder {
     /// UTF-8.
     fn choose_charset(&self, ccsid: Ccsid) -> StringCharset {
         let known = |declared| {
-            resolve_charset(declared, self.coding).map(|(charset, ccsid)| StringCharset {
-                declared,
-                ccsid,
-                charset,
-            })
+            resolve_charset(declared, self.coding).map(|(charset, _)| StringCharset { declared, charset })
         };
-        let utf_8 = StringCharset { declared: Ccsid::UTF_8, ccsid: Ccsid::UTF_8, charset: Charset::Utf8 };
+        let utf_8 = StringCharset { declared: Ccsid::UTF_8, charset: Charset::Utf8 };
         known(ccsid).or_else(|| known(Ccsid::DEFAULT)).unwrap_or(utf_8)
     }
 }
@@ -152,21 +148,13 @@ impl Encoder {
 struct StringCharset {
     /// The value to write in CodedCharSetId, which may be [`Ccsid::DEFAULT`].
     declared: Ccsid,
-    ccsid: Ccsid,
     charset: Charset,
 }
 
 impl StringCharset {
     fn encode(&self, text: &str) -> Vec<u8> {
-        if let Some(bytes) = encode_with_charset(text, self.charset, self.ccsid) {
-            return bytes.into_owned();
-        }
         let mut bytes = Vec::with_capacity(text.len());
-        for character in text.chars() {
-            if !self.charset.encode(character, &mut bytes) {
-                self.charset.substitute(&mut bytes);
-            }
-        }
+        self.charset.encode(text, &mut bytes);
         bytes
     }
 }

@@ -302,12 +302,12 @@ fn invalid_parameter_reports_location() {
     check(&words([14, 24, 1, 0, 0, 0]), texts, "MQCFSF", "Operator", 12, Some(1));
     check(&words([15, 20, 1, 30, 0]), Reason::CCF_CFBF_OPERATOR_ERROR, "MQCFBF", "Operator", 12, Some(1));
     // Unsupported character sets and invalid text.
-    let (ccsid, latin_4) = (Reason::CCF_CCSID_ERROR, 914);
-    check(&words([4, 24, 1, latin_4, 1, 0]), ccsid, "MQCFST", "CodedCharSetId", 12, Some(1));
+    let (ccsid, iscii) = (Reason::CCF_CCSID_ERROR, 806);
+    check(&words([4, 24, 1, iscii, 1, 0]), ccsid, "MQCFST", "CodedCharSetId", 12, Some(1));
     check(&words([4, 24, 1, 1208, 1, 0xFF00_0000]), ccsid, "MQCFST", "String", 20, Some(1));
     check(&words([4, 24, 1, 1200, 3, 0x0041_0000]), ccsid, "MQCFST", "String", 20, Some(1));
-    check(&words([6, 24, 1, latin_4, 0, 0]), ccsid, "MQCFSL", "CodedCharSetId", 12, Some(1));
-    check(&words([14, 24, 1, 2, latin_4, 0]), ccsid, "MQCFSF", "CodedCharSetId", 16, Some(1));
+    check(&words([6, 24, 1, iscii, 0, 0]), ccsid, "MQCFSL", "CodedCharSetId", 12, Some(1));
+    check(&words([14, 24, 1, 2, iscii, 0]), ccsid, "MQCFSF", "CodedCharSetId", 16, Some(1));
 }
 
 #[test]
@@ -412,8 +412,8 @@ fn unencodable_text_uses_fallback() {
         (text.clone(), ccsid.0)
     };
     assert_eq!(written("1 €", 819, BIG), ("1 \u{1A}".to_owned(), 819));
-    assert_eq!(written("ä", 943, BIG), ("ä".to_owned(), 0));
-    let unknown = Coding { ccsid: Ccsid(943), ..BIG };
+    assert_eq!(written("ä", 806, BIG), ("ä".to_owned(), 0));
+    let unknown = Coding { ccsid: Ccsid(806), ..BIG };
     assert_eq!(written("ä", 0, unknown), ("ä".to_owned(), 1208));
 }
 

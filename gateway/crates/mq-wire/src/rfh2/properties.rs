@@ -182,7 +182,7 @@ pub fn without_properties(description: DataDescription, data: &Bytes) -> (DataDe
 }
 
 /// Returns the message with `properties` prepended in an MQRFH2, or unchanged if there are none. The header
-/// uses the native encoding, and the data's character set if that is valid for headers, otherwise UTF-8.
+/// uses the native encoding, and the data's character set if that is a common Latin page, otherwise UTF-8.
 pub fn prepend_properties(
     properties: &Properties,
     description: DataDescription,
@@ -191,11 +191,7 @@ pub fn prepend_properties(
     if properties.is_empty() {
         return (description, data.clone());
     }
-    let ccsid = if description.ccsid.is_known() && !description.ccsid.is_utf_16() {
-        description.ccsid
-    } else {
-        Ccsid::UTF_8
-    };
+    let ccsid = if description.ccsid.is_latin() { description.ccsid } else { Ccsid::UTF_8 };
     let described = DataDescription { format: FormatName::RF_HEADER_2, encoding: Encoding::NATIVE, ccsid };
     let mut header = Mqrfh2 { folders: properties.folders(), ..Mqrfh2::default() };
     set_description(&mut header, description, ccsid);

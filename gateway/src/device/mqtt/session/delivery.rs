@@ -15,12 +15,13 @@ use super::selection::AddressedMessage;
 use crate::clock;
 use crate::core::{DownloadSource, RefusedAction, SessionCommand, Stopped};
 use crate::device::core_connection::{CoreConnection, Failure};
-use crate::device::download::{DownloadError, Opened, PayloadForm};
+use crate::device::download::{DownloadError, Opened};
 use crate::device::metadata::CONTENT_TYPE;
 use crate::device::mqtt::hold::DeliveryHold;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::wire::PacketStream;
 use crate::device::mqtt::{notice, publish};
+use crate::device::text::PayloadForm;
 
 impl Session<'_> {
     pub(super) fn deliver(
@@ -28,6 +29,7 @@ impl Session<'_> {
         slot: InFlightSlot,
         head: &MessageHead,
         AddressedMessage { message, topic }: AddressedMessage,
+        form: PayloadForm,
         wire: &mut PacketStream,
     ) {
         let Some(dup) = self.in_flight.add(slot, head.uid) else { return };
@@ -41,6 +43,15 @@ impl Session<'_> {
                 return self.dead_letter(slot, head, Reason::TOPIC_STRING_ERROR, &error.to_string());
             }
         };
+        let payload = form.payload(&message);
+        if !head.resent {
+            self.text_problems.extend(form.problem(
+                self.topics.id.name(),
+                &message.descriptor,
+                payload.is_text,
+            ));
+        }
+
         let (before, is_v5) = (wire.output_bytes(), wire.is_v5());
         // Rebuild the packet for each attempt, so that the first one, which usually fits, needs no copy.
         let is_sent = (0..)
@@ -54,6 +65,7 @@ impl Session<'_> {
                         &self.correlations,
                         topic.clone(),
                         &message,
+                        &payload,
                         head,
                         is_v5,
                     )
@@ -102,7 +114,8 @@ impl Session<'_> {
         core_conn.flush(wire).await?;
         let link = core_conn.download_link(self.topics.id.name());
         let announce = async {
-            let mut opened = link.open(source, PayloadForm::Converted).await?;
+            let mut opened = link.clone().open(source, link.form).await?;
+            link.report_unconverted_text(&head, &opened.message, opened.download.payload().is_text()).await;
             opened.download.announce(!head.resent).await.map(|()| opened)
         };
         let Opened { mut message, download, .. } = match announce.await {
@@ -120,7 +133,7 @@ impl Session<'_> {
         message.descriptor.ccsid = Ccsid::UTF_8;
         // With too many properties, the notice has no content type.
         _ = message.properties.set(CONTENT_TYPE, Value::Ascii("application/json".to_owned()));
-        self.deliver(slot, &head, self.address(message), wire);
+        self.deliver(slot, &head, self.address(message), link.form, wire);
         Ok(())
     }
 

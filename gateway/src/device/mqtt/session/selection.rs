@@ -12,10 +12,10 @@ use store::Id;
 
 use super::Session;
 use crate::core::{self, Candidate, MemoryPermit, RefusedAction, SubscriptionUpdate};
-use crate::device::metadata;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::template::TopicError;
 use crate::device::mqtt::{notice, replies};
+use crate::device::text::PayloadForm;
 
 /// The maximum number of filters in one packet. Each costs a pass over the session's filters.
 const PACKET_FILTERS_MAX: usize = 10_000;
@@ -186,9 +186,12 @@ impl Session<'_> {
 
     /// A message that looks like a notice is sent as one, so that no sender can make a device present its token elsewhere.
     fn is_sent_by_notice(&self, message: &DeviceMessage) -> bool {
+        // A reload may change the form before the message is sent.
+        let forms = [PayloadForm::Stored, PayloadForm::Converted];
+        let looks_like_notice =
+            |form: PayloadForm| form.payload(message).data.starts_with(notice::PREFIX.as_bytes());
         self.needs_notice(message.payload.len())
-            || (self.topics.rules.notice_above_bytes.is_some()
-                && metadata::device_payload(message).starts_with(notice::PREFIX.as_bytes()))
+            || self.topics.rules.notice_above_bytes.is_some() && forms.into_iter().any(looks_like_notice)
     }
 }
 

@@ -59,7 +59,7 @@ fn converts_dead_letter_header_and_data() {
 fn preceding_header_describes_unconverted_data() {
     for (ccsid, format, reason) in [
         (EBCDIC, FormatName::NONE, Reason::FORMAT_ERROR),
-        (Ccsid(943), FormatName::STRING, Reason::SOURCE_CCSID_ERROR),
+        (Ccsid(806), FormatName::STRING, Reason::SOURCE_CCSID_ERROR),
         (Ccsid::INHERIT, FormatName::truncated("MINE"), Reason::FORMAT_ERROR),
     ] {
         let header = dlh(BIG, ccsid, format);
