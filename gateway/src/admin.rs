@@ -79,6 +79,10 @@ pub(crate) trait AdminService: Send + Sync + 'static {
     /// Returns the roles of the nodes, if the store is mirrored.
     fn ha(&self) -> Option<HaReport>;
     fn audit(&self) -> Audit;
+    /// Returns the budget within which request bodies are received.
+    fn incoming(&self) -> Option<&crate::net::IncomingBudget> {
+        None
+    }
     /// Returns the status and the measurements from which its problems are derived.
     async fn status_and_health(&self) -> Result<(StatusReport, HealthReport), schema::Problem>;
     /// Returns the groups with their sizes, which can take a pass over all devices.

@@ -26,7 +26,8 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use descriptors::{DESCRIPTORS, DescriptorPermit, SocketKind};
 pub(crate) use incoming::{
-    IncomingBudget, MemoryReservation, PartialMessage, SenderKind, Upload, UploadError,
+    BodyError, IncomingBudget, MemoryReservation, PartialMessage, QUEUED_TIME_MAX, SPOOLED_BYTES_MIN,
+    SenderKind, Upload, UploadError,
 };
 pub(crate) use pipe_io::{PipeIo, ReadReceipt, UnsentLimiter};
 pub(crate) use proxy::{ProxiedClient, ProxyError};

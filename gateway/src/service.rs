@@ -384,7 +384,11 @@ impl Service {
         parts.chain.get_or_init(|| Arc::downgrade(&chain));
         parts.rule.get_or_init(|| Arc::clone(&rule));
         let upload_stall = Duration::from_secs(config.limits.upload_stall_seconds_max.into());
-        let incoming = net::IncomingBudget::new(config.limits.incoming_bytes_max, upload_stall);
+        let incoming = net::IncomingBudget::new(
+            config.limits.incoming_bytes_max,
+            upload_stall,
+            config.store.directory.clone(),
+        );
         let shard =
             Shard::new(config, (parts.core.connection(), parts.topology.clone()), &certificates, &incoming)?;
         let (source_tasks, sources) = SourceTasks::new(config, &parts, shard.as_ref(), &chain, &rule)?;

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request, State};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -21,6 +22,7 @@ use super::post_query::BodyOptions;
 use super::router::{Shared, public_routes};
 use super::{API, AdminService, NOTE_HEADER, OPERATOR_HEADER, RequestContext};
 use crate::erased::boxed;
+use crate::net::{BodyError, IncomingBudget, MemoryReservation, SenderKind};
 use crate::schema::{Problem, Role, problem};
 
 const JSON: &str = "application/json";
@@ -187,11 +189,15 @@ impl<S: AdminService> ApiBuilder<S> {
             let query_check = request.uri().query().map_or(Ok(()), |query| options.check_query(query));
             Box::pin(async move {
                 query_check?;
-                let request = refuse_array(request).await?;
+                let (request, reservation) =
+                    read_object(request, context.backend.incoming(), bytes_max).await?;
                 let body = Json::from_request(request, &()).await;
                 let Json(body) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
                 let tracker = context.tracker.clone();
-                let task = boxed(async move { Ok(Json(handler(context, body).await?).into_response()) });
+                let task = boxed(async move {
+                    let _reservation = reservation;
+                    Ok(Json(handler(context, body).await?).into_response())
+                });
                 tracker.spawn(task).await.map_err(Problem::unavailable)?
             })
         });
@@ -301,15 +307,28 @@ pub(crate) fn openapi<S: AdminService>(declare: fn(&mut ApiBuilder<S>)) -> Value
     ApiBuilder::new(declare).into_openapi()
 }
 
-/// Fails if the body is a JSON array, whose elements serde would take for the fields of a struct.
-async fn refuse_array(request: Request) -> Result<Request, Problem> {
+/// Receives a request's body. Fails if it is a JSON array, whose elements serde would take for the fields of a struct.
+async fn read_object(
+    request: Request,
+    budget: Option<&IncomingBudget>,
+    bytes_max: usize,
+) -> Result<(Request, Option<MemoryReservation>), Problem> {
     let (parts, body) = request.into_parts();
-    let body = Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await;
-    let body = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+    let (body, reservation) = if let Some(budget) = budget {
+        let read = budget.upload(SenderKind::Server).read_body(body, bytes_max).await;
+        read.map_err(|error| match error {
+            BodyError::TooLong(_) => Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error),
+            BodyError::BrokenOff => Problem::malformed(error),
+            BodyError::Upload(error) => Problem::unavailable(error),
+        })?
+    } else {
+        let body = Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await;
+        (body.map_err(|error| Problem::new(error.status(), error.body_text()))?, None)
+    };
     if body.trim_ascii_start().starts_with(b"[") {
         return Err(Problem::malformed("the body must be a JSON object"));
     }
-    Ok(Request::from_parts(parts, body.into()))
+    Ok((Request::from_parts(parts, body.into()), reservation))
 }
 
 fn response_schema<'a>(operation: &'a mut Value, content_type: &str) -> &'a mut Value {

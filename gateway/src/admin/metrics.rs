@@ -213,6 +213,9 @@ const HEALTH: &[Metric<HealthReport>] = &[
         h.log_lines_suppressed
     }),
     ("mqe_incoming_bytes", Gauge, "Bytes of messages that are being received.", |h| h.incoming.bytes),
+    ("mqe_incoming_disk_bytes", Gauge, "Bytes of long incoming messages in temporary files.", |h| {
+        h.incoming.disk_bytes
+    }),
     ("mqe_incoming_limit_bytes", Gauge, "Memory budget for messages that are being received.", |h| {
         h.incoming.bytes_max
     }),

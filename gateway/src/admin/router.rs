@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
@@ -22,7 +23,7 @@ use super::params::BACKUP;
 use super::{API, AdminService, MQ_UPGRADE, Provider, RequestContext, metrics};
 use crate::audit::Entry;
 use crate::erased::boxed;
-use crate::net::Stream;
+use crate::net::{SPOOLED_BYTES_MIN, Stream};
 use crate::schema::{Problem, Role};
 
 /// The state that all requests share.
@@ -172,7 +173,10 @@ async fn enforce_timeout(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    if request.uri().path().strip_prefix(API) == Some(BACKUP) {
+    let path = request.uri().path().strip_prefix(API);
+    // A long message has the time limits of an upload instead.
+    let is_long = request.body().size_hint().exact().is_none_or(|bytes| bytes > SPOOLED_BYTES_MIN as u64);
+    if path == Some(BACKUP) || path == Some("/send") && is_long {
         return Ok(next.run(request).await);
     }
     let response = tokio::time::timeout(shared.request_time_max, next.run(request)).await;

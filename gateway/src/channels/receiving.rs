@@ -74,9 +74,12 @@ impl ChannelReceiver<'_> {
             }
             self.deliver().await?;
             let (received, expected) = self.protocol.partial_input();
-            let may_read = self
-                .upload
-                .may_read(PartialMessage { received: received + self.link.buffered(), expected }, true);
+            let input = PartialMessage { received: received + self.link.buffered(), expected };
+            if self.upload.spool(input, self.protocol.partial_buffer()).await? {
+                self.protocol.handle_bytes(clock::instant(), &[])?;
+                continue;
+            }
+            let may_read = self.upload.may_read(input, true);
             // Heartbeats keep the partner from timing out while the channel waits for memory.
             let heartbeat_at = (!may_read)
                 .then(|| self.protocol.pause(clock::instant(), self.channel.server.write_stall / 2));

@@ -24,6 +24,7 @@ use crate::admin::{
     API, MQ_UPGRADE, NOTE_HEADER, OPERATOR_HEADER, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
 };
 use crate::audit::login_name;
+use crate::net::{QUEUED_TIME_MAX, SPOOLED_BYTES_MIN};
 use crate::schema::Problem;
 use crate::schema::{MqscAnswer, MqscRequest, Operation, OperationReport};
 use crate::settings::{Admin, Section};
@@ -198,7 +199,9 @@ impl ServiceArgs {
         path: &str,
         change: &impl serde::Serialize,
     ) -> anyhow::Result<T> {
-        let response = self.request("POST", path, &serde_json::to_string(change)?)?;
+        let body = serde_json::to_string(change)?;
+        let timeout = if body.len() > SPOOLED_BYTES_MIN { IO_TIMEOUT + QUEUED_TIME_MAX } else { IO_TIMEOUT };
+        let response = self.request_with_timeout(Some(timeout), "POST", path, &body)?;
         anyhow::ensure!(response.status == 200, OperationError::from_response(&response));
         serde_json::from_str(&response.body).context("the response is not a valid report")
     }

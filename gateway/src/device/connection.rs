@@ -13,7 +13,7 @@ use mq_wire::{QMgrName, Reason};
 use mqe::area::DisconnectReason;
 use mqe::frame::{ErrorCode, Frame, Hello, Put, PutOutcome};
 use mqe::gateway_end::{DeviceConnection, DeviceEvent, EndReason};
-use mqe::parts::Uploader;
+use mqe::parts::{PartSpan, Uploader};
 use mqe::{ConnId, DeviceName, RequestId, Uid};
 use tracing::Instrument;
 
@@ -32,7 +32,7 @@ use crate::core::{
     Command, DeviceCommand, DeviceLogin, DeviceOutput, DownloadCommand, DownloadSource, Lane, SessionCommand,
     Stopped,
 };
-use crate::net::{AcceptedConnection, PartialMessage, Pipe, SenderKind, Upload};
+use crate::net::{AcceptedConnection, PartialMessage, Pipe, SPOOLED_BYTES_MIN, SenderKind, Upload};
 use crate::settings::DeviceListener;
 use crate::telemetry;
 
@@ -92,6 +92,7 @@ pub(super) async fn serve(
             unsettled: BTreeMap::new(),
             upload: server.incoming.upload(SenderKind::Device),
             parts: PartialMessage::default(),
+            last_part: None,
             fetches: None,
             withheld: 0,
             undeliverable: Vec::new(),
@@ -180,6 +181,8 @@ struct Connection<'a> {
     upload: Upload,
     /// The progress of the multi-part put being received.
     parts: PartialMessage,
+    /// The last part of a long put, until the others are in memory. No later frame is handled meanwhile.
+    last_part: Option<Box<(RequestId, PartSpan, Put)>>,
     /// The downloads, from the first OFFER on.
     fetches: Option<Box<Fetches>>,
     /// The number of messages in the current window that were not sent after all.
@@ -225,6 +228,9 @@ impl<'a> Connection<'a> {
                 let puts = self.queued_puts.drain(..batch_len).collect();
                 let CoreConnection { core, conn, server, .. } = self.core_conn;
                 self.put_task = Some(Box::pin(puts::submit(core, conn, server, puts)));
+            }
+            if self.spool().await? {
+                continue;
             }
             let may_read = self.may_read();
             // Do not time out a device while its reads are paused or its messages are delayed.
@@ -304,12 +310,52 @@ impl<'a> Connection<'a> {
         let bytes: usize = self.queued_puts.iter().map(|waiting| waiting.put.payload.len()).sum();
         let is_full =
             self.queued_puts.len() > self.server.limits.put_credit as usize || bytes > QUEUED_PUT_BYTES_MAX;
+        let wants_input =
+            !is_full && self.paused_until.is_none() && self.transport.state_machine.wants_input();
+        self.upload.may_read(self.partial_input(), wants_input || self.last_part.is_some())
+    }
+
+    fn partial_input(&self) -> PartialMessage {
         let machine = &self.transport.state_machine;
-        let partial = PartialMessage {
+        PartialMessage {
             received: self.parts.received + machine.buffered(),
             expected: self.parts.expected.max(self.parts.received + machine.announced().unwrap_or(0)),
+        }
+    }
+
+    /// Receives a long put through the disk. Returns whether it has become complete.
+    async fn spool(&mut self) -> Result<bool, CloseReason> {
+        let Some(uploader) = self.transport.uploader.filter(|_| self.parts.expected > 0) else {
+            return Ok(self.upload.spool(self.parts, None).await.map_err(Refusal::from)?);
         };
-        self.upload.may_read(partial, !is_full && self.paused_until.is_none() && machine.wants_input())
+        let input = self.partial_input();
+        let spool = self.server.parts.spool(uploader, &mut self.upload, input, self.last_part.is_some());
+        let is_in_memory = Box::pin(spool).await.map_err(Refusal::from)?;
+        if is_in_memory && let Some(last) = self.last_part.take() {
+            let (request, span, part) = *last;
+            Box::pin(self.add_part(uploader, request, span, part)).await?;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    async fn add_part(
+        &mut self,
+        uploader: Uploader,
+        request: RequestId,
+        span: PartSpan,
+        part: Put,
+    ) -> Result<(), CloseReason> {
+        let received = span.offset as usize + part.payload.len();
+        match self.server.parts.add(uploader, span, part) {
+            Ok(None) => self.parts = PartialMessage { received, expected: span.total as usize },
+            Ok(Some(put)) => {
+                self.parts = PartialMessage::default();
+                self.submit(request, put);
+            }
+            Err(error) => return Err(self.refuse(request, &error.to_frame()).await),
+        }
+        Ok(())
     }
 
     /// Queues a complete put for the exits.
@@ -381,13 +427,11 @@ impl<'a> Connection<'a> {
                     self.queued_puts.extend(is_last.then(|| Submission::unreceived(request, part)));
                     return Ok(None);
                 }
-                match self.server.parts.add(uploader, span, part) {
-                    Ok(None) => self.parts = PartialMessage { received, expected: span.total as usize },
-                    Ok(Some(put)) => {
-                        self.parts = PartialMessage::default();
-                        self.submit(request, put);
-                    }
-                    Err(error) => return Err(self.refuse(request, &error.to_frame()).await),
+                if span.offset > 0 && received == span.total as usize && received > SPOOLED_BYTES_MIN {
+                    self.parts = PartialMessage { received: span.offset as usize, expected: received };
+                    self.last_part = Some(Box::new((request, span, part)));
+                } else {
+                    Box::pin(self.add_part(uploader, request, span, part)).await?;
                 }
                 return Ok(None);
             }
@@ -452,6 +496,7 @@ impl<'a> Connection<'a> {
 
     async fn handle_events(&mut self) -> Result<(), CloseReason> {
         while self.paused_until.is_none()
+            && self.last_part.is_none()
             && let Some(event) = self.transport.state_machine.poll_event()
         {
             if self.parts.received == 0 {

@@ -63,7 +63,9 @@ impl Refusal {
 impl From<UploadError> for Refusal {
     fn from(error: UploadError) -> Self {
         match error {
-            UploadError::NoMemory => Self::new(ErrorCode::LATER, NO_MEMORY_RETRY_MS, error.to_string()),
+            UploadError::NoMemory | UploadError::Unreadable => {
+                Self::new(ErrorCode::LATER, NO_MEMORY_RETRY_MS, error.to_string())
+            }
             UploadError::Stalled(_) => Self::new(ErrorCode::TIMED_OUT, 0, error.to_string()),
         }
     }

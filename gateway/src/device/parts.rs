@@ -1,5 +1,5 @@
 //! Native puts that arrive in several parts. A connection charges its own put to the memory budget. If the
-//! connection closes, the parts are kept so that the device can resume, until other uploads need the memory.
+//! connection closes, the parts are kept so that the device can resume, until other uploads need the space.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,9 +10,13 @@ use mqe::frame::{Put, Welcome};
 use mqe::parts::{PartError, PartSpan, Uploader, Uploads};
 
 use crate::clock;
-use crate::net::{IncomingBudget, MemoryReservation, SenderKind};
+use crate::net::{
+    IncomingBudget, MemoryReservation, PartialMessage, SPOOLED_BYTES_MIN, SenderKind, Upload, UploadError,
+};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an interrupted put keeps its file.
+const FILE_KEPT_FOR: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Debug)]
 pub(crate) struct MultipartPuts {
@@ -54,27 +58,68 @@ impl MultipartPuts {
         added
     }
 
+    /// Moves the received parts of a long put to disk, or loads them if its last part has arrived. Returns whether all of them are
+    /// in memory.
+    pub(super) async fn spool(
+        &self,
+        uploader: Uploader,
+        upload: &mut Upload,
+        input: PartialMessage,
+        has_last_part: bool,
+    ) -> Result<bool, UploadError> {
+        let device = uploader.device();
+        let mut taken = None;
+        if input.expected > SPOOLED_BYTES_MIN {
+            let uploads = &mut self.lock().uploads;
+            if uploads.is_current(uploader) {
+                taken = uploads.buffer(&device).map(|buffer| Box::new(std::mem::take(buffer)));
+            }
+        }
+        if has_last_part && let Some(buffer) = &mut taken {
+            buffer.mark_complete();
+        }
+        upload.spool(input, taken.as_deref_mut()).await?;
+
+        let Some(buffer) = taken else { return Ok(true) };
+        let is_in_memory = buffer.moved_bytes() == 0;
+        // A newer connection may have started the put again meanwhile.
+        if let Some(vacant) = self.lock().uploads.buffer(&device).filter(|stored| stored.is_empty()) {
+            *vacant = *buffer;
+        }
+        Ok(is_in_memory)
+    }
+
     /// Takes over the memory reservation of a put whose connection closed after `received` bytes, unless a
     /// newer connection has resumed the put.
     pub(super) fn interrupt(&self, uploader: Uploader, received: usize) {
         let mut state = self.lock();
         if state.uploads.received(&uploader.device()) == Some(received) {
-            state.interrupted.insert(uploader.device(), (clock::instant(), self.budget.reserve(received)));
+            let on_disk = state.uploads.buffer(&uploader.device()).map_or(0, |buffer| buffer.moved_bytes());
+            state
+                .interrupted
+                .insert(uploader.device(), (clock::instant(), self.budget.reserve(received - on_disk)));
         }
     }
 
-    /// Drops interrupted puts whenever other uploads wait for memory. Never returns.
+    /// Drops interrupted puts whenever other uploads need their memory or disk space. Never returns.
     pub(super) async fn sweep(&self) {
         loop {
             clock::sleep_until(Some(clock::instant() + SWEEP_INTERVAL)).await;
-            if !self.budget.is_contended() {
-                continue;
-            }
-            let (now, idle_max) = (clock::instant(), SenderKind::Device.contended_stall_max());
+            let lacks_memory = self.budget.is_contended();
+            let lacks_disk = self.budget.take_spool_overflow();
+            let now = clock::instant();
             let State { uploads, interrupted } = &mut *self.lock();
-            for (device, _) in interrupted.extract_if(.., |_, (since, _)| *since + idle_max <= now) {
-                uploads.discard(&device);
-            }
+            interrupted.retain(|device, (since, reservation)| {
+                let has_file = uploads.buffer(device).is_some_and(|buffer| buffer.moved_bytes() > 0);
+                let needs_file = has_file && (lacks_disk || *since + FILE_KEPT_FOR <= now);
+                let needs_memory = lacks_memory && (!has_file || reservation.is_long());
+                let is_dropped =
+                    (needs_file || needs_memory) && *since + SenderKind::Device.contended_stall_max() <= now;
+                if is_dropped {
+                    uploads.discard(device);
+                }
+                !is_dropped
+            });
         }
     }
 

@@ -302,7 +302,12 @@ impl Socket<'_> {
             if self.is_stopped && self.pending.is_empty() {
                 return Err(CloseReason::ByOperator);
             }
-            let reads = self.may_read();
+            let input = self.partial_input();
+            if self.upload.spool(input, self.state_machine.partial_buffers()).await? {
+                self.state_machine.handle_bytes(clock::instant(), &[])?;
+                continue;
+            }
+            let reads = self.upload.may_read(input, self.state_machine.wants_input());
             let timeout = self.state_machine.poll_timeout();
             let instance = self.channel.as_ref().map(|channel| &channel.instance);
             let close_at = (quiescing && self.is_idle()).then(|| self.idle_since + QUIESCE_IDLE);
@@ -349,6 +354,7 @@ impl Socket<'_> {
                     Err(cause @ UploadError::NoMemory) => {
                         tracing::warn!(why = %cause, "a put was refused");
                         self.state_machine.refuse_partial_input(Reason::STORAGE_NOT_AVAILABLE);
+                        self.state_machine.handle_bytes(clock::instant(), &[])?;
                     }
                     Err(cause) => return Err(cause.into()),
                 },
@@ -366,12 +372,12 @@ impl Socket<'_> {
         }
     }
 
-    /// Accounts for the buffered input, and returns whether more may be read now.
-    fn may_read(&mut self) -> bool {
+    /// Releases the memory of the finished puts, and returns the buffered input.
+    fn partial_input(&mut self) -> PartialMessage {
         self.reservations.retain(|(call, _)| self.pending.contains_key(call));
         let (received, expected) = self.state_machine.partial_input();
         let received = received + self.exits.as_ref().map_or(0, |exits| exits.buffered());
-        self.upload.may_read(PartialMessage { received, expected }, self.state_machine.wants_input())
+        PartialMessage { received, expected }
     }
 
     /// Buffers the first segment until it shows whether the peer is a client or another queue manager.

@@ -120,6 +120,12 @@ impl DescriptorBudget {
         if state.reserve() == RESERVE_MAX { usize::MAX } else { (state.reserve() / 4) as usize }
     }
 
+    /// Takes a slot for a file that the service can do without, if an eighth of the capacity then remains.
+    pub(crate) fn take_spare(&'static self) -> Option<DescriptorPermit> {
+        let Usage { capacity, used, .. } = self.usage();
+        if used < capacity - capacity / 8 { self.take(SocketKind::Internal) } else { None }
+    }
+
     /// Takes a slot, or returns `None` if both the listener's share and its overflow are used up.
     pub(crate) fn take(&'static self, kind: SocketKind) -> Option<DescriptorPermit> {
         let mut state = self.state();

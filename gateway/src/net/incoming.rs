@@ -4,12 +4,23 @@
 //! Bytes are charged as they arrive, so an idle upload costs only what it has sent. An upload may grow only
 //! while its full length would fit alongside the other uploads' bytes. The upload that grew last can
 //! therefore always finish, and partial messages cannot deadlock.
+//!
+//! A long message is received into a file (`spool`), and is charged only from when it is complete.
 
+mod body;
+mod spool;
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use mq_wire::ReassemblyBuffer;
 use tokio::sync::Notify;
 
+pub(crate) use self::body::BodyError;
+pub(crate) use self::spool::SPOOLED_BYTES_MIN;
+use self::spool::Spool;
 use crate::clock;
 use crate::schema::IncomingReport;
 
@@ -26,6 +37,8 @@ const EVICTED_BYTES_MIN: usize = 16 * 1024;
 /// [`RECHECK_INTERVAL`].
 const WAKING_BYTES_MIN: usize = 64 * 1024;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a complete message waits for memory while others take their turns.
+pub(crate) const QUEUED_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// A handle to the memory budget. Clones share the same budget.
 #[derive(Debug, Clone)]
@@ -37,6 +50,9 @@ struct Shared {
     stall_max: Duration,
     usage: Mutex<IncomingReport>,
     released: Notify,
+    spool: Arc<Spool>,
+    /// The number of messages that have been loaded from their files.
+    loads: AtomicU64,
 }
 
 /// The kind of sender, which decides how long its upload may wait.
@@ -74,6 +90,8 @@ pub(crate) enum UploadError {
     NoMemory,
     #[error("a partly received message made no progress for {0} s; send it again")]
     Stalled(u64),
+    #[error("cannot read a long message back from its temporary file; send it again")]
+    Unreadable,
 }
 
 /// The input that a connection has buffered.
@@ -97,6 +115,17 @@ pub(crate) struct Upload {
     reservation: MemoryReservation,
     sender: SenderKind,
     state: State,
+    /// The part of the connection's input that is received into files, and needs no memory.
+    spooled: PartialMessage,
+    /// Set while a complete message waits in its file.
+    queued: Option<Box<QueuedSince>>,
+}
+
+#[derive(Debug)]
+struct QueuedSince {
+    /// When another message was last seen to get its turn, and the number of loads then.
+    last_turn: Instant,
+    loads: u64,
 }
 
 #[derive(Debug)]
@@ -115,10 +144,18 @@ enum State {
 }
 
 impl IncomingBudget {
-    pub(crate) fn new(bytes_max: u64, stall_max: Duration) -> Self {
+    /// Creates a budget whose temporary files are in `directory`.
+    pub(crate) fn new(bytes_max: u64, stall_max: Duration, directory: PathBuf) -> Self {
         let usage = Mutex::new(IncomingReport { bytes_max, ..IncomingReport::default() });
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        Self(Arc::new(Shared { bytes_max, stall_max, usage, released: Notify::new() }))
+        Self(Arc::new(Shared {
+            bytes_max,
+            stall_max,
+            usage,
+            released: Notify::new(),
+            spool: Spool::new(directory),
+            loads: AtomicU64::new(0),
+        }))
     }
 
     pub(crate) fn upload(&self, sender: SenderKind) -> Upload {
@@ -126,6 +163,8 @@ impl IncomingBudget {
             reservation: MemoryReservation { budget: self.clone(), bytes: 0 },
             sender,
             state: State::Idle,
+            spooled: PartialMessage::default(),
+            queued: None,
         }
     }
 
@@ -137,7 +176,12 @@ impl IncomingBudget {
     }
 
     pub(crate) fn report(&self) -> IncomingReport {
-        *self.usage()
+        IncomingReport { disk_bytes: self.0.spool.bytes(), ..*self.usage() }
+    }
+
+    /// Returns whether a long message has lacked disk space or a file descriptor since the last call.
+    pub(crate) fn take_spool_overflow(&self) -> bool {
+        self.0.spool.take_overflow()
     }
 
     /// Returns `true` if any upload is waiting for memory.
@@ -163,6 +207,10 @@ impl IncomingBudget {
 }
 
 impl MemoryReservation {
+    pub(crate) fn is_long(&self) -> bool {
+        self.bytes > SHORT_BYTES_MAX
+    }
+
     fn set(&mut self, bytes: usize) {
         if bytes == self.bytes {
             return;
@@ -200,11 +248,33 @@ impl Drop for MemoryReservation {
 }
 
 impl Upload {
+    /// Moves the long messages among a connection's input to disk, and loads a complete one if there is memory for it.
+    /// Returns whether it has, so that the input must be parsed again. Call this before [`Self::may_read`].
+    pub(crate) async fn spool<'a>(
+        &mut self,
+        input: PartialMessage,
+        buffers: impl IntoIterator<Item = &'a mut ReassemblyBuffer>,
+    ) -> Result<bool, UploadError> {
+        self.spooled = PartialMessage::default();
+        let mut long = Vec::new();
+        for buffer in buffers {
+            if buffer.expected() > SPOOLED_BYTES_MIN || buffer.moved_bytes() > 0 {
+                long.push(buffer);
+            }
+        }
+        if long.is_empty() {
+            self.queued = None;
+            return Ok(false);
+        }
+        // Boxed, so that idle connections reserve no space for it.
+        Box::pin(self.spool_long(input, long)).await
+    }
+
     /// Counts the buffered input, and returns whether the connection may read. `wants_input` is `false` if
     /// reads are paused for another reason. Call this before each read, and await [`Upload::watch`]
     /// concurrently with the read.
     pub(crate) fn may_read(&mut self, partial: PartialMessage, wants_input: bool) -> bool {
-        let is_counted = self.reservation.try_set(partial);
+        let is_counted = self.reservation.try_set(self.in_memory(partial)) && self.queued.is_none();
         let state = match self.state {
             _ if partial.received == 0 || !wants_input => State::Idle,
             State::Waiting { since, .. } if !is_counted => State::Waiting { since, partial },
@@ -266,6 +336,55 @@ impl Upload {
         matches!(self.state, State::Waiting { .. })
     }
 
+    async fn spool_long(
+        &mut self,
+        input: PartialMessage,
+        buffers: Vec<&mut ReassemblyBuffer>,
+    ) -> Result<bool, UploadError> {
+        let shared = Arc::clone(&self.reservation.budget.0);
+        let mut complete = None;
+        for buffer in buffers {
+            if buffer.is_complete() {
+                complete = (buffer.moved_bytes() > 0).then_some(buffer);
+            } else if shared.spool.drain(buffer).await {
+                self.spooled.received += buffer.len();
+                self.spooled.expected += buffer.expected();
+            }
+        }
+
+        let queued = self.queued.take();
+        let Some(buffer) = complete else { return Ok(false) };
+        if !self.reservation.try_set(self.in_memory(input)) {
+            let first =
+                || Box::new(QueuedSince { last_turn: clock::instant(), loads: shared.loads.load(Relaxed) });
+            self.queued = Some(queued.unwrap_or_else(first));
+            return Ok(false);
+        }
+        shared.loads.fetch_add(1, Relaxed);
+        shared.spool.load(buffer).await.map_err(|error| {
+            tracing::warn!(%error, "cannot read a long upload from disk");
+            UploadError::Unreadable
+        })?;
+        Ok(true)
+    }
+
+    fn in_memory(&self, input: PartialMessage) -> PartialMessage {
+        PartialMessage {
+            received: input.received.saturating_sub(self.spooled.received),
+            expected: input.expected.saturating_sub(self.spooled.expected),
+        }
+    }
+
+    /// Returns the end of a wait for memory. A complete message would be costly to send again, so it waits while the queue moves.
+    fn wait_deadline(&mut self, since: Instant) -> Instant {
+        let Some(queued) = &mut self.queued else { return since + self.sender.wait_max() };
+        let loads = self.reservation.budget.0.loads.load(Relaxed);
+        if queued.loads != loads {
+            **queued = QueuedSince { last_turn: clock::instant(), loads };
+        }
+        (queued.last_turn + SenderKind::Server.wait_max()).min(since + QUEUED_TIME_MAX)
+    }
+
     fn set_state(&mut self, state: State) {
         let was_waiting = self.is_waiting();
         self.state = state;
@@ -294,12 +413,13 @@ impl Upload {
     }
 
     async fn wait_for_memory(&mut self, since: Instant, partial: PartialMessage) -> Result<(), UploadError> {
-        let (budget, deadline) = (self.reservation.budget.clone(), since + self.sender.wait_max());
+        let budget = self.reservation.budget.clone();
         loop {
             let released = budget.0.released.notified();
-            if self.reservation.try_set(partial) {
+            if self.reservation.try_set(self.in_memory(partial)) {
                 return Ok(());
             }
+            let deadline = self.wait_deadline(since);
             let now = clock::instant();
             if now >= deadline {
                 budget.usage().refused += 1;

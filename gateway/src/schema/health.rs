@@ -91,6 +91,8 @@ pub struct HealthReport {
 pub struct IncomingReport {
     /// Bytes of messages that are partly received, or complete and not stored yet.
     pub bytes: u64,
+    /// Bytes of long messages that are in temporary files until they are complete and have memory.
+    pub disk_bytes: u64,
     /// The memory budget, in bytes.
     pub bytes_max: u64,
     /// Connections that are not being read because their message does not fit.

@@ -14,17 +14,17 @@ pub(super) fn from_queue(origin: Origin, md: Mqmd, data: Bytes) -> ExitMessage {
 
 /// Builds a message from its MQXQH and payload. An MQMDE gets the group and segment fields, which an MQXQH lacks.
 pub(crate) fn wrap(origin: Origin, mut header: Mqxqh, parts: &[&[u8]]) -> ExitMessage {
-    let mut payload = BytesMut::new();
+    let mut extension = BytesMut::new();
     let md = &mut header.msg_desc;
     if !md.msg_flags.is_empty() {
-        Mqmde::from_md(md).encode(&mut Writer::new(&mut payload, Coding::NATIVE));
+        Mqmde::from_md(md).encode(&mut Writer::new(&mut extension, Coding::NATIVE));
         md.format = FormatName::MD_EXTENSION;
         md.encoding = Encoding::NATIVE;
         md.ccsid = Coding::NATIVE.ccsid;
     }
     md.version = 1;
-    parts.iter().for_each(|part| payload.extend_from_slice(part));
-    ExitMessage::wrap(origin, &header, &payload)
+    let (descriptor, headers) = ExitMessage::wrap(origin.clone(), &header, &extension).into_parts();
+    ExitMessage::new(origin, descriptor, [&[&headers[..]], parts].concat().concat())
 }
 
 fn with_properties_moved(origin: &Origin, md: &Mqmd, data: &Bytes) -> Option<ExitMessage> {

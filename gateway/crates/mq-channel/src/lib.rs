@@ -30,7 +30,6 @@ mod event;
 mod link;
 pub mod message;
 mod negotiate;
-mod reassembly;
 mod released;
 mod reply;
 mod request;

@@ -9,11 +9,10 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
     ApiHeader, ByteOrder, Coding, ControlFlags1, ControlFlags2, Encoding, Mqmd, Mqod, Mqpmo, Reader, Reason,
-    SegmentHeader, SegmentKind, SegmentType, Writer, encode_segment,
+    ReassemblyBuffer, SegmentHeader, SegmentKind, SegmentType, Writer, encode_segment,
 };
 
 use crate::error::PeerError;
-use crate::reassembly::ReassemblyBuffer;
 
 /// The maximum size of a received segment in bytes, until a lower one is negotiated.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;
@@ -87,8 +86,6 @@ impl Frame {
 struct PartialCall {
     header: SegmentHeader,
     buffer: ReassemblyBuffer,
-    /// The final length if it is known, or else the maximum allowed length.
-    expected_length: usize,
     reject: Option<Reason>,
     /// The arrival time of the most recent segment.
     last_received: Instant,
@@ -168,6 +165,9 @@ impl Inbound {
     /// `last_received` is the time at which any data last arrived. Each call on a shared socket has its own
     /// time, because heartbeats and other conversations' traffic do not advance it.
     pub(crate) fn stalled_since(&self, last_received: Instant) -> Option<Instant> {
+        if self.complete_call().is_some() {
+            return None;
+        }
         let segment = (!self.buffer.is_empty()).then_some(last_received);
         self.partial_calls.values().map(|partial| partial.last_received).chain(segment).min()
     }
@@ -177,8 +177,12 @@ impl Inbound {
     pub(crate) fn partial_sizes(&self) -> (usize, usize) {
         let calls = self.partial_calls.values().filter(|partial| partial.reject.is_none());
         calls.fold((self.buffer.len(), 0), |(received, expected), partial| {
-            (received + partial.buffer.len(), expected + partial.expected_length)
+            (received + partial.buffer.len(), expected + partial.buffer.expected())
         })
+    }
+
+    pub(crate) fn partial_buffers(&mut self) -> impl Iterator<Item = &mut ReassemblyBuffer> {
+        self.partial_calls.values_mut().map(|partial| &mut partial.buffer)
     }
 
     /// Frees the incomplete calls. Each is rejected with `reason` once its last segment has arrived.
@@ -220,6 +224,13 @@ impl Inbound {
         now: Instant,
         call_bytes_max: impl Fn(u32) -> Option<usize>,
     ) -> Result<Option<Frame>, PeerError> {
+        if let Some(id) = self.complete_call() {
+            // The other calls could make no progress while this one waited.
+            for partial in self.partial_calls.values_mut() {
+                partial.last_received = now;
+            }
+            return Ok(self.take_call(id));
+        }
         while let Some((header, length)) =
             SegmentHeader::peek(&self.buffer, self.segment_bytes_max).map_err(PeerError::Header)?
         {
@@ -240,8 +251,9 @@ impl Inbound {
             }
             let id = header.conversation_id;
             let max = call_bytes_max(id).ok_or(PeerError::Conversation(id))?;
-            if let Some(frame) = self.reassemble(header, body, max, now)? {
-                return Ok(Some(frame));
+            let frame = self.reassemble(header, body, max, now)?;
+            if frame.is_some() || self.complete_call().is_some() {
+                return Ok(frame);
             }
         }
         // Release the memory used by a burst, because connections are usually idle.
@@ -249,6 +261,21 @@ impl Inbound {
             self.buffer = BytesMut::new();
         }
         Ok(None)
+    }
+
+    /// Returns the conversation whose call waits for its moved bytes. No later segment is parsed meanwhile.
+    fn complete_call(&self) -> Option<u32> {
+        self.partial_calls.iter().find(|(_, partial)| partial.buffer.is_complete()).map(|(id, _)| *id)
+    }
+
+    /// Removes a complete call, if all of it is in memory.
+    fn take_call(&mut self, conversation: u32) -> Option<Frame> {
+        if self.partial_calls.get(&conversation)?.buffer.moved_bytes() > 0 {
+            return None;
+        }
+        let PartialCall { header, buffer, reject: truncated, .. } =
+            self.partial_calls.remove(&conversation)?;
+        Some(Frame { header, body: buffer.into_bytes(), truncated, owns_memory: true })
     }
 
     fn reassemble(
@@ -271,13 +298,7 @@ impl Inbound {
                 // Copy the segment, so that the incomplete call does not keep the read buffer alive.
                 let mut buffer = ReassemblyBuffer::default();
                 buffer.append(&body, expected_length);
-                entry.insert(PartialCall {
-                    header,
-                    buffer,
-                    expected_length,
-                    reject: None,
-                    last_received: now,
-                });
+                entry.insert(PartialCall { header, buffer, reject: None, last_received: now });
                 Ok(None)
             }
             Entry::Occupied(mut entry) if !first && entry.get().header.is_continued_by(&header) => {
@@ -289,16 +310,14 @@ impl Inbound {
                     // violated the protocol.
                     partial.reject(Reason::MSG_TOO_BIG_FOR_CHANNEL);
                 } else {
-                    if length > partial.expected_length {
-                        partial.expected_length = max;
-                    }
-                    partial.buffer.append(&body, partial.expected_length);
+                    let expected = partial.buffer.expected();
+                    partial.buffer.append(&body, if length > expected { max } else { expected });
                 }
                 if !last {
                     return Ok(None);
                 }
-                let PartialCall { header, buffer, reject: truncated, .. } = entry.remove();
-                Ok(Some(Frame { header, body: buffer.into_bytes(), truncated, owns_memory: true }))
+                partial.buffer.finish();
+                Ok(self.take_call(header.conversation_id))
             }
             Entry::Vacant(_) | Entry::Occupied(_) => Err(out_of_order),
         }

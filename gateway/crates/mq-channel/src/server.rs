@@ -193,6 +193,12 @@ impl ServerConnection {
         (received + queued, expected + queued)
     }
 
+    /// Returns the buffers of the partially received calls. After restoring one, call [`Self::handle_bytes`].
+    #[doc(hidden)]
+    pub fn partial_buffers(&mut self) -> impl Iterator<Item = &mut mq_wire::ReassemblyBuffer> {
+        self.shared.inbound.partial_buffers()
+    }
+
     /// Frees all partially received calls. If such a call is a put, it fails with `reason` once the rest of
     /// it has arrived.
     #[doc(hidden)]

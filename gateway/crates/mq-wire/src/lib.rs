@@ -38,6 +38,7 @@ mod xqh;
 
 mod body;
 mod call;
+mod reassembly;
 mod released;
 mod segment;
 
@@ -48,6 +49,9 @@ pub mod tls;
 pub mod fuzz;
 #[doc(hidden)]
 pub mod samples;
+
+#[doc(hidden)]
+pub use reassembly::ReassemblyBuffer;
 
 pub use body::Body;
 pub use call::{

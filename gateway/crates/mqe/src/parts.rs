@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use mq_wire::ReassemblyBuffer;
 
 use crate::frame::{ErrorCode, FRAME_BYTES_MAX, Frame, Put, Welcome};
 use crate::wire::Cursor;
@@ -132,7 +133,7 @@ impl<K: PartialEq> PartSplitter<K> {
 /// Reassembles parts on the receiving side. Holds the received prefix of one payload, and the span that the
 /// next part must have.
 #[derive(Debug)]
-pub(crate) struct Reassembler<K>(Option<(K, PartSpan, BytesMut)>);
+pub(crate) struct Reassembler<K>(Option<(K, PartSpan, Box<ReassemblyBuffer>)>);
 
 impl<K: Copy + PartialEq> Reassembler<K> {
     pub(crate) const EMPTY: Self = Self(None);
@@ -156,23 +157,27 @@ impl<K: Copy + PartialEq> Reassembler<K> {
     ) -> Result<Option<Bytes>, PartError> {
         let mut bytes = match self.0.take() {
             _ if span.total > total_max => return Err(PartError::TooLong(span.total)),
-            _ if span.offset == 0 => BytesMut::new(),
-            Some((saved, next, bytes)) if (saved, next) == (key, span) => bytes,
+            _ if span.offset == 0 => Box::<ReassemblyBuffer>::default(),
+            Some((saved, next, bytes))
+                if (saved, next) == (key, span) && bytes.len() == span.offset as usize =>
+            {
+                bytes
+            }
             _ => return Err(PartError::OutOfPlace(span.offset)),
         };
         if data.is_empty() || bytes.len() + data.len() > span.total as usize {
             return Err(PartError::OutOfPlace(span.offset));
         }
-        bytes.extend_from_slice(data);
+        bytes.append(data, span.total as usize);
         if bytes.len() < span.total as usize {
             self.0 = Some((key, PartSpan { offset: bytes.len() as u32, ..span }, bytes));
             return Ok(None);
         }
-        if crc32fast::hash(&bytes) == span.checksum {
-            Ok(Some(bytes.freeze()))
-        } else {
-            Err(PartError::Checksum)
+        if bytes.moved_bytes() > 0 {
+            return Err(PartError::OutOfPlace(span.offset));
         }
+        let payload = bytes.into_bytes();
+        if crc32fast::hash(&payload) == span.checksum { Ok(Some(payload)) } else { Err(PartError::Checksum) }
     }
 }
 
@@ -284,6 +289,18 @@ impl Uploads {
     #[doc(hidden)]
     pub fn received(&self, device: &DeviceName) -> Option<usize> {
         self.by_device.get(device)?.reassembler.partial().map(|(_, bytes)| bytes as usize)
+    }
+
+    /// Returns the buffer of a device's incomplete put. Restore it before adding the last part.
+    #[doc(hidden)]
+    pub fn buffer(&mut self, device: &DeviceName) -> Option<&mut ReassemblyBuffer> {
+        self.by_device.get_mut(device)?.reassembler.0.as_mut().map(|(.., buffer)| &mut **buffer)
+    }
+
+    /// Returns whether a session is the one that may add to its device's incomplete put.
+    #[doc(hidden)]
+    pub fn is_current(&self, uploader: Uploader) -> bool {
+        self.by_device.get(&uploader.device).is_some_and(|upload| upload.session == uploader.session)
     }
 
     /// Drops a device's incomplete put.

@@ -13,9 +13,8 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
-use bytes::{Bytes, BytesMut};
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Body as _;
+use bytes::Bytes;
+use http_body_util::BodyExt;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::{LoginClientInfo, Repeat};
 use mqe::frame::{self, ErrorCode, PutOutcome};
@@ -35,8 +34,7 @@ use crate::device::core_connection::Refusal;
 use crate::device::download::DownloadLink;
 use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
-use crate::erased::boxed;
-use crate::net::{MemoryReservation, PartialMessage, SenderKind, UploadError};
+use crate::net::{BodyError, MemoryReservation, SenderKind};
 use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
@@ -370,46 +368,13 @@ async fn is_for_devices(server: &DeviceServer, to: QueueAddress) -> Result<bool,
 }
 
 /// Reads a body within the memory budget.
-async fn read_body(device: &Device, mut body: Body) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
-    let server = &device.sessions.server;
-    let limit = device.put_bytes_max as usize;
-    let too_large = |rest| {
-        tokio::spawn(boxed(discard(rest, server.write_stall)));
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"))
-    };
-    let expected = body.size_hint().exact().map_or(Ok(limit), usize::try_from);
-    let Some(expected) = expected.ok().filter(|length| *length <= limit) else { return Err(too_large(body)) };
-    let (mut upload, mut payload) = (server.incoming.upload(SenderKind::Device), BytesMut::new());
-    loop {
-        // Count at least one byte, so that a request that sends no body can also be detected as stalled.
-        let partial = PartialMessage { received: payload.len().max(1), expected };
-        let frame = match upload.read(partial, body.frame()).await {
-            Ok(Some(Ok(frame))) => frame,
-            Ok(None) => break,
-            Ok(Some(Err(_))) => {
-                return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "the upload was broken off"));
-            }
-            Err(error) => {
-                if error == UploadError::NoMemory {
-                    tokio::spawn(boxed(discard(body, server.write_stall)));
-                }
-                return Err(Refusal::from(error).into());
-            }
-        };
-        payload.extend_from_slice(&frame.into_data().unwrap_or_default());
-        if payload.len() > expected {
-            return Err(too_large(body));
-        }
-    }
-    let charge = upload.complete(payload.len());
-    Ok((payload.freeze(), charge))
-}
-
-/// Reads the rest of a refused body. A client that sends all of it before it reads would otherwise see a reset instead of the
-/// response, and repeat the request.
-async fn discard(body: Body, stall_max: Duration) {
-    let mut body = Limited::new(body, frame::download::PAYLOAD_BYTES_MAX as usize);
-    while let Ok(Some(Ok(_))) = tokio::time::timeout(stall_max, body.frame()).await {}
+async fn read_body(device: &Device, body: Body) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
+    let upload = device.sessions.server.incoming.upload(SenderKind::Device);
+    upload.read_body(body, device.put_bytes_max as usize).await.map_err(|error| match error {
+        BodyError::TooLong(_) => Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+        BodyError::BrokenOff => Problem::new(StatusCode::REQUEST_TIMEOUT, error.to_string()),
+        BodyError::Upload(error) => Refusal::from(error).into(),
+    })
 }
 
 fn parse_header<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {

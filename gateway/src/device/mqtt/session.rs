@@ -236,6 +236,9 @@ impl<'a> Session<'a> {
                 // There is capacity again for packets that are already buffered.
                 continue;
             }
+            if wire.spool(&mut self.upload).await.map_err(Refusal::from)? {
+                continue;
+            }
             let wants_input = self.closing.is_none() && self.paused_until.is_none() && !was_blocked;
             let may_read = self.upload.may_read(wire.partial_message(), wants_input);
             let catch_up_at =

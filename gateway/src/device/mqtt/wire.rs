@@ -8,6 +8,7 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use mq_wire::ReassemblyBuffer;
 use rmqtt_codec::error::DecodeError;
 use rmqtt_codec::types::{MQTT_LEVEL_31, Publish, QoS};
 use rmqtt_codec::v5::{
@@ -22,7 +23,7 @@ use super::reason::{self, MqttError};
 use super::syntax::{self, CONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, packet_lengths};
 use super::websocket::Framing;
 use crate::device::core_connection::{Failure, ProtocolOutput};
-use crate::net::{PartialMessage, Pipe};
+use crate::net::{PartialMessage, Pipe, SPOOLED_BYTES_MIN, Upload, UploadError};
 
 /// The maximum size of a CONNECT, including its will.
 const CONNECT_BYTES_MAX: usize = 16 * 1024;
@@ -48,6 +49,8 @@ pub(super) struct PacketStream {
     /// The input and output buffers, each freed when it is empty.
     input: BytesMut,
     output: BytesMut,
+    /// The received part of a long publication, which precedes `input`.
+    long_packet: Option<Box<ReassemblyBuffer>>,
     input_bytes_max: usize,
     /// The client's Maximum Packet Size.
     output_bytes_max: usize,
@@ -68,6 +71,7 @@ impl PacketStream {
             codec: Codec::Unknown,
             input: BytesMut::new(),
             output: BytesMut::new(),
+            long_packet: None,
             input_bytes_max: CONNECT_BYTES_MAX,
             output_bytes_max: usize::MAX,
             write_stall,
@@ -160,21 +164,49 @@ impl PacketStream {
     }
 
     pub(super) fn is_publish_next(&self) -> bool {
-        self.input.first().is_some_and(|first| first & 0xF0 == PUBLISH)
+        self.long_packet.is_some() || self.input.first().is_some_and(|first| first & 0xF0 == PUBLISH)
     }
 
     /// Returns the size of the buffered input, and the length of its first packet.
     pub(super) fn partial_message(&self) -> PartialMessage {
+        if let Some(long) = &self.long_packet {
+            return PartialMessage { received: long.len() + self.input.len(), expected: long.expected() };
+        }
         let expected = packet_lengths(&self.input).ok().flatten().map_or(0, |(_, total)| total);
         PartialMessage { received: self.input.len(), expected }
     }
 
+    /// Receives a long publication through the disk. Returns whether it has become the next packet.
+    pub(super) async fn spool(&mut self, upload: &mut Upload) -> Result<bool, UploadError> {
+        let input = self.partial_message();
+        let is_long = (SPOOLED_BYTES_MIN + 1..=self.input_bytes_max).contains(&input.expected);
+        if is_long && self.is_publish_next() && input.received < input.expected {
+            self.long_packet.get_or_insert_default().append(&std::mem::take(&mut self.input), input.expected);
+        } else if let Some(long) = &mut self.long_packet {
+            // This includes the start of any later packets.
+            long.append(&std::mem::take(&mut self.input), input.expected);
+            long.mark_complete();
+        }
+
+        upload.spool(input, self.long_packet.as_deref_mut()).await?;
+        let Some(whole) = self.long_packet.take_if(|long| long.is_complete() && long.moved_bytes() == 0)
+        else {
+            return Ok(false);
+        };
+        self.input = whole.into_bytes().into();
+        Ok(true)
+    }
+
     pub(super) fn discard_input(&mut self) {
+        self.long_packet = None;
         self.input = BytesMut::new();
     }
 
     /// Returns the next packet, if all of it has arrived. The first is always CONNECT.
     pub(super) fn next_packet(&mut self) -> Result<Option<Packet>, MqttError> {
+        if self.long_packet.is_some() {
+            return Ok(None);
+        }
         let Some(&first) = self.input.first() else {
             self.input = BytesMut::new();
             return Ok(None);
@@ -221,6 +253,10 @@ impl PacketStream {
             }
             Codec::Unknown => None,
         };
+        if total > SPOOLED_BYTES_MIN {
+            // The start of the next packet must not keep this one's memory.
+            self.input = BytesMut::from(&self.input[..]);
+        }
         if let Some(Packet::Connect(connect)) = &mut packet {
             connect.clean_start &= !changes.has_set_clean_start;
             self.has_connect = true;
@@ -298,7 +334,7 @@ impl PacketStream {
     pub(super) async fn close(mut self, is_final: bool) {
         // Without unread input, dropping the socket cannot reset the connection. TLS and WebSocket have
         // closing messages of their own.
-        if is_final && self.is_plain_tcp() && self.input.is_empty() {
+        if is_final && self.is_plain_tcp() && self.partial_message().received == 0 {
             return;
         }
         self.discard_input();

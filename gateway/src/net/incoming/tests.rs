@@ -8,7 +8,7 @@ use super::*;
 const MIB: usize = 1 << 20;
 
 fn budget(mebibytes: u64) -> IncomingBudget {
-    IncomingBudget::new(mebibytes << 20, Duration::from_secs(30))
+    IncomingBudget::new(mebibytes << 20, Duration::from_secs(30), std::env::temp_dir())
 }
 
 /// Starts an upload that has received some bytes, and returns it with whether it may read more.

@@ -77,6 +77,10 @@ fn account_problems(directory: &Path) -> Vec<String> {
 
 #[async_trait]
 impl AdminService for Backend {
+    fn incoming(&self) -> Option<&crate::net::IncomingBudget> {
+        Some(&self.mq_server.incoming)
+    }
+
     fn is_ready(&self) -> bool {
         let has_lease = self.ha().is_none_or(|ha| ha.own.role == NodeRole::Active);
         self.serving.load(Ordering::Acquire) && !self.core.is_recovering() && has_lease

@@ -115,8 +115,9 @@ async fn to_put(backend: &Backend, request: SendRequest) -> Result<Transactional
         recipient => recipient?,
     };
     let queue = parse_queue("queue", &queue)?;
+    let content = RouteRequest { data_base64, properties, ccsid, ..RouteRequest::default() };
     let message =
-        test_message(&RouteRequest { data_base64, properties, ccsid, ..RouteRequest::default() }, queue)?;
+        system::blocking(move || test_message(&content, queue)).await.map_err(Problem::unavailable)??;
     if message.payload.len() > SEND_DATA_MIB_MAX << 20 {
         return Err(Problem::invalid(
             "data_base64",

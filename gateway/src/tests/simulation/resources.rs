@@ -56,7 +56,7 @@ pub(super) fn find_remainder(Status { report, health, recount, .. }: &Status) ->
         ("bytes of classes", area.classes.iter().map(|class| class.bytes).sum()),
         ("bytes of outboxes", report.sources.iter().map(|source| source.waiting_bytes).sum()),
         ("withdrawn copies", health.deliveries.uncollected),
-        ("incoming bytes", report.incoming.bytes),
+        ("incoming bytes", report.incoming.bytes + report.incoming.disk_bytes),
     ];
     totals.iter().find(|(_, total)| *total > 0).map(|(name, total)| format!("it still has {total} {name}"))
 }

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_wire::{
-    Body, Coding, ControlFlags1, Luwid, Mqxqh, Msh, Persistence, Reader, Resync, SegmentType, StatusCode,
+    Body, Coding, ControlFlags1, Luwid, Mqxqh, Msh, Persistence, Reader, ReassemblyBuffer, Resync,
+    SegmentType, StatusCode,
 };
 
 use super::error::{ChannelEnd, MessageError, unexpected};
@@ -13,7 +14,6 @@ use super::wire::{self, FramedBuffers, PeerStatus};
 use super::{LastBatch, NegotiatedChannelParams, OpenChannel, next_sequence, silence_max};
 use crate::error::PeerError;
 use crate::link::Frame;
-use crate::reassembly::ReassemblyBuffer;
 
 /// The size of the headers that do not count towards MAXMSGL: the MQXQH, plus a 72-byte MQMDE for a message
 /// in a group.
@@ -67,6 +67,8 @@ struct PartialMessage {
     buffer: ReassemblyBuffer,
     /// The number of segments received.
     segments: u32,
+    /// The last segment, while the message waits for its moved bytes.
+    last: Option<Box<Frame>>,
 }
 
 /// An event that the caller of a receiving end must handle.
@@ -142,6 +144,15 @@ impl ReceivingEnd {
         }
     }
 
+    /// Returns the buffer of an incomplete message. After restoring it, call [`Self::handle_bytes`].
+    #[doc(hidden)]
+    pub fn partial_buffer(&mut self) -> Option<&mut ReassemblyBuffer> {
+        match &mut self.state {
+            State::PartialMessage(partial) => Some(&mut partial.buffer),
+            _ => None,
+        }
+    }
+
     /// Requests a stop. The next response asks the peer to close the channel.
     pub fn stop(&mut self) {
         self.stop_requested = true;
@@ -151,7 +162,16 @@ impl ReceivingEnd {
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
         while matches!(self.state, State::Idle | State::PartialMessage(_)) {
-            let outcome = match self.wire.next(now) {
+            let next = match &mut self.state {
+                State::PartialMessage(PartialMessage { buffer, last, .. }) if last.is_some() => {
+                    if buffer.moved_bytes() > 0 {
+                        break;
+                    }
+                    Ok(last.take().map(|frame| *frame))
+                }
+                _ => self.wire.next(now),
+            };
+            let outcome = match next {
                 Ok(Some(frame)) => self.handle_frame(now, frame),
                 Ok(None) => break,
                 Err(error) => Err(error.into()),
@@ -245,6 +265,14 @@ impl ReceivingEnd {
     fn handle_message(&mut self, frame: Frame) -> Result<(), MessageError> {
         let flags = frame.header.control_flags_1;
         let first = flags.contains(ControlFlags1::FIRST);
+        if let State::PartialMessage(partial) = &mut self.state
+            && flags.contains(ControlFlags1::LAST)
+            && partial.buffer.moved_bytes() > 0
+        {
+            partial.buffer.mark_complete();
+            partial.last = Some(Box::new(frame));
+            return Ok(());
+        }
         let partial = match std::mem::replace(&mut self.state, State::Closed) {
             State::PartialMessage(partial) if !first => partial.append_segment(&frame)?,
             State::Idle if first => {
@@ -264,6 +292,7 @@ impl ReceivingEnd {
                     coding: frame.header.coding(),
                     buffer: ReassemblyBuffer::default(),
                     segments: 0,
+                    last: None,
                 };
                 partial.append_data(&part)?
             }
