@@ -2,9 +2,11 @@
 """Writes `src/ccsid/index.rs` and `tables.bin` for the pages in `pages.csv`. Needs JDK 17 and ICU's library.
 
 A page that `encoding_rs` lacks follows the JDK's character set that IBM's Java client uses for it, or else IBM's
-definition in ICU. `src/ccsid/table.rs` describes the format.
+definition in ICU. Its `extension` is a character set of the JDK that supplies the codes which it does not define, and
+its `changes` replace single codes. `src/ccsid/table.rs` describes the format.
 """
 
+import copy
 import csv
 import ctypes
 import ctypes.util
@@ -80,6 +82,22 @@ def from_icu(name: str) -> Mapping:
     return mapping
 
 
+def define(page: dict[str, str], jdk: dict[str, Mapping]) -> Mapping:
+    mapping = copy.deepcopy(jdk[page["name"]]) if page["source"] == "jdk" else from_icu(page["name"])
+    if page["extension"]:
+        extension = jdk[page["extension"]]
+        for code, text in extension.texts.items():
+            if code not in mapping.texts:
+                mapping.texts[code] = text
+                mapping.codes.setdefault(text, code)
+
+    changes = {int(code, 16): text for code, text in (change.split("=") for change in page["changes"].split())}
+    mapping.codes = {text: code for text, code in mapping.codes.items() if code not in changes}
+    mapping.codes |= {text: code for code, text in changes.items()}
+    mapping.texts |= changes
+    return mapping
+
+
 def entries(mapping: Mapping, family: str) -> list[tuple[int, int, str]]:
     """Return the flags, code and text of each mapping."""
     for code, text in (EBCDIC_CONTROLS if family == "Ebcdic" else ASCII).items():
@@ -120,9 +138,10 @@ def store(runs: bytes, tables: bytearray) -> str:
 
 
 def main() -> None:
-    pages = list(csv.DictReader((HERE / "pages.csv").read_text().splitlines()))
+    pages = list(csv.DictReader((HERE / "pages.csv").read_text(encoding="utf-8").splitlines()))
     pages.sort(key=lambda page: page["family"])
-    jdk = from_jdk([page["name"] for page in pages if page["source"] == "jdk"])
+    names = {page["name"] for page in pages if page["source"] == "jdk"}
+    jdk = from_jdk(sorted(names | {page["extension"] for page in pages if page["extension"]}))
 
     tables = bytearray()
     rows = []
@@ -132,7 +151,7 @@ def main() -> None:
         if page["source"] == "encoding_rs":
             source = f"Library(&encoding_rs::{name}_INIT)"
         else:
-            found = entries(jdk[name] if page["source"] == "jdk" else from_icu(name), page["family"])
+            found = entries(define(page, jdk), page["family"])
             single = store(pack([entry for entry in found if entry[1] <= 0xFF]), tables)
             multiple = store(pack([entry for entry in found if entry[1] > 0xFF]), tables)
             source = f"Runs([{single}, {multiple}])"

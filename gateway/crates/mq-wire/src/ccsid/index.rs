@@ -4,10 +4,10 @@ use super::pages::{Family, Page};
 use super::table::Source;
 
 /// The number of EBCDIC pages, which come first.
-pub(super) const EBCDIC_COUNT: usize = 61;
+pub(super) const EBCDIC_COUNT: usize = 62;
 
 #[rustfmt::skip]
-pub(super) static PAGES: [Page; 131] = [
+pub(super) static PAGES: [Page; 132] = [
     Page::new(Family::Ebcdic, Source::Runs([0..519, 0..0])), // IBM037
     Page::new(Family::Ebcdic, Source::Runs([519..1_038, 0..0])), // IBM273
     Page::new(Family::Ebcdic, Source::Runs([1_038..1_557, 0..0])), // IBM277
@@ -19,125 +19,126 @@ pub(super) static PAGES: [Page; 131] = [
     Page::new(Family::Ebcdic, Source::Runs([4_152..4_671, 0..0])), // IBM500
     Page::new(Family::Ebcdic, Source::Runs([4_671..5_190, 0..0])), // IBM871
     Page::new(Family::Ebcdic, Source::Runs([5_190..5_709, 0..0])), // IBM1047
-    Page::new(Family::Ebcdic, Source::Runs([5_709..6_228, 0..0])), // IBM01140
-    Page::new(Family::Ebcdic, Source::Runs([6_228..6_747, 0..0])), // IBM01141
-    Page::new(Family::Ebcdic, Source::Runs([6_747..7_266, 0..0])), // IBM01142
-    Page::new(Family::Ebcdic, Source::Runs([7_266..7_785, 0..0])), // IBM01143
-    Page::new(Family::Ebcdic, Source::Runs([7_785..8_304, 0..0])), // IBM01144
-    Page::new(Family::Ebcdic, Source::Runs([8_304..8_823, 0..0])), // IBM01145
-    Page::new(Family::Ebcdic, Source::Runs([8_823..9_342, 0..0])), // IBM01146
-    Page::new(Family::Ebcdic, Source::Runs([9_342..9_861, 0..0])), // IBM01147
-    Page::new(Family::Ebcdic, Source::Runs([9_861..10_380, 0..0])), // IBM01148
-    Page::new(Family::Ebcdic, Source::Runs([10_380..10_899, 0..0])), // IBM01149
-    Page::new(Family::Ebcdic, Source::Runs([10_899..11_418, 0..0])), // IBM870
-    Page::new(Family::Ebcdic, Source::Runs([11_418..11_937, 0..0])), // ibm-1153
-    Page::new(Family::Ebcdic, Source::Runs([11_937..12_456, 0..0])), // x-IBM1112
-    Page::new(Family::Ebcdic, Source::Runs([12_456..12_975, 0..0])), // x-IBM1122
-    Page::new(Family::Ebcdic, Source::Runs([12_975..13_494, 0..0])), // ibm-1156
-    Page::new(Family::Ebcdic, Source::Runs([13_494..14_013, 0..0])), // ibm-1157
-    Page::new(Family::Ebcdic, Source::Runs([14_013..14_532, 0..0])), // x-IBM1025
-    Page::new(Family::Ebcdic, Source::Runs([14_532..15_051, 0..0])), // x-IBM1123
-    Page::new(Family::Ebcdic, Source::Runs([15_051..15_570, 0..0])), // ibm-1154
-    Page::new(Family::Ebcdic, Source::Runs([15_570..16_089, 0..0])), // ibm-1158
-    Page::new(Family::Ebcdic, Source::Runs([16_089..16_608, 0..0])), // x-IBM1166
-    Page::new(Family::Ebcdic, Source::Runs([16_608..17_143, 0..0])), // x-IBM875
-    Page::new(Family::Ebcdic, Source::Runs([17_143..17_680, 0..0])), // ibm-4971
-    Page::new(Family::Ebcdic, Source::Runs([17_680..18_214, 0..0])), // ibm-9067
-    Page::new(Family::Ebcdic, Source::Runs([18_214..18_733, 0..0])), // IBM1026
-    Page::new(Family::Ebcdic, Source::Runs([18_733..19_252, 0..0])), // ibm-1155
-    Page::new(Family::Ebcdic, Source::Runs([19_252..19_779, 0..0])), // IBM424
-    Page::new(Family::Ebcdic, Source::Runs([19_779..20_310, 0..0])), // ibm-12712
-    Page::new(Family::Ebcdic, Source::Runs([20_310..21_635, 0..0])), // IBM420
-    Page::new(Family::Ebcdic, Source::Runs([21_635..22_154, 0..0])), // IBM918
-    Page::new(Family::Ebcdic, Source::Runs([22_154..22_673, 0..0])), // x-IBM1097
-    Page::new(Family::Ebcdic, Source::Runs([22_673..23_213, 0..0])), // ibm-16804
-    Page::new(Family::Ebcdic, Source::Runs([23_213..23_788, 0..0])), // IBM-Thai
-    Page::new(Family::Ebcdic, Source::Runs([23_788..24_363, 0..0])), // ibm-1160
-    Page::new(Family::Ebcdic, Source::Runs([24_363..24_882, 0..0])), // ibm-1130
-    Page::new(Family::Ebcdic, Source::Runs([24_882..25_401, 0..0])), // ibm-1164
-    Page::new(Family::Ebcdic, Source::Runs([25_401..26_227, 0..0])), // IBM290
-    Page::new(Family::Ebcdic, Source::Runs([26_227..26_756, 26_756..51_173])), // x-IBM930
-    Page::new(Family::Ebcdic, Source::Runs([51_173..51_702, 51_702..76_128])), // x-IBM939
-    Page::new(Family::Ebcdic, Source::Runs([76_128..76_652, 76_652..123_115])), // ibm-1390
-    Page::new(Family::Ebcdic, Source::Runs([123_115..123_639, 76_652..123_115])), // ibm-1399
-    Page::new(Family::Ebcdic, Source::Runs([123_639..124_160, 0..0])), // ibm-5123
-    Page::new(Family::Ebcdic, Source::Runs([124_160..124_681, 0..0])), // ibm-8482
-    Page::new(Family::Ebcdic, Source::Runs([124_681..125_133, 125_133..144_867])), // x-IBM935
-    Page::new(Family::Ebcdic, Source::Runs([124_681..125_133, 144_867..212_211])), // ibm-1388
-    Page::new(Family::Ebcdic, Source::Runs([212_211..212_652, 212_652..255_322])), // x-IBM937
-    Page::new(Family::Ebcdic, Source::Runs([255_322..255_772, 255_772..298_451])), // ibm-1371
-    Page::new(Family::Ebcdic, Source::Runs([298_451..299_255, 0..0])), // x-IBM833
-    Page::new(Family::Ebcdic, Source::Runs([299_255..299_783, 299_783..335_787])), // x-IBM933
-    Page::new(Family::Ebcdic, Source::Runs([299_255..299_783, 335_787..381_411])), // x-IBM1364
-    Page::new(Family::Iso, Source::Runs([381_411..381_674, 0..0])), // US-ASCII
-    Page::new(Family::Iso, Source::Runs([381_674..382_193, 0..0])), // ISO-8859-1
+    Page::new(Family::Ebcdic, Source::Runs([5_709..6_228, 0..0])), // IBM1047
+    Page::new(Family::Ebcdic, Source::Runs([6_228..6_747, 0..0])), // IBM01140
+    Page::new(Family::Ebcdic, Source::Runs([6_747..7_266, 0..0])), // IBM01141
+    Page::new(Family::Ebcdic, Source::Runs([7_266..7_785, 0..0])), // IBM01142
+    Page::new(Family::Ebcdic, Source::Runs([7_785..8_304, 0..0])), // IBM01143
+    Page::new(Family::Ebcdic, Source::Runs([8_304..8_823, 0..0])), // IBM01144
+    Page::new(Family::Ebcdic, Source::Runs([8_823..9_342, 0..0])), // IBM01145
+    Page::new(Family::Ebcdic, Source::Runs([9_342..9_861, 0..0])), // IBM01146
+    Page::new(Family::Ebcdic, Source::Runs([9_861..10_380, 0..0])), // IBM01147
+    Page::new(Family::Ebcdic, Source::Runs([10_380..10_899, 0..0])), // IBM01148
+    Page::new(Family::Ebcdic, Source::Runs([10_899..11_418, 0..0])), // IBM01149
+    Page::new(Family::Ebcdic, Source::Runs([11_418..11_937, 0..0])), // IBM870
+    Page::new(Family::Ebcdic, Source::Runs([11_937..12_456, 0..0])), // ibm-1153
+    Page::new(Family::Ebcdic, Source::Runs([12_456..12_975, 0..0])), // x-IBM1112
+    Page::new(Family::Ebcdic, Source::Runs([12_975..13_494, 0..0])), // x-IBM1122
+    Page::new(Family::Ebcdic, Source::Runs([13_494..14_013, 0..0])), // ibm-1156
+    Page::new(Family::Ebcdic, Source::Runs([14_013..14_532, 0..0])), // ibm-1157
+    Page::new(Family::Ebcdic, Source::Runs([14_532..15_051, 0..0])), // x-IBM1025
+    Page::new(Family::Ebcdic, Source::Runs([15_051..15_570, 0..0])), // x-IBM1123
+    Page::new(Family::Ebcdic, Source::Runs([15_570..16_089, 0..0])), // ibm-1154
+    Page::new(Family::Ebcdic, Source::Runs([16_089..16_608, 0..0])), // ibm-1158
+    Page::new(Family::Ebcdic, Source::Runs([16_608..17_127, 0..0])), // x-IBM1166
+    Page::new(Family::Ebcdic, Source::Runs([17_127..17_662, 0..0])), // x-IBM875
+    Page::new(Family::Ebcdic, Source::Runs([17_662..18_199, 0..0])), // ibm-4971
+    Page::new(Family::Ebcdic, Source::Runs([18_199..18_733, 0..0])), // ibm-9067
+    Page::new(Family::Ebcdic, Source::Runs([18_733..19_252, 0..0])), // IBM1026
+    Page::new(Family::Ebcdic, Source::Runs([19_252..19_771, 0..0])), // ibm-1155
+    Page::new(Family::Ebcdic, Source::Runs([19_771..20_298, 0..0])), // IBM424
+    Page::new(Family::Ebcdic, Source::Runs([20_298..20_829, 0..0])), // ibm-12712
+    Page::new(Family::Ebcdic, Source::Runs([20_829..22_154, 0..0])), // IBM420
+    Page::new(Family::Ebcdic, Source::Runs([22_154..22_673, 0..0])), // IBM918
+    Page::new(Family::Ebcdic, Source::Runs([22_673..23_192, 0..0])), // x-IBM1097
+    Page::new(Family::Ebcdic, Source::Runs([23_192..23_732, 0..0])), // ibm-16804
+    Page::new(Family::Ebcdic, Source::Runs([23_732..24_307, 0..0])), // IBM-Thai
+    Page::new(Family::Ebcdic, Source::Runs([24_307..24_882, 0..0])), // ibm-1160
+    Page::new(Family::Ebcdic, Source::Runs([24_882..25_401, 0..0])), // ibm-1130
+    Page::new(Family::Ebcdic, Source::Runs([25_401..25_920, 0..0])), // ibm-1164
+    Page::new(Family::Ebcdic, Source::Runs([25_920..26_746, 0..0])), // IBM290
+    Page::new(Family::Ebcdic, Source::Runs([26_746..27_275, 27_275..51_692])), // x-IBM930
+    Page::new(Family::Ebcdic, Source::Runs([51_692..52_221, 52_221..76_647])), // x-IBM939
+    Page::new(Family::Ebcdic, Source::Runs([76_647..77_171, 77_171..123_634])), // ibm-1390
+    Page::new(Family::Ebcdic, Source::Runs([123_634..124_158, 77_171..123_634])), // ibm-1399
+    Page::new(Family::Ebcdic, Source::Runs([124_158..124_679, 0..0])), // ibm-5123
+    Page::new(Family::Ebcdic, Source::Runs([124_679..125_200, 0..0])), // ibm-8482
+    Page::new(Family::Ebcdic, Source::Runs([125_200..125_652, 125_652..145_386])), // x-IBM935
+    Page::new(Family::Ebcdic, Source::Runs([125_200..125_652, 145_386..212_730])), // ibm-1388
+    Page::new(Family::Ebcdic, Source::Runs([212_730..213_171, 213_171..255_841])), // x-IBM937
+    Page::new(Family::Ebcdic, Source::Runs([255_841..256_291, 256_291..298_970])), // ibm-1371
+    Page::new(Family::Ebcdic, Source::Runs([298_970..299_774, 0..0])), // x-IBM833
+    Page::new(Family::Ebcdic, Source::Runs([299_774..300_302, 300_302..336_306])), // x-IBM933
+    Page::new(Family::Ebcdic, Source::Runs([299_774..300_302, 336_306..381_930])), // x-IBM1364
+    Page::new(Family::Iso, Source::Runs([381_930..382_193, 0..0])), // US-ASCII
+    Page::new(Family::Iso, Source::Runs([382_193..382_712, 0..0])), // ISO-8859-1
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_15_INIT)), // ISO_8859_15
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_2_INIT)), // ISO_8859_2
-    Page::new(Family::Iso, Source::Runs([382_193..382_712, 0..0])), // ibm-901
-    Page::new(Family::Iso, Source::Runs([382_712..383_231, 0..0])), // ibm-902
+    Page::new(Family::Iso, Source::Runs([382_712..383_231, 0..0])), // ibm-901
+    Page::new(Family::Iso, Source::Runs([383_231..383_750, 0..0])), // ibm-902
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_4_INIT)), // ISO_8859_4
-    Page::new(Family::Iso, Source::Runs([383_231..383_750, 0..0])), // x-IBM921
-    Page::new(Family::Iso, Source::Runs([383_750..384_269, 0..0])), // x-IBM922
+    Page::new(Family::Iso, Source::Runs([383_750..384_269, 0..0])), // x-IBM921
+    Page::new(Family::Iso, Source::Runs([384_269..384_788, 0..0])), // x-IBM922
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_5_INIT)), // ISO_8859_5
-    Page::new(Family::Iso, Source::Runs([384_269..384_788, 0..0])), // x-IBM1124
+    Page::new(Family::Iso, Source::Runs([384_788..385_307, 0..0])), // x-IBM1124
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_7_INIT)), // ISO_8859_7
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_3_INIT)), // ISO_8859_3
-    Page::new(Family::Iso, Source::Runs([384_788..385_307, 0..0])), // ISO-8859-9
+    Page::new(Family::Iso, Source::Runs([385_307..385_826, 0..0])), // ISO-8859-9
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_8_INIT)), // ISO_8859_8
     Page::new(Family::Iso, Source::Library(&encoding_rs::ISO_8859_6_INIT)), // ISO_8859_6
-    Page::new(Family::Iso, Source::Runs([385_307..386_021, 0..0])), // x-IBM1129
-    Page::new(Family::Pc, Source::Runs([386_021..386_540, 0..0])), // IBM437
-    Page::new(Family::Pc, Source::Runs([386_540..387_059, 0..0])), // IBM850
-    Page::new(Family::Pc, Source::Runs([387_059..387_578, 0..0])), // IBM00858
-    Page::new(Family::Pc, Source::Runs([387_578..388_097, 0..0])), // IBM860
-    Page::new(Family::Pc, Source::Runs([388_097..388_616, 0..0])), // IBM861
-    Page::new(Family::Pc, Source::Runs([388_616..389_135, 0..0])), // IBM863
-    Page::new(Family::Pc, Source::Runs([389_135..389_654, 0..0])), // IBM865
-    Page::new(Family::Pc, Source::Runs([389_654..390_218, 0..0])), // ibm-1051
+    Page::new(Family::Iso, Source::Runs([385_826..386_540, 0..0])), // x-IBM1129
+    Page::new(Family::Pc, Source::Runs([386_540..387_059, 0..0])), // IBM437
+    Page::new(Family::Pc, Source::Runs([387_059..387_578, 0..0])), // IBM850
+    Page::new(Family::Pc, Source::Runs([387_578..388_097, 0..0])), // IBM00858
+    Page::new(Family::Pc, Source::Runs([388_097..388_616, 0..0])), // IBM860
+    Page::new(Family::Pc, Source::Runs([388_616..389_135, 0..0])), // IBM861
+    Page::new(Family::Pc, Source::Runs([389_135..389_654, 0..0])), // IBM863
+    Page::new(Family::Pc, Source::Runs([389_654..390_173, 0..0])), // IBM865
+    Page::new(Family::Pc, Source::Runs([390_173..390_737, 0..0])), // ibm-1051
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1252_INIT)), // WINDOWS_1252
-    Page::new(Family::Pc, Source::Runs([390_218..390_737, 0..0])), // IBM852
+    Page::new(Family::Pc, Source::Runs([390_737..391_256, 0..0])), // IBM852
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1250_INIT)), // WINDOWS_1250
-    Page::new(Family::Pc, Source::Runs([390_737..391_256, 0..0])), // IBM775
+    Page::new(Family::Pc, Source::Runs([391_256..391_775, 0..0])), // IBM775
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1257_INIT)), // WINDOWS_1257
-    Page::new(Family::Pc, Source::Runs([391_256..391_775, 0..0])), // IBM855
+    Page::new(Family::Pc, Source::Runs([391_775..392_294, 0..0])), // IBM855
     Page::new(Family::Pc, Source::Library(&encoding_rs::IBM866_INIT)), // IBM866
     Page::new(Family::Pc, Source::Library(&encoding_rs::KOI8_R_INIT)), // KOI8_R
-    Page::new(Family::Pc, Source::Runs([391_775..392_294, 0..0])), // ibm-1125
-    Page::new(Family::Pc, Source::Runs([392_294..392_813, 0..0])), // ibm-1131
-    Page::new(Family::Pc, Source::Runs([392_813..393_332, 0..0])), // ibm-1168
+    Page::new(Family::Pc, Source::Runs([392_294..392_813, 0..0])), // ibm-1125
+    Page::new(Family::Pc, Source::Runs([392_813..393_332, 0..0])), // ibm-1131
+    Page::new(Family::Pc, Source::Runs([393_332..393_851, 0..0])), // ibm-1168
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1251_INIT)), // WINDOWS_1251
-    Page::new(Family::Pc, Source::Runs([393_332..393_851, 0..0])), // x-IBM737
-    Page::new(Family::Pc, Source::Runs([393_851..394_373, 0..0])), // IBM869
+    Page::new(Family::Pc, Source::Runs([393_851..394_370, 0..0])), // x-IBM737
+    Page::new(Family::Pc, Source::Runs([394_370..394_892, 0..0])), // IBM869
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1253_INIT)), // WINDOWS_1253
-    Page::new(Family::Pc, Source::Runs([394_373..394_907, 0..0])), // IBM857
+    Page::new(Family::Pc, Source::Runs([394_892..395_426, 0..0])), // IBM857
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1254_INIT)), // WINDOWS_1254
-    Page::new(Family::Pc, Source::Runs([394_907..395_414, 0..0])), // x-IBM856
-    Page::new(Family::Pc, Source::Runs([395_414..395_933, 0..0])), // IBM862
-    Page::new(Family::Pc, Source::Runs([395_933..396_460, 0..0])), // ibm-867
+    Page::new(Family::Pc, Source::Runs([395_426..395_933, 0..0])), // x-IBM856
+    Page::new(Family::Pc, Source::Runs([395_933..396_452, 0..0])), // IBM862
+    Page::new(Family::Pc, Source::Runs([396_452..396_979, 0..0])), // ibm-867
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1255_INIT)), // WINDOWS_1255
-    Page::new(Family::Pc, Source::Runs([396_460..396_991, 0..0])), // ibm-720
-    Page::new(Family::Pc, Source::Runs([396_991..397_528, 0..0])), // IBM864
-    Page::new(Family::Pc, Source::Runs([397_528..398_052, 0..0])), // IBM868
-    Page::new(Family::Pc, Source::Runs([398_052..398_571, 0..0])), // x-IBM1006
-    Page::new(Family::Pc, Source::Runs([398_571..399_088, 0..0])), // x-IBM1046
-    Page::new(Family::Pc, Source::Runs([399_088..399_615, 0..0])), // x-IBM1098
+    Page::new(Family::Pc, Source::Runs([396_979..397_510, 0..0])), // ibm-720
+    Page::new(Family::Pc, Source::Runs([397_510..398_047, 0..0])), // IBM864
+    Page::new(Family::Pc, Source::Runs([398_047..398_571, 0..0])), // IBM868
+    Page::new(Family::Pc, Source::Runs([398_571..399_090, 0..0])), // x-IBM1006
+    Page::new(Family::Pc, Source::Runs([399_090..399_607, 0..0])), // x-IBM1046
+    Page::new(Family::Pc, Source::Runs([399_607..400_134, 0..0])), // x-IBM1098
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1256_INIT)), // WINDOWS_1256
-    Page::new(Family::Pc, Source::Runs([399_615..400_100, 0..0])), // x-IBM874
+    Page::new(Family::Pc, Source::Runs([400_134..400_619, 0..0])), // x-IBM874
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_874_INIT)), // WINDOWS_874
     Page::new(Family::Pc, Source::Library(&encoding_rs::WINDOWS_1258_INIT)), // WINDOWS_1258
-    Page::new(Family::Pc, Source::Runs([400_100..400_538, 400_538..420_094])), // x-IBM942C
-    Page::new(Family::Pc, Source::Runs([400_100..400_538, 400_538..420_094])), // x-IBM942
-    Page::new(Family::Pc, Source::Runs([420_094..420_508, 420_508..441_080])), // x-IBM943C
-    Page::new(Family::Pc, Source::Runs([441_080..441_428, 441_428..462_917])), // x-IBM33722
-    Page::new(Family::Pc, Source::Runs([462_917..463_190, 463_190..482_678])), // x-IBM1381
-    Page::new(Family::Pc, Source::Runs([441_098..441_428, 482_678..501_081])), // x-IBM1383
-    Page::new(Family::Pc, Source::Runs([381_411..381_674, 501_081..550_725])), // GBK
+    Page::new(Family::Pc, Source::Runs([400_619..401_057, 401_057..421_692])), // x-IBM942C
+    Page::new(Family::Pc, Source::Runs([400_619..401_057, 421_692..441_248])), // x-IBM942
+    Page::new(Family::Pc, Source::Runs([441_248..441_662, 441_662..462_234])), // x-IBM943C
+    Page::new(Family::Pc, Source::Runs([462_234..462_582, 462_582..494_840])), // x-IBM33722
+    Page::new(Family::Pc, Source::Runs([494_840..495_113, 495_113..514_601])), // x-IBM1381
+    Page::new(Family::Pc, Source::Runs([462_252..462_582, 514_601..533_004])), // x-IBM1383
+    Page::new(Family::Pc, Source::Runs([381_930..382_193, 533_004..582_648])), // GBK
     Page::new(Family::Pc, Source::Library(&encoding_rs::GBK_INIT)), // GBK
     Page::new(Family::Pc, Source::Library(&encoding_rs::GB18030_INIT)), // GB18030
-    Page::new(Family::Pc, Source::Runs([381_411..381_674, 550_725..593_108])), // x-IBM950
-    Page::new(Family::Pc, Source::Runs([441_098..441_428, 593_108..635_456])), // x-IBM964
-    Page::new(Family::Pc, Source::Runs([635_456..635_752, 635_752..656_772])), // x-IBM949
-    Page::new(Family::Pc, Source::Runs([441_098..441_428, 656_772..674_338])), // x-IBM970
+    Page::new(Family::Pc, Source::Runs([381_930..382_193, 582_648..625_031])), // x-IBM950
+    Page::new(Family::Pc, Source::Runs([462_252..462_582, 625_031..667_379])), // x-IBM964
+    Page::new(Family::Pc, Source::Runs([667_379..667_675, 667_675..688_695])), // x-IBM949
+    Page::new(Family::Pc, Source::Runs([462_252..462_582, 688_695..706_261])), // x-IBM970
     Page::new(Family::Pc, Source::Library(&encoding_rs::EUC_KR_INIT)), // EUC_KR
 ];
 
@@ -154,126 +155,127 @@ pub(super) const fn position(ccsid: i32) -> Option<usize> {
         500 => 8,
         871 => 9,
         1047 => 10,
-        1140 => 11,
-        1141 => 12,
-        1142 => 13,
-        1143 => 14,
-        1144 => 15,
-        1145 => 16,
-        1146 => 17,
-        1147 => 18,
-        1148 => 19,
-        1149 => 20,
-        870 => 21,
-        1153 => 22,
-        1112 => 23,
-        1122 => 24,
-        1156 => 25,
-        1157 => 26,
-        1025 => 27,
-        1123 => 28,
-        1154 => 29,
-        1158 => 30,
-        1166 => 31,
-        875 => 32,
-        4971 => 33,
-        9067 => 34,
-        1026 => 35,
-        1155 => 36,
-        424 => 37,
-        12712 => 38,
-        420 => 39,
-        918 => 40,
-        1097 => 41,
-        16804 => 42,
-        838 | 9030 => 43,
-        1160 => 44,
-        1130 => 45,
-        1164 => 46,
-        290 => 47,
-        930 | 5026 => 48,
-        939 | 5035 => 49,
-        1390 => 50,
-        1399 => 51,
-        5123 | 1027 => 52,
-        8482 => 53,
-        935 => 54,
-        1388 => 55,
-        937 => 56,
-        1371 => 57,
-        833 => 58,
-        933 => 59,
-        1364 => 60,
-        367 => 61,
-        819 => 62,
-        923 => 63,
-        912 => 64,
-        901 => 65,
-        902 => 66,
-        914 => 67,
-        921 => 68,
-        922 => 69,
-        915 => 70,
-        1124 => 71,
-        813 | 4909 | 9005 => 72,
-        913 => 73,
-        920 => 74,
-        916 | 5012 => 75,
-        1089 => 76,
-        1129 => 77,
-        437 => 78,
-        850 => 79,
-        858 => 80,
-        860 => 81,
-        861 => 82,
-        863 => 83,
-        865 => 84,
-        1051 => 85,
-        1252 | 5348 => 86,
-        852 => 87,
-        1250 | 5346 => 88,
-        775 => 89,
-        1257 | 5353 | 9449 => 90,
-        855 => 91,
-        866 => 92,
-        878 => 93,
-        1125 => 94,
-        1131 => 95,
-        1168 => 96,
-        1251 | 5347 => 97,
-        737 => 98,
-        869 => 99,
-        1253 | 5349 => 100,
-        857 => 101,
-        1254 | 5350 => 102,
-        856 => 103,
-        862 => 104,
-        867 => 105,
-        1255 | 5351 | 9447 => 106,
-        720 => 107,
-        864 => 108,
-        868 => 109,
-        1006 => 110,
-        1046 => 111,
-        1098 => 112,
-        1256 | 5352 | 9448 => 113,
-        874 | 9066 => 114,
-        1162 => 115,
-        1258 | 5354 => 116,
-        932 => 117,
-        942 => 118,
-        943 => 119,
-        954 | 5050 | 33722 => 120,
-        1381 => 121,
-        1383 => 122,
-        936 => 123,
-        1386 => 124,
-        1392 | 5488 => 125,
-        950 => 126,
-        964 => 127,
-        949 => 128,
-        970 => 129,
-        1363 => 130,
+        924 => 11,
+        1140 => 12,
+        1141 => 13,
+        1142 => 14,
+        1143 => 15,
+        1144 => 16,
+        1145 => 17,
+        1146 => 18,
+        1147 => 19,
+        1148 => 20,
+        1149 => 21,
+        870 => 22,
+        1153 => 23,
+        1112 => 24,
+        1122 => 25,
+        1156 => 26,
+        1157 => 27,
+        1025 => 28,
+        1123 => 29,
+        1154 => 30,
+        1158 => 31,
+        1166 => 32,
+        875 => 33,
+        4971 => 34,
+        9067 => 35,
+        1026 => 36,
+        1155 => 37,
+        424 => 38,
+        12712 => 39,
+        420 => 40,
+        918 => 41,
+        1097 => 42,
+        16804 => 43,
+        838 | 9030 => 44,
+        1160 => 45,
+        1130 => 46,
+        1164 => 47,
+        290 => 48,
+        930 | 5026 => 49,
+        939 | 5035 => 50,
+        1390 => 51,
+        1399 => 52,
+        5123 | 1027 => 53,
+        8482 => 54,
+        935 => 55,
+        1388 => 56,
+        937 => 57,
+        1371 => 58,
+        833 => 59,
+        933 => 60,
+        1364 => 61,
+        367 => 62,
+        819 => 63,
+        923 => 64,
+        912 => 65,
+        901 => 66,
+        902 => 67,
+        914 => 68,
+        921 => 69,
+        922 => 70,
+        915 => 71,
+        1124 => 72,
+        813 | 4909 | 9005 => 73,
+        913 => 74,
+        920 => 75,
+        916 | 5012 => 76,
+        1089 => 77,
+        1129 => 78,
+        437 => 79,
+        850 => 80,
+        858 => 81,
+        860 => 82,
+        861 => 83,
+        863 => 84,
+        865 => 85,
+        1051 => 86,
+        1252 | 5348 => 87,
+        852 => 88,
+        1250 | 5346 => 89,
+        775 => 90,
+        1257 | 5353 | 9449 => 91,
+        855 => 92,
+        866 => 93,
+        878 => 94,
+        1125 => 95,
+        1131 => 96,
+        1168 => 97,
+        1251 | 5347 => 98,
+        737 => 99,
+        869 => 100,
+        1253 | 5349 => 101,
+        857 => 102,
+        1254 | 5350 => 103,
+        856 => 104,
+        862 => 105,
+        867 => 106,
+        1255 | 5351 | 9447 => 107,
+        720 => 108,
+        864 => 109,
+        868 => 110,
+        1006 => 111,
+        1046 => 112,
+        1098 => 113,
+        1256 | 5352 | 9448 => 114,
+        874 | 9066 => 115,
+        1162 => 116,
+        1258 | 5354 => 117,
+        932 => 118,
+        942 => 119,
+        943 => 120,
+        954 | 5050 | 33722 => 121,
+        1381 => 122,
+        1383 => 123,
+        936 => 124,
+        1386 => 125,
+        1392 | 5488 => 126,
+        950 => 127,
+        964 => 128,
+        949 => 129,
+        970 => 130,
+        1363 => 131,
         _ => return None,
     })
 }

@@ -208,6 +208,19 @@ mod tests {
     }
 
     #[test]
+    fn extended_and_changed_pages_have_their_characters() {
+        for (ccsid, text, bytes) in [
+            (932, "①髙", &b"\x87\x40\xFB\xFC"[..]),
+            (954, "丂あ", b"\x8F\xB0\xA1\xA4\xA2"),
+            (924, "€œÝ¢[", b"\x9F\xB8\x4A\xB0\xAD"),
+        ] {
+            assert_eq!(decode_text(bytes, Ccsid(ccsid)).unwrap(), text);
+            assert_eq!(*encode_text(text, Ccsid(ccsid)).unwrap(), *bytes);
+        }
+        assert_eq!(encode_text("¤", Ccsid(924)), None);
+    }
+
+    #[test]
     fn well_known_characters_have_expected_bytes() {
         // The characters on which national EBCDIC pages differ.
         for (ccsid, bytes) in [
