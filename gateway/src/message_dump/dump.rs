@@ -10,7 +10,14 @@ const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
 /// Writes a hex dump of all of `data`.
 pub(crate) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Result<()> {
-    let characters = printable_characters(ccsid);
+    let mut characters = printable_characters(ccsid);
+    // In text with double-byte characters, a byte on its own would show a character that is not there.
+    if ccsid != Ccsid::UTF_8
+        && !ccsid.is_utf_16()
+        && decode_text(data, ccsid).is_some_and(|text| text.chars().count() < data.len())
+    {
+        characters = ['.'; 256];
+    }
     let mut line = String::with_capacity(80);
     for (number, bytes) in data.chunks(LINE_BYTES).enumerate() {
         line.clear();
@@ -82,6 +89,11 @@ mod tests {
             "    00000000:  C3A4 41                                  '..A             '\n",
         );
         check(b"\0A", 1200, "    00000000:  0041                                     '.A              '\n");
+        check(
+            b"\x83\x41",
+            943,
+            "    00000000:  8341                                     '..              '\n",
+        );
         check(b"A\xE4", 943, "    00000000:  41E4                                     'A.              '\n");
     }
 }
