@@ -45,7 +45,10 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
 /// Returns a short digest of each part of the configuration that the hub and its members must share.
 pub(crate) fn member_digests(config: &Config) -> BTreeMap<String, String> {
     let of_sections = |sections: Vec<Vec<(&str, String)>>| {
-        digest(sections.into_iter().flatten().filter(|(key, _)| is_shared(key)).map(|(_, value)| value))
+        // A member of an older version lacks the newer key, and behaves as with its default.
+        let is_compared =
+            |(key, value): &(&str, String)| is_shared(key) && (*key != "convert_text" || value != "true");
+        digest(sections.into_iter().flatten().filter(is_compared).map(|(_, value)| value))
     };
     let classes = config.classes.iter().filter_map(|class| class.devices.enrolment_key_file.as_ref());
     let names = config.gateway_names();
