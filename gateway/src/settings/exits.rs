@@ -27,24 +27,41 @@ const ROUTING_ADVICE: &str =
     "[[exit]] sections replace the default chain, so add one with kind = \"destination-rewrite\"";
 
 /// A chain that lacks the shipped exits that find a message's device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RoutingGap {
     #[error("no exit routes QUEUE%DEVICE, so such a message is undelivered: {ROUTING_ADVICE}")]
     Certain,
     #[error("no exit routes QUEUE%DEVICE, unless one of your own does: {ROUTING_ADVICE}")]
     Possible,
+    #[error(
+        "destination-from passes a message without its key, and no exit then routes QUEUE%DEVICE: {ROUTING_ADVICE}"
+    )]
+    WithoutKey,
+    #[error("no exit routes QUEUE%DEVICE from source {0}: add it to `sources` of destination-rewrite")]
+    ForSource(String),
 }
 
 impl Config {
     pub(crate) fn routing_gap(&self) -> Option<RoutingGap> {
-        let from_mq = self.exits.iter().filter(|exit| exit.selector.direction != Some(Direction::FromDevice));
-        let kinds = Vec::from_iter(from_mq.map(|exit| exit.config.kind.as_str()));
+        let mut from_mq =
+            self.exits.iter().filter(|exit| exit.selector.direction != Some(Direction::FromDevice));
+        let kinds = Vec::from_iter(from_mq.clone().map(|exit| exit.config.kind.as_str()));
         // A member's messages have been routed by its hub.
-        if self.is_member()
-            || kinds.contains(&DestinationRewrite::KIND)
-            || kinds.contains(&DestinationFrom::KIND)
-        {
+        if self.is_member() {
             return None;
+        }
+        if kinds.contains(&DestinationRewrite::KIND) {
+            let routing = from_mq.filter(|exit| !NON_ROUTING_KINDS.contains(&exit.config.kind.as_str()));
+            let is_routed = |name: &str| {
+                let mut limits = routing.clone().map(|exit| &exit.selector.sources);
+                limits.any(|sources| sources.is_empty() || sources.iter().any(|source| source == name))
+            };
+            let local = self.gateway.local.then_some(LOCAL_SOURCE);
+            let mut names = local.into_iter().chain(self.sources.iter().map(|source| source.name.as_str()));
+            return names.find(|name| !is_routed(name)).map(|name| RoutingGap::ForSource(name.to_owned()));
+        }
+        if let Some(last) = from_mq.rfind(|exit| exit.config.kind == DestinationFrom::KIND) {
+            return last.config.data.contains("on_missing=pass").then_some(RoutingGap::WithoutKey);
         }
         let is_certain = kinds.iter().all(|kind| NON_ROUTING_KINDS.contains(kind));
         Some(if is_certain { RoutingGap::Certain } else { RoutingGap::Possible })

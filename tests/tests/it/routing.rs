@@ -262,4 +262,10 @@ fn chain_without_a_routing_exit_is_reported() {
             assert_eq!(output.contains(WARNING), is_reported, "{chain}{output}");
         }
     }
+
+    let hq = remote::queue_manager(GATEWAY);
+    let only_for_local = "[[exit]]\nkind = 'destination-rewrite'\nsources = ['local']\n";
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", only_for_local);
+    gateway.restart();
+    assert!(gateway.stop().stderr.contains(&format!("{WARNING} from source ")));
 }
