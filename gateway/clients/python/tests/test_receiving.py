@@ -45,6 +45,15 @@ class ReceivingTest(DeviceTest):
             self.device.receive(lambda message: found.append(message.ccsid), TIMEOUT)
         self.assertEqual(found, [None, 943])
 
+    def test_part_has_its_group_and_segment_fields(self):
+        found = []
+        group = {"Mq-Group-Id": "01", "Mq-Group-Sequence": "2", "Mq-Group-Last": "true"}
+        self.gateway.add("a", {**group, "Mq-Segment-Offset": "0", "Mq-Segment-Last": "false"})
+        self.device.receive(found.append, TIMEOUT)
+        (part,) = found
+        self.assertEqual((part.group_id, part.group_sequence, part.is_last_in_group), ("01", 2, True))
+        self.assertEqual((part.segment_offset, part.is_last_segment), (0, False))
+
     def test_declining_rolls_back(self):
         for decision, path in [(Reject(7), "/a/reject?reason=7"), (Release(9), "/a/release?delay=9")]:
 

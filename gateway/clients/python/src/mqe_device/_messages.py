@@ -25,6 +25,7 @@ class Message:
     """A received message. Its ids are hexadecimal, and `expiry` is its remaining lifetime in seconds.
 
     `ccsid` is the code page of a body that has an MQ format and was not converted to UTF-8.
+    A member of an MQ message group has a `group_sequence`, and a segment a `segment_offset`.
     """
 
     uid: str
@@ -38,6 +39,11 @@ class Message:
     priority: int
     expiry: int | None
     ccsid: int | None = None
+    group_id: str | None = None
+    group_sequence: int | None = None
+    is_last_in_group: bool = False
+    segment_offset: int | None = None
+    is_last_segment: bool = False
 
     @property
     def text(self) -> str:
@@ -91,8 +97,6 @@ class Put:
 
 def parse_message(headers: Mapping[str, str], body: bytes) -> Message:
     """Build a message from a response whose header names are in lower case."""
-    expiry = headers.get("mq-expiry")
-    ccsid = headers.get("mq-ccsid")
     return Message(
         uid=headers["mq-uid"],
         queue=headers["mq-queue"],
@@ -103,9 +107,18 @@ def parse_message(headers: Mapping[str, str], body: bytes) -> Message:
         correlation_id=headers.get("mq-correlation-id"),
         reply_to=headers.get("mq-reply-to"),
         priority=int(headers.get("mq-priority", "0")),
-        expiry=None if expiry is None else int(expiry),
-        ccsid=None if ccsid is None else int(ccsid),
+        expiry=_number(headers, "mq-expiry"),
+        ccsid=_number(headers, "mq-ccsid"),
+        group_id=headers.get("mq-group-id"),
+        group_sequence=_number(headers, "mq-group-sequence"),
+        is_last_in_group=headers.get("mq-group-last") == "true",
+        segment_offset=_number(headers, "mq-segment-offset"),
+        is_last_segment=headers.get("mq-segment-last") == "true",
     )
+
+
+def _number(headers: Mapping[str, str], name: str) -> int | None:
+    return int(headers[name]) if name in headers else None
 
 
 def put_headers(

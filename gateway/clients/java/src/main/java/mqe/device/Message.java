@@ -79,6 +79,53 @@ public final class Message {
     }
 
     /**
+     * Returns the id that the members of an MQ message group, or the segments of a message, share.
+     *
+     * @return hexadecimal digits, or null
+     */
+    public String groupId() {
+        return header("Mq-Group-Id");
+    }
+
+    /**
+     * Returns the position in an MQ message group.
+     *
+     * @return a number from 1, or null if the message is in no group
+     */
+    public Integer groupSequence() {
+        String value = header("Mq-Group-Sequence");
+        return value == null ? null : Integer.valueOf(value);
+    }
+
+    /**
+     * Returns whether the message is the last of its group.
+     *
+     * @return false if it is in no group
+     */
+    public boolean isLastInGroup() {
+        return "true".equals(header("Mq-Group-Last"));
+    }
+
+    /**
+     * Returns the position of a segment in its message.
+     *
+     * @return an offset in bytes, or null if the message is whole
+     */
+    public Integer segmentOffset() {
+        String value = header("Mq-Segment-Offset");
+        return value == null ? null : Integer.valueOf(value);
+    }
+
+    /**
+     * Returns whether this is the last segment of its message.
+     *
+     * @return false if the message is whole
+     */
+    public boolean isLastSegment() {
+        return "true".equals(header("Mq-Segment-Last"));
+    }
+
+    /**
      * Returns the address for a reply.
      *
      * @return {@code QUEUE@QMGR}, or null if the sender expects no reply
