@@ -81,6 +81,12 @@ impl QueueManager {
         self.check_open_authority(user, request.object_type, request.name, required, &request)
     }
 
+    /// Returns whether a user may put to a queue with another message's context. A refusal is not recorded.
+    pub(crate) fn may_pass_messages_to(&mut self, user: UserId, queue: Name) -> bool {
+        self.effective_authorities(user, ObjectType::QUEUE, queue)
+            .contains(AuthoritySet::PUT | AuthoritySet::PASSALL)
+    }
+
     fn check_open_authority(
         &mut self,
         user: UserId,

@@ -165,14 +165,16 @@ impl QueueManager {
             }
         }
         let named_object = *path.first().ok_or(Reason::UNEXPECTED_ERROR)?;
-        // Permissions are checked on the named object or, for a queue manager alias, on the object that it
-        // resolves to.
-        let is_alias = |object: &QueueObject| {
-            object.definition.kind == ObjectKind::RemoteQueue && object.attrs.rname.is_blank()
-        };
-        let mut named = path.iter().filter_map(|number| self.directory.get(*number));
-        let named = named.find(|object| !is_alias(object)).ok_or(Reason::UNEXPECTED_ERROR)?;
-        self.authorise(rights, access_request(named.definition.name))?;
+        let mut protected = self.protected_object(&path).ok_or(Reason::UNEXPECTED_ERROR)?;
+        // A handler that may put to the destination needs no further authority because its put is diverted.
+        if let (Some(_), Rights::User(user)) = (self.xmitq_override, rights)
+            && let Ok(direct) = self.resolver().resolve(od.object_q_mgr_name, name, &mut ())
+            && let Some(destination) = self.protected_object(&direct.path)
+            && self.may_pass_messages_to(user, destination)
+        {
+            protected = destination;
+        }
+        self.authorise(rights, access_request(protected))?;
         if matches!(rights, Rights::Device | Rights::DeviceAs(_)) {
             // Devices may not put commands or raw transmission messages, even through an alias.
             let raw = destination_kind != DestinationKind::Remote
@@ -197,6 +199,16 @@ impl QueueManager {
             path,
             named_object,
         })
+    }
+
+    /// Returns the object on which permissions are checked: the named one or, for a queue manager alias, the one that it
+    /// resolves to.
+    fn protected_object(&self, path: &[u64]) -> Option<Name> {
+        let is_alias = |object: &QueueObject| {
+            object.definition.kind == ObjectKind::RemoteQueue && object.attrs.rname.is_blank()
+        };
+        let mut named = path.iter().filter_map(|number| self.directory.get(*number));
+        named.find(|object| !is_alias(object)).map(|object| object.definition.name)
     }
 
     /// Adds a handle to its queue's open counts, or fails with 2042 if that conflicts with exclusive input.
