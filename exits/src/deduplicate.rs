@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use blake2::{Blake2b256, Digest};
-use mq_wire::Mqmd;
+use mq_wire::{MessageFlags, Mqmd, Mqmde};
 
 use crate::DataOptions;
 use crate::prelude::*;
@@ -12,7 +12,7 @@ const RETENTION_S_DEFAULT: u64 = 86_400;
 const RETENTION_S_MAX: u64 = 3_650 * 86_400;
 /// The length above which a key is replaced by its digest, to bound its memory. A UUID fits, with its prefix.
 const PLAIN_KEY_BYTES_MAX: usize = 38;
-/// The length of each of the two digests in a value.
+/// The length of each of the two digests in a value that 0.1.14 has stored.
 const MARK_BYTES: usize = 3;
 
 /// `deduplicate`: discards a message if an accepted one has had the same key.
@@ -68,10 +68,49 @@ impl Deduplicate {
         Ok(Some(value).filter(|value| !value.is_empty()))
     }
 
-    /// Returns the key in the state: `m:` from MQ or `d:` from a device, any device's name, and the property's value.
-    fn state_key(&self, cx: &ExitContext, message: &ExitMessage, value: &str) -> ExitResult<String> {
+    /// Gives a group's member without the property a value that names the first member, so that a repeat is discarded as a whole.
+    fn value_in_group(
+        &self,
+        cx: &mut ExitContext,
+        message: &ExitMessage,
+        member: &Mqmde,
+        own: Option<String>,
+    ) -> ExitResult<Option<String>> {
+        let key = format!("g{}", self.state_key(cx, message, &member.group_id.to_string(), 1)?);
+        if member.msg_seq_number > 1 {
+            return Ok(match own {
+                None => cx.state().get(&key)?.and_then(|first| String::from_utf8(first.into()).ok()),
+                own => own,
+            });
+        }
+
+        let has_later_members = member.msg_flags.contains(MessageFlags::MSG_IN_GROUP)
+            && !member.msg_flags.contains(MessageFlags::LAST_MSG_IN_GROUP);
+        match &own {
+            Some(value) if has_later_members => {
+                // Unlike the value, its key has a bounded length.
+                let first = self.state_key(cx, message, value, 1)?;
+                cx.state().set(&key, first, self.retention)?;
+            }
+            // An application can use a GroupId again.
+            _ if cx.state().get(&key)?.is_some() => cx.state().remove(&key)?,
+            _ => {}
+        }
+        Ok(own)
+    }
+
+    /// Returns the key in the state: `m:` from MQ or `d:` from a device, any device's name, and the property's value. A later
+    /// member of a message group has its `number` after the letter.
+    fn state_key(
+        &self,
+        cx: &ExitContext,
+        message: &ExitMessage,
+        value: &str,
+        number: i32,
+    ) -> ExitResult<String> {
         let is_from_mq = cx.direction() == Direction::FromMq;
-        let direction = if is_from_mq { 'm' } else { 'd' };
+        let letter = if is_from_mq { 'm' } else { 'd' };
+        let direction = if number > 1 { format!("{letter}{number}") } else { letter.to_string() };
         let key = match self.per_device {
             false => format!("{direction}:{value}"),
             true if is_from_mq => {
@@ -90,56 +129,62 @@ impl Deduplicate {
     }
 }
 
-/// Returns what recognises a message from MQ if it later becomes a dead letter and is retried: a digest of its MsgId and
-/// put time, which a retry keeps, and one of its stable id, which a retry changes. A sender's repeat changes both, and a
-/// queue manager's changes neither.
-fn marks(cx: &ExitContext, md: &Mqmd) -> Vec<u8> {
-    if cx.direction() == Direction::FromDevice || md.msg_id.is_none() {
-        return Vec::new();
-    }
+/// Returns whether a message is the retry of a dead letter that 0.1.14 has made, which has no record. That version stored a digest
+/// of the MsgId and put time, which a retry keeps, and one of the stable id, which it changes.
+fn is_retry_of_old_letter(stored: &[u8], cx: &ExitContext, md: &Mqmd) -> bool {
     let put = Blake2b256::digest([&md.msg_id.0[..], md.put_date.trimmed(), md.put_time.trimmed()].concat());
-    [&put[..MARK_BYTES], &Blake2b256::digest(cx.stable_id())[..MARK_BYTES]].concat()
+    stored
+        .strip_prefix(&put[..MARK_BYTES])
+        .is_some_and(|id| *id != Blake2b256::digest(cx.stable_id())[..MARK_BYTES])
 }
 
-/// Returns whether a message from MQ is the retried dead letter of a device's put, whose key was checked then. It has the
-/// device as its user, but no put time.
-fn is_retried_put(cx: &ExitContext, md: &Mqmd) -> bool {
-    cx.direction() == Direction::FromMq && md.put_date.is_blank() && !md.user_identifier.is_blank()
-}
-
-fn is_retried_dead_letter(first: &[u8], current: &[u8]) -> bool {
-    first != current && first.get(..MARK_BYTES) == current.get(..MARK_BYTES)
+fn is_old_value(stored: &[u8]) -> bool {
+    stored.len() <= 2 * MARK_BYTES
 }
 
 #[async_trait]
 impl ReceiveExit for Deduplicate {
     async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
         let name = &self.property;
-        let md = message.xqh()?.msg_desc;
-        if is_retried_put(cx, &md) {
+        let part = message.extension().filter(|part| part.msg_flags.is_partial());
+        // Only the first segment has the property, and discarding that would leave the device with the others.
+        let is_segment = part.as_ref().is_some_and(|part| {
+            part.offset > 0
+                || part.msg_flags.contains(MessageFlags::SEGMENT)
+                    && !part.msg_flags.contains(MessageFlags::LAST_SEGMENT)
+        });
+        if is_segment {
             return Ok(ExitResponse::Ok);
         }
-        let Some(value) = self.value(message)? else {
+        let mut value = self.value(message)?;
+        if let Some(member) = &part
+            && (value.is_some() || !self.requires_key)
+        {
+            value = self.value_in_group(cx, message, member, value)?;
+        }
+        let Some(value) = value else {
             return Ok(match self.requires_key {
                 true => ExitResponse::suppress(format!("the message has no property {name}")),
                 false => ExitResponse::Ok,
             });
         };
-        let key = self.state_key(cx, message, &value)?;
-        let marks = marks(cx, &md);
-        match cx.state().get(&key)? {
-            None => cx.state().set(&key, marks, self.retention)?,
-            // An earlier exit may have emitted clones of one message.
-            Some(first) if cx.state().has_written(&key)? || is_retried_dead_letter(&first, &marks) => {}
-            Some(_) => {
-                // An operator cannot derive a digest, and needs it to remove the key.
-                let digest = if key[1..].starts_with('#') { format!(" (key {key})") } else { String::new() };
-                return Ok(ExitResponse::discard(format!(
-                    "an earlier message has had the same {name}{digest}"
-                )));
+
+        let mut key = self.state_key(cx, message, &value, 1)?;
+        match cx.state().get(&key)?.filter(|stored| is_old_value(stored)) {
+            Some(old) if is_retry_of_old_letter(&old, cx, &message.xqh()?.msg_desc) => {
+                return Ok(ExitResponse::Ok);
             }
+            None if let Some(member) = part => {
+                key = self.state_key(cx, message, &value, member.msg_seq_number)?;
+            }
+            _ => {}
         }
-        Ok(ExitResponse::Ok)
+        Ok(match cx.claim(message, name, &key, self.retention)? {
+            None => ExitResponse::Ok,
+            Some(owner) => {
+                ExitResponse::discard(format!("an earlier message has had the same {name} ({owner})"))
+            }
+        })
     }
 }
 
@@ -229,10 +274,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn retried_dead_letter_is_no_duplicate_of_itself() {
+    async fn repeat_is_discarded_whatever_its_ids() {
         let mut harness = harness("");
         for (own_id, transmission_id, expected) in
-            [(1, 11, true), (1, 11, false), (2, 12, false), (1, 13, true)]
+            [(1, 11, true), (1, 11, false), (2, 12, false), (1, 13, false)]
         {
             let mut message = order("DEV1", "7").descriptor(|md| md.msg_id = MsgId([own_id; 24])).build();
             message.descriptor_mut().msg_id = MsgId([transmission_id; 24]);

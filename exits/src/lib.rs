@@ -71,7 +71,10 @@ pub use section::{ExitSection, Selector};
 pub use setup::{ConfigPath, ExitSetup, OptionsTable, Secret, read_secret};
 pub use size_limit::SizeLimit;
 pub use stable_id::StableId;
-pub use state::{ExitState, PendingWrites, StateAccess, StateKey, StateReader, StateWrite};
+pub use state::{
+    Claim, ClaimState, ClaimValue, ExitState, KeyOwner, PendingWrites, StateAccess, StateKey, StateReader,
+    StateWrite,
+};
 pub use trail::{EarlierAttempt, Stage, Trail};
 pub use undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 

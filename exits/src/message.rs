@@ -202,6 +202,17 @@ impl ExitMessage {
         Ok((DataDescription { format, encoding, ccsid }, reader.rest()))
     }
 
+    /// Returns the group and segment fields of the message, if it has any.
+    pub fn extension(&self) -> Option<Mqmde> {
+        let md = self.xqh().ok()?.msg_desc;
+        if md.format != FormatName::MD_EXTENSION || self.origin.direction() != Direction::FromMq {
+            // A device's put has them in the outer descriptor.
+            return self.descriptor.msg_flags.is_partial().then(|| Mqmde::from_md(&self.descriptor));
+        }
+        let payload = self.payload().ok()?;
+        Mqmde::decode(&mut Reader::new(payload, Coding::detect(md.encoding, md.ccsid, payload))).ok()
+    }
+
     /// Returns a mutable view of the bytes after the MQXQH. Replacing them destroys any headers among them, which
     /// [`Self::set_data`] keeps.
     pub fn payload_mut(&mut self) -> Result<PayloadMut<'_>, DecodeError> {

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_wire::field_text;
+use mq_wire::{QName, field_text};
 use serde::{Deserialize, Deserializer, de};
 
 use crate::access_list::{matches, name_pattern};
@@ -37,6 +37,10 @@ pub struct ExitSection {
     pub state_bytes_max: u64,
     /// Patterns for the destinations that the exit's emitted messages may go to, whatever their sender's rights.
     pub may_emit: Arc<[String]>,
+    /// Whether a message, those that the exit emits for it and its changes to the state are committed together or not at all.
+    pub is_atomic: bool,
+    /// The queue for the messages that the exit discards.
+    pub keep_discarded: Option<QName>,
     pub options: OptionsTable,
 }
 
@@ -51,6 +55,8 @@ impl fmt::Debug for ExitSection {
             retries_max,
             state_bytes_max,
             may_emit,
+            is_atomic,
+            keep_discarded,
             options,
         } = self;
         let mut text = f.debug_struct("ExitSection");
@@ -60,6 +66,9 @@ impl fmt::Debug for ExitSection {
             .field("options", options);
         if *state_bytes_max != STATE_BYTES_MAX_DEFAULT || !may_emit.is_empty() {
             text.field("state_bytes_max", state_bytes_max).field("may_emit", may_emit);
+        }
+        if *is_atomic || keep_discarded.is_some() {
+            text.field("is_atomic", is_atomic).field("keep_discarded", keep_discarded);
         }
         text.finish()
     }
@@ -145,6 +154,8 @@ impl From<ExitConfig> for ExitSection {
             retries_max: None,
             state_bytes_max: STATE_BYTES_MAX_DEFAULT,
             may_emit: Arc::default(),
+            is_atomic: false,
+            keep_discarded: None,
             options: OptionsTable::default(),
         }
     }
@@ -177,6 +188,10 @@ struct Keys {
     state_bytes_max: Option<u64>,
     #[serde(default)]
     may_emit: Vec<String>,
+    #[serde(default)]
+    atomic: bool,
+    #[serde(default, deserialize_with = "optional_queue")]
+    keep_discarded: Option<QName>,
     direction: Option<Directions>,
     #[serde(default)]
     sources: Vec<String>,
@@ -230,6 +245,8 @@ impl From<Keys> for ExitSection {
             retries_max: NonZeroU32::new(keys.retries_max),
             state_bytes_max: keys.state_bytes_max.unwrap_or(STATE_BYTES_MAX_DEFAULT),
             may_emit: keys.may_emit.into(),
+            is_atomic: keys.atomic,
+            keep_discarded: keys.keep_discarded,
             options: OptionsTable::new(keys.options),
         }
     }
@@ -240,6 +257,16 @@ fn queue_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Stri
         name_pattern(pattern).map_err(|why| de::Error::custom(format!("{pattern:?} can never match: {why}")))
     };
     Vec::deserialize(deserializer)?.iter().map(check).collect()
+}
+
+fn optional_queue<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<QName>, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        "" => Ok(None),
+        name if name.starts_with("SYSTEM.") => Err(de::Error::custom(format!("{name} is a system queue"))),
+        name => QName::new(name)
+            .map(Some)
+            .map_err(|error| de::Error::custom(format!("{name:?} is not a queue name: {error}"))),
+    }
 }
 
 fn concurrency<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {

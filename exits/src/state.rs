@@ -5,6 +5,7 @@
 //! are out of date runs again.
 
 mod access;
+mod claim;
 mod memory;
 mod run;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use access::{PendingWrites, StateAccess, StateKey, StateReader, StateWrite};
+pub use claim::{Claim, ClaimState, ClaimValue, KeyOwner};
 pub(crate) use memory::MemoryState;
 pub(crate) use run::Run;
 
@@ -56,6 +58,8 @@ pub struct ExitState {
     call: Option<Call>,
     /// The changes of the current call, which join those of its message if the call succeeds.
     writes: BTreeMap<StateKey, Option<StateWrite>>,
+    /// The keys that the current call has claimed.
+    pub(crate) claims: Vec<Claim>,
 }
 
 /// The message that an exit is being called for.
@@ -127,11 +131,19 @@ impl ExitState {
     }
 
     pub(crate) fn new(exit: Arc<str>) -> Self {
-        Self { exit, call: None, writes: BTreeMap::new() }
+        Self { exit, call: None, writes: BTreeMap::new(), claims: Vec::new() }
     }
 
     pub(crate) fn begin(&mut self, call: Call) {
         self.call = Some(call);
+        self.claims.clear();
+    }
+
+    /// Makes the message wait for the outcome of any other whose changes to this exit's keys are undecided, however long that takes.
+    pub(crate) fn require_outcome(&self) {
+        if let Some(call) = &self.call {
+            call.run.update(call.input, |access| access.exact_exits.push(Arc::clone(&self.exit)));
+        }
     }
 
     /// Ends a call, and adds its changes to those of the message if it `is_successful`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mq_wire::{Chars, MsgId, QMgrName, QName, Reason};
 use serde::{Deserialize, Serialize};
 
-use crate::{ExitMessage, Origin, StableId};
+use crate::{Claim, ExitMessage, Origin, StableId};
 
 /// The earlier attempt at a message that returns from a dead-letter queue or from the park area. See
 /// [`ExitContext::retry_of`](crate::ExitContext::retry_of).
@@ -71,18 +71,36 @@ pub struct Trail {
     /// Whether it is a retried letter that has had to wait behind a due message.
     #[serde(skip_serializing_if = "is_default")]
     pub is_held_retry: bool,
+    /// Whether it is an unchecked put that the exits had accepted, before its refusal undid their work.
+    #[serde(skip_serializing_if = "is_default")]
+    pub was_accepted: bool,
+    /// The keys that it owns.
+    #[serde(skip_serializing_if = "is_default")]
+    pub claims: Vec<Claim>,
 }
 
 impl Trail {
     /// Returns the trail of a device's put with the same changes.
     #[must_use]
     pub fn put_by(self, device: &str, stage: Stage) -> Self {
-        Self { stage, origin: Some(device.to_owned()), changed_by: self.changed_by, ..Self::default() }
+        Self {
+            stage,
+            origin: Some(device.to_owned()),
+            changed_by: self.changed_by,
+            claims: self.claims,
+            ..Self::default()
+        }
     }
 
     /// Returns whether any exit must not see the message again.
     pub fn is_changed(&self) -> bool {
         !self.changed_by.is_empty() || !self.copy_changed_by.is_empty()
+    }
+
+    /// Returns whether it is a device's put whose retry must go through the gateway, whatever its destination.
+    pub fn is_unfinished_put(&self) -> bool {
+        self.stage == Stage::UncheckedPut
+            || self.stage == Stage::CheckedPut && self.address.is_none() && !self.claims.is_empty()
     }
 
     /// Returns whether a retry without this trail would have a wrong result.
@@ -118,7 +136,7 @@ impl Trail {
 
     /// Returns the trail of a message that the last exit has emitted for this one.
     pub(crate) fn for_emitted(&self, message: &ExitMessage) -> Self {
-        let mut trail = self.clone();
+        let mut trail = Self { claims: Vec::new(), ..self.clone() };
         let (queue, q_mgr) = message.destination().unwrap_or_default();
         trail.set_address(queue, q_mgr);
         trail

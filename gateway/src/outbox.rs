@@ -308,6 +308,9 @@ impl OutboxTask {
             let (reason, detail) = match open.put(&self.settings, &entry, is_device_waiting).await {
                 Ok(PutResult::Done(completion)) => {
                     counts.add(completion);
+                    if !matches!(completion, EntryOutcome::Forwarded) {
+                        put::free_claims(core, &entry).await?;
+                    }
                     completed.push(id);
                     continue;
                 }

@@ -70,7 +70,7 @@ pub(crate) use topics::{TOPIC_BYTES_MAX, TemplatePart, filter_matches, is_topic_
 pub use values::{
     Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, DeviceProtocol,
     IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern,
-    Replication, Segments, Separator, TopicStyle, WhenFull,
+    Replication, SegmentMode, Segments, Separator, TopicStyle, WhenFull,
 };
 
 pub(crate) use changes::section_values;

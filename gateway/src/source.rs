@@ -1,6 +1,6 @@
 //! Sources, which drain transmission queues of the embedded or a remote queue manager through one trait.
 //!
-//! `listener` is the shared loop, supported by `exits` and `undelivered`. `local` and `remote` implement the
+//! `listener` is the shared loop, supported by `segments`, `exits` and `undelivered`. `local` and `remote` implement the
 //! trait. `headers` and `address` convert a transmission queue message to a device message, and `control` is the interface
 //! for administration. `blocking`, `set_aside` and `waiting` handle a message that holds up the others. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
 
@@ -14,6 +14,7 @@ mod listener;
 mod local;
 mod remote;
 mod returned;
+mod segments;
 mod set_aside;
 mod undelivered;
 mod waiting;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use mq_wire::Reason;
 
-pub(crate) use address::{AddressSettings, resolve_delivery, resolve_emitted};
+pub(crate) use address::{AddressSettings, address_to_origin, resolve_delivery, resolve_emitted};
 pub(crate) use blocking::SetAsideRequest;
 pub(crate) use control::{
     DesiredState, SourceControl, SourceKind, Sources, State, stop_or_pause_requested, wait_to_resume,
@@ -33,6 +34,7 @@ pub(crate) use headers::wrap;
 pub(crate) use listener::{ChunkKind, Interruption, Listener, SourceMessage, TransmissionQueue};
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
+pub(crate) use segments::{Joiner, sweep_segments};
 pub(crate) use undelivered::UndeliveredHandler;
 pub(crate) use waiting::{BrowseStep, Waiting};
 

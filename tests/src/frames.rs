@@ -107,6 +107,11 @@ impl FrameClient {
         self.stream.write_all(&frame.to_bytes(RequestId(self.request))).unwrap();
     }
 
+    /// Removes the timeout, for a response that the gateway limits itself.
+    pub fn wait_without_limit(&self) {
+        self.stream.set_read_timeout(None).unwrap();
+    }
+
     /// Receives the next frame other than WAKE or PONG. Panics on timeout.
     #[track_caller]
     pub fn receive(&mut self) -> Frame {

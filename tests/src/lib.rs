@@ -44,4 +44,5 @@ pub mod tidy;
 pub mod tls;
 pub mod tools;
 pub mod traffic;
+pub mod uploads;
 pub mod wait;

@@ -105,9 +105,13 @@ pub(super) async fn run_exits(
         let copy = is_copy.then_some(&input);
         let result =
             result.and_then(|response| spec.check(response, &item.message, &emitted, lost_header, copy));
+        if spec.section.is_atomic && !is_copy {
+            context.state.require_outcome();
+            item.run.update(item.input, |access| access.is_atomic |= item.is_emitted || !emitted.is_empty());
+        }
         let has_written = context.state.end(result.as_ref().is_ok_and(ExitResponse::accepts));
         if result.is_ok() && (has_written || !emitted.is_empty() || item.message.is_changed_from(&input)) {
-            item.record_change(&spec.trail_name);
+            item.record_change(&spec.trail_name, &mut context.state.claims);
         }
         if is_tapped && let Some(before) = &before {
             item.message.freeze();
@@ -219,8 +223,16 @@ impl ExitSpec {
             }
             ExitResponse::Discard { why } => {
                 stats.discarded.inc();
-                debug!(why = self.explain(&why), message = item.number, "discarded a message");
-                Vec::new()
+                let why = self.explain(&why);
+                debug!(why, message = item.number, "discarded a message");
+                let is_copy = item.message.origin().is_copy;
+                if !item.is_emitted && !is_copy {
+                    item.run.update(item.input, |access| access.discarded = Some(why));
+                }
+                match self.section.keep_discarded {
+                    Some(queue) if !is_copy => vec![item.kept_on(queue)],
+                    _ => Vec::new(),
+                }
             }
             ExitResponse::SuppressFunction { reason, why } => {
                 stats.refused.inc();

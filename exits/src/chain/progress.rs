@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use mq_wire::Reason;
+use mq_wire::{QMgrName, QName, Reason, ReportOptions};
 
 use super::ChainOutcome;
 use super::call::ExitSpec;
 use crate::attempts::RetryCounts;
 use crate::state::Run;
-use crate::{EarlierAttempt, ExitMessage, StableId, Trail};
+use crate::{Claim, EarlierAttempt, ExitMessage, StableId, Trail};
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -28,6 +28,8 @@ pub(super) struct Item {
     /// The number of exits at the start of the chain that an earlier attempt has passed.
     pub(super) passed_exits: usize,
     pub(super) is_emitted: bool,
+    /// Whether it is a discarded message on its way to the queue that keeps it. No further exit sees it.
+    pub(super) is_kept: bool,
     /// The destinations that the section of the emitting exit authorises.
     pub(super) may_emit: Option<Arc<[String]>>,
     /// The number of the input's emitted messages, which all of its items share once there are any.
@@ -44,13 +46,29 @@ impl Item {
     /// Returns whether an exit must not be called, because the message has had its effects.
     pub(super) fn has_passed(&self, exit: &ExitSpec) -> bool {
         let has_changed = |trail: &Arc<Trail>| trail.exits(self.message.origin()).contains(&exit.trail_name);
-        exit.number <= self.passed_exits && !exit.checks_every_attempt.load(Relaxed)
+        self.is_kept
+            || exit.number <= self.passed_exits && !exit.checks_every_attempt.load(Relaxed)
             || self.trail.as_ref().is_some_and(has_changed)
     }
 
     /// Adds the exit that has produced the message to its trail.
-    pub(super) fn record_change(&mut self, exit: &str) {
-        Arc::make_mut(self.trail.get_or_insert_default()).add(exit, &self.message);
+    pub(super) fn record_change(&mut self, exit: &str, claims: &mut Vec<Claim>) {
+        let trail = Arc::make_mut(self.trail.get_or_insert_default());
+        trail.add(exit, &self.message);
+        trail.claims.append(claims);
+    }
+
+    /// Returns a discarded message addressed to `queue`, at the queue manager that it came from.
+    pub(super) fn kept_on(&self, queue: QName) -> Self {
+        let mut message = self.message.clone();
+        if let Ok(mut header) = message.xqh_mut() {
+            header.remote_q_name = queue;
+            header.remote_q_mgr_name = QMgrName::BLANK;
+            // Its sender must not take it for delivered.
+            header.msg_desc.report = ReportOptions::default();
+        }
+        let may_emit = Some([queue.to_string(), format!("{queue}@*")].into());
+        Self { message, trail: None, is_emitted: true, is_kept: true, may_emit, ..self.clone() }
     }
 
     fn into_message(mut self) -> ExitMessage {

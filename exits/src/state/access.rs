@@ -27,7 +27,9 @@ impl StateKey {
     }
 
     pub(super) fn size_with(&self, value: Option<&Bytes>) -> usize {
-        ENTRY_OVERHEAD_BYTES + self.key.len() + value.map_or(0, Bytes::len)
+        ENTRY_OVERHEAD_BYTES
+            + self.key.len()
+            + value.map_or(0, |value| value.len() - super::ClaimValue::uncounted_bytes(value))
     }
 }
 
@@ -40,7 +42,7 @@ pub struct StateWrite {
     pub time_to_live: Duration,
 }
 
-/// The reads and writes of all exits for one message. `None` is a missing or removed key.
+/// The reads and writes of all exits for one message, and what else its commit needs. `None` is a missing or removed key.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -48,6 +50,12 @@ pub struct StateAccess {
     /// The values on which the outcome depends.
     pub reads: BTreeMap<StateKey, Option<Bytes>>,
     pub writes: BTreeMap<StateKey, Option<StateWrite>>,
+    /// The exits whose changes must never be committed ahead of their message.
+    pub exact_exits: Vec<Arc<str>>,
+    /// Whether the message and those emitted for it must all be accepted, or none of them.
+    pub is_atomic: bool,
+    /// The explanation of the exit that has discarded the message.
+    pub discarded: Option<String>,
     pub(super) bytes: usize,
     /// Whether a read has returned the write of an earlier message that had no outcome yet.
     pub(super) has_speculated: bool,

@@ -65,6 +65,11 @@ impl Run {
         accesses
     }
 
+    /// Records something other than a read or write for an input.
+    pub(crate) fn update(&self, input: usize, change: impl FnOnce(&mut StateAccess)) {
+        change(lock(&self.collected).accesses.entry(input).or_default());
+    }
+
     pub(super) fn has_state(&self) -> bool {
         self.committed.is_some()
     }

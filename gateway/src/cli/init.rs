@@ -61,7 +61,9 @@ pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
         return production::write(args);
     }
     owner::adopt_file_owner(&args.directory, &[]);
-    write_new(&args.directory, [(DEFAULT_FILE, ANNOTATED), SCRIPT])
+    // The default must stay as it is for existing configurations.
+    let config = ANNOTATED.replace("\nsegments = \"carry\"", "\nsegments = \"join\"");
+    write_new(&args.directory, [(DEFAULT_FILE, &config), SCRIPT])
 }
 
 /// Writes `files`, given as name and contents. Writes nothing if any of them already exists.

@@ -12,6 +12,7 @@ use mq_wire::{MsgId, QMgrName, QName, Reason};
 use mqe::area::{EnqueueError, Intake};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{Rights, RouteOutcome};
+use store::DiskSpace;
 
 use self::puts::PlannedPut;
 
@@ -40,16 +41,32 @@ pub(super) fn deliver(
     placement: &mut Placement,
     unit: &mut Unit<'_>,
 ) -> Result<Disposition, Refusal> {
+    let now_ms = unit.turn.now.wall_ms;
+    let trail = transfer.original.trail();
+    if trail.is_some_and(|trail| unit.discards_as_duplicate(trail, transfer.msg_id())) {
+        return Ok(Disposition::Discarded);
+    }
+
     let disposition = deliver_message(transfer, intake, placement, unit)?;
+    if let Some(used) = transfer.segments.as_ref().filter(|used| used.is_joined) {
+        let will_be_prepared = unit.is_remote();
+        unit.stores.segments.remove_joined(used.id, unit.id, will_be_prepared, &mut unit.turn.batch);
+    }
     let is_undelivered = match &transfer.delivery {
         Delivery::DeadLetter(_) | Delivery::Discard(_) => true,
         // Unlike one that is parked for its device, such a message runs through the exits again.
         Delivery::Park { device, .. } => placement.is_gateway_name(device),
         _ => false,
     };
-    if !is_undelivered {
-        unit.stores.exit_state.stage(transfer.state.as_deref(), unit.id, unit.turn.now.wall_ms);
+    if is_undelivered {
+        placement.free_claims(trail, unit);
+        unit.stage_state(None);
+        return Ok(disposition);
     }
+    if let Some(trail) = trail {
+        unit.stores.exit_state.reclaim(trail, transfer.msg_id(), false, unit.id, now_ms);
+    }
+    unit.stage_state(transfer.state.as_deref());
     Ok(disposition)
 }
 
@@ -92,11 +109,20 @@ fn deliver_message(
             let routed = placement.route_with_rights(*device, rights, body, &mut MsgId::default(), unit);
             routed.map(|_| Disposition::Moved).map_err(|reason| refused_by(body.queue, reason))
         }
+        Delivery::Segment(segment) => {
+            let added = match unit.turn.disk_space {
+                DiskSpace::Short => Err(Reason::STORAGE_MEDIUM_FULL),
+                _ => unit.stores.segments.add(segment, unit.id, &mut unit.turn.batch),
+            };
+            added.map(|()| Disposition::Moved).map_err(|reason| {
+                Refusal::from_reason(reason, "the store for incomplete messages", RefusalSource::Destination)
+            })
+        }
         Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
             dispose_of(transfer, *reason, placement, unit)
         }
         delivery => PlannedPut::plan(delivery, unit.is_remote(), placement, unit.stores)?
-            .map_or(Ok(Disposition::Discarded), |put| put.apply(unit)),
+            .map_or(Ok(Disposition::Discarded), |put| put.apply(placement, unit)),
     }
 }
 
@@ -177,7 +203,17 @@ fn dispose_of(
     let is_discarded = matches!(transfer.delivery, Delivery::Discard(_));
     let disposition =
         if is_discarded { Disposition::Discarded } else { Disposition::for_dead_letter(&letter) };
+    let refused_letter =
+        |reason| Refusal::from_reason(reason, "the dead-letter queue", RefusalSource::DeadLetterQueue);
     match disposition {
+        _ if let Some(origin) = transfer.segments.as_ref().and_then(|used| used.refused_letter_at) => {
+            placement
+                .source_for(&origin, unit.stores)
+                .ok_or_else(|| refused_letter(Reason::MSG_TOO_BIG_FOR_Q))?;
+            placement.dead_letter_to_origin(None, origin, letter, unit).map_err(refused_letter)?;
+            // The outbox counts the letter, wherever it ends.
+            return Ok(Disposition::Moved);
+        }
         // The source puts the letter or report at its own queue manager.
         _ if unit.is_remote() => {}
         Disposition::Discarded => {
@@ -186,9 +222,7 @@ fn dispose_of(
             })?;
         }
         _ => {
-            placement.put_dead_letter(letter, transfer.reporter, unit).map_err(|reason| {
-                Refusal::from_reason(reason, "the dead-letter queue", RefusalSource::DeadLetterQueue)
-            })?;
+            placement.put_dead_letter(letter, transfer.reporter, unit).map_err(refused_letter)?;
         }
     }
     Ok(disposition)

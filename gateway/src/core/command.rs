@@ -10,6 +10,7 @@ use crate::core::devices::hosted::SessionCommand;
 use crate::core::devices::moving::PeerCommand;
 use crate::core::dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 use crate::core::event_loop::{Core, MAX_MSG_LENGTH};
+use crate::core::incidents::IncidentKind;
 use crate::core::jms::JmsCommand;
 use crate::core::operator::inspect::InspectCommand;
 use crate::core::operator::operate::OperationResult;
@@ -48,8 +49,9 @@ pub(crate) enum Command {
         id: Id,
         description: String,
     },
-    /// Reports that a device was sent text that could not be converted.
-    UnconvertedText {
+    /// A connection has found something for `status`.
+    Incident {
+        kind: IncidentKind,
         problem: String,
     },
     /// An operator's query about devices or their messages.

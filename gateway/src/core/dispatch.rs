@@ -4,11 +4,11 @@ mod admin;
 mod device;
 mod mq;
 mod objects;
+mod segments;
 mod source;
 
 use crate::core::command::Command;
 use crate::core::event_loop::Core;
-use crate::core::operator::incidents::IncidentKind;
 use crate::core::outboxes::handle_outbox_command;
 use crate::core::turn::Turn;
 
@@ -82,9 +82,7 @@ impl Core {
                 );
             }
             Command::Damaged { id, description } => self.storage.record_damaged(id, description),
-            Command::UnconvertedText { problem } => {
-                self.process.incidents.record(IncidentKind::UnconvertedText, problem);
-            }
+            Command::Incident { kind, problem } => self.process.incidents.record(kind, problem),
             Command::Inspect(inspection) => self.inspect(inspection, turn),
             Command::Quiesce => {
                 self.stores.queue_manager.quiesce(&mut turn.mq_effects);

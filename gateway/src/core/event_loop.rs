@@ -190,7 +190,7 @@ impl Core {
         self.storage.measure_stored_bytes(&mut self.stores);
         self.stores.area.suspend_tracking(!self.storage.is_store_upgraded());
         let now = clock::now();
-        Turn {
+        let mut turn = Turn {
             now,
             disk_space: self.storage.store().room(),
             is_serving: self.context.serving.load(Ordering::Acquire),
@@ -205,7 +205,10 @@ impl Core {
             channels: Vec::new(),
             outbox: Vec::new(),
             async_puts: HashSet::new(),
-        }
+        };
+        // The keys of the messages that a restart has lost must be free before any command sees them.
+        self.placement.settle_claims(false, &mut self.stores, &mut turn);
+        turn
     }
 
     /// Submits the batch if the committer can take it, and a response depends on it or it has been open long
@@ -245,7 +248,8 @@ impl Core {
         Some(turn)
     }
 
-    pub(super) fn submit(&mut self, turn: Turn) {
+    pub(super) fn submit(&mut self, mut turn: Turn) {
+        self.placement.settle_claims(false, &mut self.stores, &mut turn);
         let Turn {
             now,
             mut batch,
@@ -346,6 +350,7 @@ impl Core {
                 Holder::Unit(unit) => self.remotes.is_prepared(unit),
             };
             self.stores.exit_state.maintain(is_awaited, turn.disk_space, turn.now.wall_ms, &mut turn.batch);
+            self.placement.settle_claims(true, &mut self.stores, turn);
             let jumps = clock::accepted_jump_count();
             if std::mem::replace(&mut self.clock_jumps_seen, jumps) != jumps {
                 // Run the device store's timers now, so that it does not pause its sweep for a clock jump

@@ -9,12 +9,14 @@
 //! | `gY` kind id | held writes, each as the exit's name and an entry: for a prepared unit (`U`) or an outbox entry (`E`) |
 
 mod attempt;
+mod claims;
 mod entry;
 mod page;
 mod pages;
 mod reservations;
 mod shared;
 mod table;
+mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +32,10 @@ use self::table::Table;
 use crate::clock;
 
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
+pub(crate) use self::claims::ClaimChange;
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;
+pub(super) use self::watched::{Risks, WatchedMessages};
 
 const LOG_PREFIX: &[u8] = b"gX";
 const HELD_PREFIX: &[u8] = b"gY";

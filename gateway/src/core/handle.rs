@@ -21,6 +21,7 @@ use crate::core::command::{ChannelSettings, Command, StateQuery, StateUpdate};
 use crate::core::dispatch::{AdminCommand, MqCommand};
 use crate::core::event_loop::Core;
 use crate::core::exit_state::SharedState;
+use crate::core::incidents::IncidentKind;
 use crate::core::lanes::{Lane, LaneSender, Stopped};
 use crate::core::outboxes::OutboxCommand;
 use crate::core::placement::sources::NameClash;
@@ -30,6 +31,7 @@ use crate::core::undelivered::seal::Seal;
 use crate::core::watch;
 use crate::erased::{Erased, boxed};
 use crate::schema::Problem;
+use crate::schema::human;
 
 type ErasedChange = Box<dyn FnOnce(&mut Core, &mut Turn) -> Erased + Send + Sync>;
 
@@ -375,8 +377,17 @@ impl From<NotDurable> for Problem {
 /// Writes a large body to a file, before the command that puts it (store.md#bodies). Returns `None` if the
 /// body is small, or if the disk is full, because the core then refuses the put.
 pub(crate) async fn write_body_file(core: &CoreHandle, body: &Bytes) -> Result<Option<BodyFile>, StoreError> {
-    match core.disk_space() {
-        DiskSpace::Short => Ok(None),
-        DiskSpace::Enough => write_long_body(core.body_files(), body).await,
+    if core.disk_space() == DiskSpace::Short {
+        return Ok(None);
     }
+    let written = write_long_body(core.body_files(), body).await;
+    if let Err(error) = &written {
+        let problem = format!(
+            "a message of {} could not be stored: {error}; check the disk's free space",
+            human::bytes(body.len() as u64)
+        );
+        // A core that has stopped has no status.
+        _ = core.send(Lane::Control, Command::Incident { kind: IncidentKind::UnwrittenBody, problem }).await;
+    }
+    written
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_wire::{QMgrName, QName, Reason};
+use mq_wire::{MsgId, QMgrName, QName, Reason};
 use mqe::area::EnqueueError;
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence};
 use mqe_exits::ExitMessage;
 use store::{BodyFile, Position, SharedBody};
 
 use crate::core::exit_state::StateUse;
+use crate::core::segments::{Segment, SegmentUse};
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::policy::{Cause, RefusalSource};
 use crate::refusal::RefusedBy;
@@ -26,7 +27,7 @@ pub(crate) struct DevicePutOptions {
     pub(crate) correlation: Option<Bytes>,
     /// Whether a refused put becomes a dead letter, because its device cannot be notified of the refusal.
     pub(crate) dead_letter_on_refusal: bool,
-    /// The message for a dead letter, if the put was refused before it reached the core.
+    /// The message before the exits, for a dead letter. It is set if they have refused it, or if a refusal would undo their work.
     pub(crate) refused_body: Option<Box<DevicePutBody>>,
     /// Whether an unauthorised put is refused without a dead letter.
     pub(crate) no_dead_letter_if_forbidden: bool,
@@ -100,6 +101,15 @@ pub(crate) struct Transfer {
     pub(crate) before_exits: Option<Box<DeviceMessage>>,
     /// The exits' use of their state. That for emitted messages is part of their original's.
     pub(crate) state: Option<Arc<StateUse>>,
+    /// Set for a segment, and for a message that was joined from segments.
+    pub(crate) segments: Option<Box<SegmentUse>>,
+}
+
+impl Transfer {
+    /// Returns the MsgId that the application knows.
+    pub(super) fn msg_id(&self) -> MsgId {
+        self.original.xqh().map_or(self.original.descriptor().msg_id, |header| header.msg_desc.msg_id)
+    }
 }
 
 /// Identifies a message while its source is processing it.
@@ -126,6 +136,8 @@ pub(crate) enum Delivery {
     Overflow { device: DeviceName, message: Box<DeviceMessage> },
     /// Parks the message until the device is known.
     Park { device: DeviceName, message: Box<DeviceMessage>, reason: Reason, detail: String },
+    /// Stores a segment until the rest of its message has arrived.
+    Segment(Box<Segment>),
     /// Adds a retried dead letter to a source's outbox.
     Outbox { source: String, message: Box<DeviceMessage> },
     /// Puts the message to one of the gateway's own queues, or to the target of a reply token.

@@ -4,6 +4,7 @@
 mod accept;
 pub(super) mod answers;
 mod authorise;
+pub(super) mod claims;
 pub(super) mod control;
 pub(super) mod departures;
 mod events;

@@ -31,10 +31,10 @@ use crate::core::devices::Devices;
 use crate::core::devices::blocked::BlockedPuts;
 use crate::core::dispatch::{DeviceCommand, MqCommand};
 use crate::core::event_loop::Core;
-use crate::core::exit_state::{ExitState, SharedState};
+use crate::core::exit_state::{ExitState, SharedState, WatchedMessages};
 use crate::core::handle::Generation;
+use crate::core::incidents::Incidents;
 use crate::core::lanes::Lane;
-use crate::core::operator::incidents::Incidents;
 use crate::core::operator::inspect::Inspector;
 use crate::core::operator::scan::DeviceScans;
 use crate::core::operator::startup::StartupRecords;
@@ -46,6 +46,7 @@ use crate::core::placement::sources::OutboxTargets;
 use crate::core::presence::Presence;
 use crate::core::releases::Releases;
 use crate::core::reports::PendingReports;
+use crate::core::segments::SegmentStore;
 use crate::core::storage::downtime::LastWrite;
 use crate::core::storage::durable::DurabilityWatcher;
 use crate::core::storage::enrolment_times::EnrolmentTimes;
@@ -57,6 +58,7 @@ use crate::core::storage::{Storage, StorageLog, StoredTimes};
 use crate::core::summaries::Summaries;
 use crate::core::undelivered::seal::Seal;
 use crate::core::unit::dropped_reports::DroppedReports;
+use crate::core::unit::parts::ExpiredGroups;
 use crate::core::unit::readers::OutboxReaders;
 use crate::core::unit::stores::Stores;
 use crate::core::unit::tokens::ReplyTokens;
@@ -116,6 +118,8 @@ pub(super) struct RecoveredState {
     pub(super) dropped_reports: DroppedReports,
     pub(super) blocked_puts: BlockedPuts,
     pub(super) exit_state: ExitState,
+    segments: SegmentStore,
+    watched: WatchedMessages,
     pub(super) startup: StartupRecords,
     first_position: Position,
 }
@@ -168,6 +172,8 @@ impl RecoveredState {
         let dropped_reports = DroppedReports::recover(&recovered);
         let blocked_puts = BlockedPuts::recover(&recovered);
         let exit_state = ExitState::recover(&recovered, exit_state)?;
+        let segments = SegmentStore::recover(&recovered, &mut batch);
+        let watched = WatchedMessages::recover(&recovered, &batch);
         let startup = StartupRecords::recover(&recovered, &mut batch);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let presence = Presence::recover(&recovered);
@@ -195,6 +201,8 @@ impl RecoveredState {
             blocked_puts,
             exit_state,
             startup,
+            segments,
+            watched,
             first_position,
         })
     }
@@ -380,6 +388,10 @@ impl Core {
                 area,
                 outbox,
                 exit_state: state.exit_state,
+                segments: state.segments,
+                watched: state.watched,
+                expired_groups: ExpiredGroups::default(),
+                incidents: Vec::new(),
                 tokens: state.tokens,
                 seal,
                 readers: OutboxReaders::new(context.outboxes.clone()),

@@ -157,6 +157,17 @@ impl PendingReports {
             );
         }
 
+        match pending {
+            PendingReport::Displaced => {
+                stores.note_refused_part(device, &message.descriptor, Reason::Q_FULL);
+            }
+            PendingReport::DeadLetter(reason) => {
+                stores.note_refused_part(device, &message.descriptor, reason);
+            }
+            PendingReport::Expired => stores.note_expired_part(device, &message.descriptor),
+            PendingReport::Delivered => stores.note_delivered_part(device, &message.descriptor),
+            PendingReport::Again | PendingReport::Copies => {}
+        }
         // The outcome is known now, even if the letter or the exception report has to wait.
         if let PendingReport::DeadLetter(reason) = pending {
             let is_discarded = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
@@ -177,6 +188,10 @@ impl PendingReports {
             return stores.area.report_failed(id, turn.now.instant);
         }
         self.refusal.take_if(|(refused, _)| *refused == id);
+        // A parked message that follows its slot has not ended.
+        if pending == PendingReport::Again && !placement.has_whole_fleet() {
+            unit.stores.watched.forget(id, &mut unit.record);
+        }
         let is_pending = unit.stores.area.report_sent(id, &mut unit.record);
         unit.commit_or_back_out(is_pending, placement);
     }

@@ -260,6 +260,7 @@ impl Harness {
                 reporter: None,
                 explanation: None,
                 before_exits: None,
+                segments: None,
                 state: None,
             }
         };

@@ -1,6 +1,7 @@
-//! The unit of work: one transaction across the queue manager, the device store, the outboxes and the exits' state.
+//! The unit of work: one transaction across the queue manager, the device store, the outboxes, the segments and the exits' state.
 
 pub(super) mod dropped_reports;
+pub(super) mod parts;
 pub(super) mod puts;
 pub(super) mod readers;
 pub(super) mod redrive_queue;
@@ -9,13 +10,14 @@ pub(super) mod stores;
 pub(super) mod tokens;
 
 use bytes::Bytes;
-use mq_wire::{QName, Reason};
+use mq_wire::{MsgId, QName, Reason};
 use mqe::DeviceName;
+use mqe_exits::{Claim, Trail};
 use qmgr::ReportMessage;
 use store::{Commit, Prepare, UnitId};
 
 use self::stores::Stores;
-use crate::core::exit_state::Holder;
+use crate::core::exit_state::{ClaimChange, Holder, StateUse};
 use crate::core::turn::Turn;
 
 /// State outside the [`Stores`] that depends on the outcome of a unit.
@@ -35,6 +37,8 @@ pub(super) struct Unit<'a> {
     /// For a remote source's batch, the reports that its task puts in the unit of work at its own queue manager.
     remote_reports: Option<Vec<ReportMessage>>,
     new_tokens: Vec<QName>,
+    /// The changes to claimed keys, which wait until the writes of their message are staged.
+    claim_changes: Vec<(Claim, ClaimChange)>,
     /// The size of the batch when the unit began, or `None` if the unit was prepared earlier.
     batch_bytes: Option<usize>,
     has_ended: bool,
@@ -64,6 +68,7 @@ impl<'a> Unit<'a> {
             turn,
             remote_reports: None,
             new_tokens: Vec::new(),
+            claim_changes: Vec::new(),
             batch_bytes: None,
             has_ended: false,
         }
@@ -85,9 +90,30 @@ impl<'a> Unit<'a> {
         Ok(())
     }
 
+    /// Returns whether another message has taken a key of one that has passed the exits earlier, and records that for `trace`.
+    pub(super) fn discards_as_duplicate(&mut self, trail: &Trail, msg_id: MsgId) -> bool {
+        let why = self.stores.exit_state.find_duplicate(trail, Some(self.id), self.turn.now.wall_ms);
+        why.inspect(|why| self.stores.area.note_discarded_by_exit(None, &msg_id, why)).is_some()
+    }
+
+    pub(super) fn change_claims(&mut self, claims: &[Claim], change: ClaimChange) {
+        self.claim_changes.extend(claims.iter().map(|claim| (claim.clone(), change)));
+    }
+
+    /// Adds the state that the exits wrote for an accepted message, and then the changes to claimed keys so far.
+    pub(super) fn stage_state(&mut self, used: Option<&StateUse>) {
+        let now_ms = self.turn.now.wall_ms;
+        self.stores.exit_state.stage(used, self.id, now_ms);
+        for (claim, change) in self.claim_changes.drain(..) {
+            self.stores.exit_state.change_claim(&claim, change, self.id, now_ms);
+        }
+    }
+
     pub(super) fn commit(mut self, participant: &mut impl Participant) {
+        self.stage_state(None);
         let Self { id, record, stores, turn, batch_bytes, .. } = &mut self;
         stores.area.seal_unit(turn.mqe_now(), *id, record);
+        stores.segments.commit_unit(*id, record);
         stores.exit_state.commit_unit(*id, record, turn.now.wall_ms);
 
         // A blocked source ends an empty unit at every attempt, which must not use up a full disk's reserve.
@@ -138,10 +164,12 @@ impl<'a> Unit<'a> {
         }
         self.stores.queue_manager.unit_dropped(self.id, &mut self.turn.batch);
         self.stores.exit_state.forget_unit(self.id);
+        self.claim_changes.clear();
         participant.on_unit_ended(self.id, false);
 
         let mut written = self.stores.area.on_rollback(self.id);
         written.extend(self.stores.outbox.unit_dropped(self.id));
+        written.extend(self.stores.segments.unit_dropped(self.id));
         let was_prepared = self.batch_bytes.is_none();
         if was_prepared || !written.is_empty() {
             self.turn.batch.back_out(self.id, written);

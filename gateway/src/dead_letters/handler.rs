@@ -587,6 +587,12 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
             "check whether the device already has them, because a retry could deliver them twice"
         }
         mqe_exits::STOPPED_BY_MSG_EXIT => "correct the exit or its configuration, or discard the messages",
+        Reason::INCOMPLETE_MSG => {
+            "have the missing segments sent, and then retry all letters of the message together"
+        }
+        Reason::OFFSET_ERROR | Reason::INCONSISTENT_CCSIDS => {
+            "correct the application's segments, have the whole message sent again, and discard these"
+        }
         Reason::STORAGE_MEDIUM_FULL => "free disk space",
         Reason::Q_SPACE_NOT_AVAILABLE => {
             "free disk space, or for a device raise the gateway-wide limits in [devices]"

@@ -7,7 +7,7 @@ use mq_wire::{
     Coding, DataDescription, FormatName, GatewayHeader, Mqdlh, Mqmd, Mqod, QMgrName, QName, Reader,
     parse_properties,
 };
-use mqe_exits::{Stage, Trail};
+use mqe_exits::Trail;
 
 use super::pattern::{Field, Pattern};
 use crate::core::{EXPLANATION_PROPERTY, LetterRecord, has_only_optional_record, without_record};
@@ -197,7 +197,7 @@ impl Rule {
         // The record stays only in a message that may be on its way to the gateway.
         let is_local = [QMgrName::BLANK, own_q_mgr].contains(&letter.header.dest_q_mgr_name);
         let needs_record = letter.trail().is_some_and(|trail| match self.action {
-            Action::Retry => !is_local || trail.stage == Stage::UncheckedPut,
+            Action::Retry => !is_local || trail.is_unfinished_put(),
             _ => trail.is_essential() || trail.is_changed(),
         });
         let original = || if needs_record { letter.with_record() } else { letter.original() };

@@ -28,7 +28,7 @@ use super::traffic::ByteRates;
 use crate::clock;
 use crate::core::{
     self, BodyBudget, Command, CoreHandle, DeviceCommand, DownloadCommand, DownloadReport, DownloadSource,
-    Lane, MemoryPermit,
+    IncidentKind, Lane, MemoryPermit,
 };
 use crate::erased::boxed;
 use crate::net::{DESCRIPTORS, DescriptorPermit, SocketKind};
@@ -155,7 +155,10 @@ impl DownloadLink {
             && let Some(problem) = self.form.problem(self.device, &message.descriptor, is_text)
         {
             // A core that has stopped has no status.
-            _ = self.core.send(Lane::Control, Command::UnconvertedText { problem }).await;
+            _ = self
+                .core
+                .send(Lane::Control, Command::Incident { kind: IncidentKind::UnconvertedText, problem })
+                .await;
         }
     }
 

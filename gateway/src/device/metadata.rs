@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mq_wire::{Ccsid, Chars, CorrelId, FormatName, MsgId, MsgType, Persistence, ReportOptions};
+use mq_wire::{
+    Ccsid, Chars, CorrelId, FormatName, MessageFlags, Mqmd, MsgId, MsgType, Persistence, ReportOptions,
+};
 use mqe::fields::{self, FieldError, Value};
 use mqe::frame::{MessageHead, Put};
 use mqe::message::ENVELOPE_BYTES_MAX;
@@ -17,6 +19,10 @@ pub(super) const CONTENT_TYPE: &str = "_mqtt_content_type";
 /// The MQ property that holds, as a JSON array of pairs, the properties whose names are duplicated or invalid
 /// in MQ.
 const OTHER_PROPERTIES: &str = "_mqtt_user";
+
+/// The fields of a segment or of a member of a message group.
+pub(super) const PART_FIELDS: [&str; 5] =
+    ["mq-group-id", "mq-group-sequence", "mq-group-last", "mq-segment-offset", "mq-segment-last"];
 
 /// All of a message's attributes except its destination and payload. `Name` is the type of the field names,
 /// which are constants in a message to a device.
@@ -87,9 +93,10 @@ impl Metadata {
                 "mq-message-id" => {
                     md.msg_id = MsgId::from_hex(value).ok_or(MetadataError::InvalidMessageId)?;
                 }
-                // Ignored, because a device that forwards a message sends its uid back with the other
+                // Ignored, because a device that forwards a message sends these back with the other
                 // properties.
                 "mq-uid" => {}
+                name if PART_FIELDS.contains(&name) => {}
                 _ => return Err(MetadataError::UnknownField(name.clone())),
             }
         }
@@ -144,10 +151,28 @@ impl Metadata<&'static str> {
             expiry_s: head.remaining_ms.map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX)),
             reply_to,
             correl_id: (!correl_id.is_none()).then_some(correl_id),
-            fields: fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+            fields: fields
+                .into_iter()
+                .chain(PART_FIELDS.into_iter().zip(part_values(md)))
+                .filter_map(|(name, value)| Some((name, value?)))
+                .collect(),
             properties: device_properties(message),
         }
     }
+}
+
+/// Returns the values of [`PART_FIELDS`].
+fn part_values(md: &Mqmd) -> [Option<String>; 5] {
+    let has = |flags| md.msg_flags.intersects(flags);
+    let is_member = has(MessageFlags::MSG_IN_GROUP | MessageFlags::LAST_MSG_IN_GROUP);
+    let is_segment = has(MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT);
+    [
+        (is_member || is_segment).then(|| hex::encode(md.group_id.0)),
+        is_member.then(|| md.msg_seq_number.to_string()),
+        is_member.then(|| has(MessageFlags::LAST_MSG_IN_GROUP).to_string()),
+        is_segment.then(|| md.offset.to_string()),
+        is_segment.then(|| has(MessageFlags::LAST_SEGMENT).to_string()),
+    ]
 }
 
 /// Returns the properties that a device sees as names and values.

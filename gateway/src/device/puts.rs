@@ -8,7 +8,7 @@ use mqe::area::{PutCheck, PutDigest, Repeat};
 use mqe::frame::Put;
 use mqe::result::is_result_queue;
 use mqe::{ConnId, DeviceMessage, DeviceName, Incarnation, RequestId};
-use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, StableId, Trail, jms_safe_address};
+use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, StableId, Stage, Trail, jms_safe_address};
 use store::BODY_FILE_BYTES;
 use twox_hash::XxHash64;
 
@@ -16,7 +16,7 @@ use super::DeviceServer;
 use crate::clock;
 use crate::core::{
     Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, ExitAttempt, ExitEffects,
-    Lane, SessionCommand, Stopped, reply_token,
+    Lane, SessionCommand, StateUse, Stopped, has_same_tail, reply_token,
 };
 use crate::net::MemoryReservation;
 use crate::settings::{Config, QueueAddress};
@@ -224,7 +224,7 @@ async fn prepare(
         puts.push(DevicePut { request: *request, sequence: put.sequence, device: *device, body, options });
     }
     let mut outcomes = attempt.process(core.exit_state(), &server.chain, messages).await;
-    let mut is_behind_held = false;
+    let mut is_behind_held = attempt.waits_for_key();
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
     for (put, NewPut { device, submission, .. }) in puts.iter_mut().zip(submissions) {
         if let Ok(body) = &mut put.body
@@ -243,8 +243,15 @@ async fn prepare(
             }
             outcome.unwrap_or_else(|reason| put.body = Err(reason));
         }
-        if put.body.is_err() {
+        if put.body.is_err() || put.options.exits.state.as_deref().is_some_and(StateUse::is_lost_by_refusal) {
             put.options.refused_body = original_body(device, submission, names, now_ms).ok().map(Box::new);
+        }
+        if let (Ok(DevicePutBody { message: passed, .. }), Some(original)) =
+            (&put.body, &mut put.options.refused_body)
+        {
+            let original = &mut original.message;
+            original.file =
+                passed.file.clone().filter(|file| has_same_tail(&original.payload, &passed.payload, file));
         }
     }
     puts
@@ -424,6 +431,10 @@ pub(crate) fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -
     if let Some(passed) = passed.trail() {
         let mut trail = Trail::default();
         trail.changed_by.clone_from(&passed.changed_by);
+        if !passed.claims.is_empty() {
+            trail.claims.clone_from(&passed.claims);
+            trail = trail.put_by(&message.origin_qmgr.to_string(), Stage::CheckedPut);
+        }
         crate::core::set_trail(message, Some(&trail));
     }
     (message.queue, message.payload) = (xqh.remote_q_name, passed.into_payload());

@@ -9,8 +9,8 @@ use qmgr::{ReportKind, ReportMessage, report_message};
 use super::OpenConnection;
 use crate::clock;
 use crate::core::{
-    Custody, DeadLetter, FALLBACK_EXPIRY, LetterRecord, LocalOutcome, Verdict, default_source_alias,
-    entry_reporter, without_record,
+    CoreHandle, Custody, DeadLetter, FALLBACK_EXPIRY, LetterRecord, LocalOutcome, Stopped, Verdict,
+    default_source_alias, entry_reporter, trail_of, without_record,
 };
 use crate::refusal::{RefusedBy, is_too_long};
 use crate::remote::{LinkError, Put, Refusal, RemoteSettings, qmgr_now};
@@ -64,6 +64,16 @@ impl Counts {
         report.discarded += self.discarded;
         report.expired += self.expired;
     }
+}
+
+/// Frees the keys of a put that the remote queue manager has not accepted. This precedes MQCMIT, whose response can be lost.
+pub(super) async fn free_claims(core: &CoreHandle, entry: &OutboxEntry) -> Result<(), Stopped> {
+    let trail = trail_of(&entry.message, None);
+    if entry.kind != EntryKind::Put || trail.claims.is_empty() {
+        return Ok(());
+    }
+    core.update_durably(move |core, turn| core.placement.free_claims_of_entry(&trail, &mut core.stores, turn))
+        .await
 }
 
 /// Counts an entry that was resolved locally.

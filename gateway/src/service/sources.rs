@@ -2,6 +2,7 @@
 //! each remote source.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mq_wire::{Chars, QName};
 use mqe::DeviceName;
@@ -10,7 +11,7 @@ use qmgr::LockOwner;
 
 use super::CoreParts;
 use crate::core::sharding::Queue;
-use crate::core::{BatchLimits, redrive_queue};
+use crate::core::{BatchLimits, CoreHandle, redrive_queue};
 use crate::net::Certificates;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
@@ -18,7 +19,7 @@ use crate::settings::{Config, HUB_SOURCE, LOCAL_SOURCE, SourceQueues};
 use crate::sharding::{HubQueue, Shard};
 use crate::source::{
     DesiredState, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
-    Sources, UndeliveredHandler, Waiting,
+    Sources, UndeliveredHandler, Waiting, sweep_segments,
 };
 use crate::supervisor::Supervisor;
 
@@ -34,6 +35,7 @@ pub(super) struct SourceTasks {
     hub_listener: Option<Listener<HubQueue>>,
     outboxes: Vec<(String, OutboxTask)>,
     settings: Vec<Arc<RemoteSettings>>,
+    segment_sweep: Option<(CoreHandle, Duration)>,
 }
 
 impl SourceTasks {
@@ -139,6 +141,8 @@ impl SourceTasks {
         );
         sources.add(Arc::clone(&redrive.control));
         tasks.local_listeners.push(redrive);
+        tasks.segment_sweep =
+            Some((core.connection(), Duration::from_secs(config.gateway.segment_wait_seconds_max.into())));
         Ok((tasks, sources))
     }
 
@@ -152,6 +156,15 @@ impl SourceTasks {
     }
 
     pub(super) fn start(self, tasks: &Supervisor) {
+        if let Some((core, wait_max)) = self.segment_sweep {
+            let local = self.local_listeners.iter().map(|listener| &listener.control);
+            let remote = self.remote_listeners.iter().map(|listener| &listener.control);
+            let sweep = sweep_segments(core, local.chain(remote).cloned().collect(), wait_max);
+            let stop = tasks.stopping.clone();
+            tasks.spawn("incomplete messages".to_owned(), async move {
+                _ = stop.run_until_cancelled(sweep).await;
+            });
+        }
         for local in self.local_listeners {
             tasks.spawn(format!("source {}", local.control.name()), local.run());
         }

@@ -15,7 +15,7 @@ use super::tls::{TLS_RECORD_BYTES_MAX, TLS_RECORD_BYTES_MIN};
 use super::topics::Route;
 use super::values::{
     ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern,
-    Segments, Separator, TopicStyle, WhenFull,
+    SegmentMode, Separator, TopicStyle, WhenFull,
 };
 
 /// The default limit on the data of a message, which is that of MQ.
@@ -98,8 +98,10 @@ section! {
         /// Destination of device puts whose queue manager is blank or unknown: "local" or the name of a
         /// source. If empty, the first `[[source]]` is used, or the embedded queue manager if there is none.
         device_puts: String = String::new();
-        /// How to handle grouped and segmented messages, which devices do not support.
-        segments: Segments = Segments::Carry;
+        /// How to handle grouped and segmented messages.
+        segments: SegmentMode = SegmentMode::Carry;
+        /// Time for which an incomplete message waits for its next segment.
+        segment_wait_seconds_max: u32 = 600, in 1..=604_800;
         /// Rule for undelivered messages.
         undelivered: String = "fleet".to_owned();
         /// Options for the rule, in a rule-specific format.

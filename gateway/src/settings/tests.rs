@@ -16,6 +16,8 @@ const EXIT_KEYS: &[&str] = &[
     "retries_max",
     "state_bytes_max",
     "may_emit",
+    "atomic",
+    "keep_discarded",
     "direction",
     "sources",
     "queues",

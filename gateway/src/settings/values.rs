@@ -169,12 +169,37 @@ words! {
 }
 
 words! {
-    /// How to handle grouped and segmented messages, which devices do not support.
+    /// How to handle grouped and segmented messages.
     pub enum Segments, "\"carry\" or \"refuse\"" {
         /// Pass the group and segment fields through with the message.
         Carry = "carry";
         /// Treat the messages as undelivered.
         Refuse = "refuse";
+    }
+}
+
+words! {
+    /// How to handle grouped and segmented messages. [`Segments`] is its released part.
+    #[non_exhaustive]
+    pub enum SegmentMode, "\"join\", \"carry\" or \"refuse\"" {
+        /// Join the segments of a message before the exits, and pass the group fields through.
+        Join = "join";
+        /// See [`Segments::Carry`].
+        Carry = "carry";
+        /// See [`Segments::Refuse`].
+        Refuse = "refuse";
+    }
+}
+
+impl From<Segments> for SegmentMode {
+    fn from(released: Segments) -> Self {
+        if released == Segments::Refuse { Self::Refuse } else { Self::Carry }
+    }
+}
+
+impl From<SegmentMode> for Segments {
+    fn from(mode: SegmentMode) -> Self {
+        if mode == SegmentMode::Refuse { Self::Refuse } else { Self::Carry }
     }
 }
 

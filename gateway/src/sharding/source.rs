@@ -127,7 +127,15 @@ fn to_message(
         None => Delivery::Queue { message },
     };
     let key = MessageKey::new(id);
-    SourceMessage { key, message: original, file: None, shared_body: None, expiry_ms, routed: Some(delivery) }
+    SourceMessage {
+        key,
+        message: original,
+        file: None,
+        shared_body: None,
+        expiry_ms,
+        segments: None,
+        routed: Some(delivery),
+    }
 }
 
 impl TransmissionQueue for HubQueue {

@@ -92,6 +92,16 @@ pub(crate) fn resolve_emitted(
     }
 }
 
+/// Completes the address of a discarded message that its exit's section keeps on a queue.
+pub(crate) fn address_to_origin(emitted: &mut ExitMessage, origin: QMgrName) {
+    if emitted.may_emit().is_some()
+        && let Ok(mut header) = emitted.xqh_mut()
+        && header.remote_q_mgr_name.is_blank()
+    {
+        header.remote_q_mgr_name = origin;
+    }
+}
+
 /// Returns the expiry that an exit has set, if any. The application's descriptor takes precedence over the
 /// transmission queue's.
 fn changed_expiry(original: &ExitMessage, inner: i32, outer: i32) -> Option<i32> {

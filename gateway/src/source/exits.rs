@@ -5,18 +5,19 @@ use std::sync::Arc;
 use mq_wire::{Mqxqh, QMgrName, QName, Reason};
 use mqe::DeviceName;
 use mqe::area::TotalLimits;
-use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage};
+use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage, Trail};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
 use super::returned::Resumed;
+use super::segments::{Joiner, is_segment};
 use crate::clock;
 use crate::core::{
     Command, Core, CoreHandle, Delivery, DeviceLookup, ExitAttempt, Lane, MessageKey, OutboxCommand,
     StateUse, Transfer, has_same_tail, needed_capacity, to_mq_even_if_expired, trail_of, write_body_file,
 };
 use crate::device::AddressingRules;
-use crate::settings::{Config, Segments};
+use crate::settings::{Config, SegmentMode};
 
 /// The exit chain of a source, with its addressing settings.
 #[derive(Debug)]
@@ -26,6 +27,7 @@ pub(crate) struct Exits {
     pub(crate) names: Arc<[QMgrName]>,
     /// Whether grouped and segmented messages are treated as undeliverable.
     pub(crate) refuses_segments: bool,
+    joins_segments: bool,
     /// The separator between a queue and a device.
     pub(crate) separator: char,
     /// Whether the messages are retried dead letters, some of which are bound for an outbox.
@@ -51,7 +53,8 @@ impl Exits {
         Self {
             chain,
             names: config.gateway_names(),
-            refuses_segments: config.gateway.segments == Segments::Refuse,
+            refuses_segments: config.gateway.segments == SegmentMode::Refuse,
+            joins_segments: config.gateway.segments == SegmentMode::Join,
             separator: config.gateway.separator.char(),
             redrives,
             is_sharded: config.sharding.is_on(),
@@ -75,11 +78,13 @@ impl Exits {
         q_mgr: QMgrName,
         mut fetched: Vec<SourceMessage>,
         attempt: &mut ExitAttempt,
+        joiner: &mut Joiner,
     ) -> ResolvedChunk {
         let addressing = self.addressing(q_mgr);
         let mut queue_managers = Vec::new();
         let mut resolved = ResolvedChunk::default();
         let mut inbound = Vec::new();
+        let mut ready = 0;
         for fetched in &mut fetched {
             let as_put = self.read_record(core, fetched);
             let stage = self.stage_of(&mut fetched.message);
@@ -89,10 +94,16 @@ impl Exits {
             {
                 return ResolvedChunk { interruption: Some(interruption), ..resolved };
             }
+            if let Err(interruption) = self.join(core, q_mgr, fetched, joiner).await {
+                resolved.interruption = Some(interruption);
+                break;
+            }
             if fetched.routed.is_none() && stage == Stage::FromMq {
                 inbound.push(fetched.message.clone());
             }
+            ready += 1;
         }
+        fetched.truncate(ready);
 
         let mut outcomes = attempt.process(core.exit_state(), &self.chain, inbound).await;
         let mut limits = None;
@@ -102,7 +113,9 @@ impl Exits {
             let (resumed, state) = match (fetched.routed.take(), self.stage_of(&mut fetched.message)) {
                 (Some(delivery), _) => (Resumed::Resolved(vec![delivery]), None),
                 (None, Stage::Copy) => (Box::pin(self.resume_copy(&fetched, &addressing)).await, None),
-                (None, Stage::UncheckedPut) => Box::pin(self.resume_put(core, &fetched, attempt)).await,
+                (None, _) if fetched.message.trail().is_some_and(Trail::is_unfinished_put) => {
+                    Box::pin(self.resume_put(core, &fetched, attempt)).await
+                }
                 (None, Stage::CheckedPut) => {
                     let message = &fetched.message;
                     let delivery =
@@ -127,19 +140,45 @@ impl Exits {
                 if state.as_deref().is_some_and(StateUse::has_writes) {
                     original.before_exits = None;
                 }
+                // A refusal drops the state, so the retry must run the exits again.
+                if matches!(original.delivery, Delivery::DevicePut { .. })
+                    && state.as_deref().is_some_and(StateUse::is_lost_by_refusal)
+                {
+                    original.original = fetched.message.clone();
+                }
                 original.state = state;
+                original.segments = fetched.segments.take();
             }
             if outcome.is_ok() && transfers.len() > first + 1 {
                 outcome = refuse_if_never_fits(core, &mut limits, transfers, first).await;
             }
             if let Err(interruption) = outcome {
                 transfers.retain(|transfer| transfer.key.id != fetched.key.id);
-                resolved.held = (interruption != Interruption::Recovery).then_some(fetched.message);
+                let is_blocking = interruption != Interruption::Recovery && !attempt.waits_for_key();
+                resolved.held = is_blocking.then_some(fetched.message);
                 resolved.interruption = Some(interruption);
                 break;
             }
         }
         resolved
+    }
+
+    /// Passes a segment to the joiner, if segments are joined.
+    pub(super) async fn join(
+        &self,
+        core: &CoreHandle,
+        origin: QMgrName,
+        fetched: &mut SourceMessage,
+        joiner: &mut Joiner,
+    ) -> Result<(), Interruption> {
+        if self.joins_segments
+            && fetched.routed.is_none()
+            && is_segment(&fetched.message)
+            && self.stage_of(&mut fetched.message) == Stage::FromMq
+        {
+            Box::pin(joiner.join(core, origin, fetched)).await?;
+        }
+        Ok(())
     }
 
     /// Routes a dead letter past the exits if it is for an outbox, because a device's put has already run through them.
@@ -212,6 +251,7 @@ impl Exits {
                         core.query(|core| core.placement.queue_manager_names(&core.stores)).await?;
                 }
                 for (part, mut original) in (1..).zip(emitted) {
+                    address::address_to_origin(&mut original, addressing.q_mgr);
                     let delivery =
                         address::resolve_emitted(resolve(original.clone()), &original, queue_managers);
                     let mut transfer = to_transfer(core, fetched, delivery).await?;
@@ -336,6 +376,7 @@ async fn to_transfer(
             Some(&mut **message)
         }
         Delivery::Emitted(put) => Some(&mut put.message),
+        Delivery::Segment(segment) => Some(&mut segment.message),
         Delivery::DevicePut { body, .. } => Some(&mut body.message),
         _ => None,
     };
@@ -364,5 +405,6 @@ async fn to_transfer(
         explanation: None,
         before_exits: None,
         state: None,
+        segments: None,
     })
 }

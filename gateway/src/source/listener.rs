@@ -26,12 +26,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
 use super::exits::{Exits, ResolvedChunk};
+use super::segments::Joiner;
 use super::undelivered::UndeliveredHandler;
 use super::waiting::{BrowseStep, Waiting};
 use crate::clock;
 use crate::core::{
-    BatchLimits, CoreHandle, Delivery, ExitAttempt, MessageKey, RefusalSource, RefusedMessage, Stopped,
-    Transfer, TransferResult, needed_capacity,
+    BatchLimits, CoreHandle, Delivery, ExitAttempt, MessageKey, RefusalSource, RefusedMessage, SegmentUse,
+    Stopped, Transfer, TransferResult, needed_capacity,
 };
 
 impl BatchLimits {
@@ -58,6 +59,8 @@ pub(crate) enum Interruption {
     Operator,
     /// The disk is full.
     DiskFull,
+    /// The next message must begin a batch, because this one has no memory left for joining it.
+    BatchFull,
     /// A temporary error occurred. Retry after the delay.
     Retry { detail: String, after: Duration },
     /// An error occurred that needs an operator.
@@ -83,8 +86,9 @@ pub(crate) struct SourceMessage {
     pub(crate) shared_body: Option<SharedBody>,
     /// The expiry time in wall-clock milliseconds, or 0 for none.
     pub(crate) expiry_ms: u64,
-    /// The destination, if the hub has run the exits.
+    /// The destination, if the exits are not to see the message.
     pub(crate) routed: Option<Delivery>,
+    pub(crate) segments: Option<Box<SegmentUse>>,
 }
 
 /// Selects which chunk of a batch to fetch.
@@ -189,7 +193,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     pending_counts = PendingCounts::default();
                     continue;
                 }
-                Interruption::Operator | Interruption::DiskFull => continue,
+                Interruption::Operator | Interruption::DiskFull | Interruption::BatchFull => continue,
                 Interruption::Retry { detail, after } => {
                     let at = clock::instant() + after;
                     self.control.set(State::Retrying, Some(detail), Some(at));
@@ -365,7 +369,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     Err(interruption) => return interruption,
                 }
             }
-            if let Some(interruption) = interruption {
+            if interruption == Some(Interruption::BatchFull) {
+                self.queue.release().await;
+            } else if let Some(interruption) = interruption {
                 self.undelivered.waits_for_exit = held.is_some();
                 if let (Some(held), Interruption::Retry { detail, .. } | Interruption::Stop(detail)) =
                     (&held, &interruption)
@@ -428,12 +434,13 @@ impl<Q: TransmissionQueue> Listener<Q> {
     ) -> Result<ResolvedChunk, Interruption> {
         let (mut chunk, mut remaining, mut batch) = (first, limits, Vec::new());
         remaining.subtract(&chunk);
+        let mut joiner = Joiner::default();
         while !chunk.is_empty() {
             let q_mgr = self.queue.q_mgr();
             let (queue, exits) = (&mut self.queue, &self.exits);
             let exits_done = AtomicBool::new(false);
             let run_exits = async {
-                let resolved = exits.run(core, q_mgr, chunk, attempt).await;
+                let resolved = exits.run(core, q_mgr, chunk, attempt, &mut joiner).await;
                 exits_done.store(true, Ordering::Relaxed);
                 resolved
             };
@@ -503,6 +510,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     }
                 }
             }
+            self.undelivered.refuse_atomic_as_whole(self.queue.q_mgr(), &mut batch, &refused);
         }
     }
 }

@@ -263,5 +263,13 @@ async fn read_message(origin: Origin, locked: LockedBody) -> Result<SourceMessag
     // The file no longer holds the tail of the data if headers change places.
     let file = record.file.filter(|_| descriptor.format != FormatName::RF_HEADER_2);
     let message = super::headers::from_queue(origin, descriptor, record.body);
-    Ok(SourceMessage { key, message, file, shared_body: Some(shared_body), expiry_ms, routed: None })
+    Ok(SourceMessage {
+        key,
+        message,
+        file,
+        shared_body: Some(shared_body),
+        expiry_ms,
+        routed: None,
+        segments: None,
+    })
 }

@@ -34,8 +34,8 @@ use super::waiting::{BrowseStep, CANCELLATION_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, Lane, MessageKey, RefusedMessage, RemoteBatch, SourceCommand, Transfer,
-    TransferResult,
+    Command, CoreHandle, Delivery, Lane, MessageKey, RefusalSource, RefusedMessage, RemoteBatch,
+    SourceCommand, Transfer, TransferResult,
 };
 use crate::refusal::RefusedBy;
 use crate::remote::{
@@ -196,7 +196,7 @@ impl RemoteQueue {
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));
         let message = headers::from_queue(self.origin.clone(), got.md, got.data);
-        SourceMessage { key, message, file: None, shared_body: None, expiry_ms, routed: None }
+        SourceMessage { key, message, file: None, shared_body: None, expiry_ms, routed: None, segments: None }
     }
 }
 
@@ -308,9 +308,9 @@ impl TransmissionQueue for RemoteQueue {
         Ok(chunk)
     }
 
-    async fn transfer(&mut self, deliveries: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
+    async fn transfer(&mut self, mut deliveries: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
         // Put the remote dead letters first, because the queue manager may refuse them.
-        match self.put_dead_letters(&deliveries).await {
+        match self.put_dead_letters(&mut deliveries).await {
             Ok(refused) if refused.is_empty() => {}
             Ok(refused) => {
                 return Ok(TransferResult { refused, remaining: deliveries, ..TransferResult::default() });
@@ -497,7 +497,7 @@ impl RemoteQueue {
     /// which the queue manager refused them.
     async fn put_dead_letters(
         &mut self,
-        deliveries: &VecDeque<Transfer>,
+        deliveries: &mut VecDeque<Transfer>,
     ) -> Result<Vec<RefusedMessage>, LinkError> {
         let Some(open) = &mut self.open else {
             return Err(LinkError::Disconnected(CONNECTION_LOST.to_owned()));
@@ -517,6 +517,14 @@ impl RemoteQueue {
             letter.set_source(&self.settings.name);
             match open.dead_letters.put(&mut open.link, &letter, transfer.reporter, discard).await? {
                 None => {
+                    open.handled.insert(transfer.key);
+                }
+                // The queue manager has only ever had the segments of such a message.
+                Some(Refusal { reason, refused_by: RefusalSource::DeadLetterQueue, .. })
+                    if crate::refusal::is_too_long(reason)
+                        && let Some(used) = &mut transfer.segments =>
+                {
+                    used.refused_letter_at = Some(open.link.q_mgr);
                     open.handled.insert(transfer.key);
                 }
                 Some(Refusal { reason, detail, refused_by }) => {

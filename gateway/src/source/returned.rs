@@ -78,6 +78,7 @@ impl Exits {
             // A letter that was redirected there has had its changes already.
             if old.address.is_some() {
                 message.trail_mut().changed_by = old.changed_by;
+                message.trail_mut().claims = old.claims;
             }
             return Stage::FromMq;
         }
@@ -108,7 +109,7 @@ impl Exits {
         Resumed::Resolved(vec![delivery])
     }
 
-    /// Runs the letter of a device's put through the exits that had refused or held it.
+    /// Runs the letter of a device's put through the exits, unless it has passed them.
     pub(super) async fn resume_put(
         &self,
         core: &CoreHandle,
@@ -126,11 +127,12 @@ impl Exits {
         let (body, wrapped) =
             wrap_message(origin, &device, message, q_mgr, self.device_addressing, clock::now().wall_ms);
 
-        let (outcome, state) = attempt
-            .process(core.exit_state(), &self.chain, vec![wrapped.in_place_of(original)])
-            .await
-            .next()
-            .unzip();
+        let wrapped = wrapped.in_place_of(original);
+        let (outcome, state) = if original.trail().is_some_and(|trail| trail.stage == Stage::CheckedPut) {
+            (Some(ChainOutcome::Passed { message: Some(wrapped), emitted: Vec::new() }), None)
+        } else {
+            attempt.process(core.exit_state(), &self.chain, vec![wrapped]).await.next().unzip()
+        };
         let Some(ChainOutcome::Passed { message, emitted }) = outcome else {
             return (Resumed::Unresolved(outcome), state.flatten());
         };

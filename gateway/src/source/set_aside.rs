@@ -7,6 +7,7 @@ use super::address::original_destination;
 use super::listener::{
     BatchOutcome, Interruption, Listener, PendingCounts, SourceMessage, TransmissionQueue,
 };
+use super::segments::Joiner;
 use crate::clock;
 use crate::core::{CoreHandle, Delivery, Transfer};
 use crate::schema::blocking::destination;
@@ -46,13 +47,17 @@ impl<Q: TransmissionQueue> Listener<Q> {
         pending_counts: &mut PendingCounts,
     ) -> Result<bool, Interruption> {
         let [fetched] = fetched else { return Ok(false) };
+        if !self.control.blocking.has_request() {
+            return Ok(false);
+        }
+        let mut fetched = fetched.clone();
+        self.exits.read_record(core, &mut fetched);
+        self.exits.join(core, self.queue.q_mgr(), &mut fetched, &mut Joiner::default()).await?;
         let Some(request) = self.control.blocking.take_request(|id| id == message_id(&fetched.message))
         else {
             return Ok(false);
         };
-        let mut fetched = fetched.clone();
-        self.exits.read_record(core, &mut fetched);
-        let SourceMessage { key, message: mut original, file, shared_body, .. } = fetched;
+        let SourceMessage { key, message: mut original, file, shared_body, segments, .. } = fetched;
         // The operator has asked for a dead letter, whatever the sender allows.
         if original.xqh().is_ok_and(|header| header.msg_desc.report.contains(ReportOptions::DISCARD_MSG))
             && let Ok(mut header) = original.xqh_mut()
@@ -71,6 +76,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             explanation,
             before_exits: None,
             state: None,
+            segments,
         };
         if let BatchOutcome::Blocked { cause, refused, .. } =
             self.move_batch([transfer].into(), pending_counts).await?

@@ -8,13 +8,13 @@
 //!                           └─────> retry | stop
 //! ```
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_wire::{MsgId, QMgrName, Reason};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Rule, UndeliveredAction, UndeliveredMessage};
+use mqe_exits::{Rule, Trail, UndeliveredAction, UndeliveredMessage};
 
 use super::address;
 use super::listener::Interruption;
@@ -125,6 +125,45 @@ impl UndeliveredHandler {
                 Ok(Delivery::Park { device, message, reason, detail })
             }
             Verdict::Wait | Verdict::Refuse => Err(self.wait(transfer, refused)),
+        }
+    }
+
+    /// Gives the outcome of an undelivered message to its original and drops all emitted messages, where they must be accepted
+    /// together. One that is parked for its device counts as accepted.
+    pub(super) fn refuse_atomic_as_whole(
+        &mut self,
+        source_q_mgr: QMgrName,
+        batch: &mut VecDeque<Transfer>,
+        refused: &[RefusedMessage],
+    ) {
+        let is_atomic = |transfer: &&Transfer| {
+            let is_put = transfer.original.trail().is_some_and(Trail::is_unfinished_put);
+            transfer.state.as_deref().is_some_and(|used| used.is_atomic() || is_put && used.has_writes())
+        };
+        for id in Vec::from_iter(batch.iter().filter(is_atomic).map(|transfer| transfer.key.id)) {
+            let mut parts = batch.iter().filter(|transfer| transfer.key.id == id);
+            let Some(failed) = parts.find(|transfer| match &transfer.delivery {
+                Delivery::Park { device, .. } => *device == self.gateway,
+                delivery => matches!(delivery, Delivery::DeadLetter(_) | Delivery::Discard(_)),
+            }) else {
+                continue;
+            };
+            let mut outcome = failed.delivery.clone();
+            let emitted_refusal =
+                refused.iter().find(|refused| refused.key == failed.key && failed.key.part > 0);
+
+            batch.retain(|transfer| transfer.key.id != id || transfer.key.part == 0);
+            let Some(original) = batch.iter_mut().find(|transfer| transfer.key.id == id) else { continue };
+            original.original.trail_mut().has_emitted = false;
+            self.tried.entry(original.key).and_modify(|tried| tried.parkable = None);
+            if let Delivery::Park { message, .. } = &mut outcome {
+                *message = self.message_to_park(source_q_mgr, original).1;
+            }
+            original.delivery = outcome;
+            if let Some(RefusedMessage { detail, .. }) = emitted_refusal {
+                original.explanation =
+                    Some(format!("a message that an exit has emitted for it was refused: {detail}"));
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use mqe_exits::ExitMessage;
 
 use super::address::{original_destination, resolve_delivery};
 use super::listener::{Interruption, Listener, PendingCounts, TransmissionQueue};
+use super::segments::Joiner;
 use crate::clock;
 use crate::core::would_cancel;
 use crate::core::{CoreHandle, Delivery, ExitAttempt, is_cancel_queue};
@@ -135,8 +136,11 @@ impl<Q: TransmissionQueue> Listener<Q> {
     ) -> Result<bool, Interruption> {
         let mut attempt = ExitAttempt::default();
         while let Some(fetched) = self.queue.fetch_browsed(bookmark.clone()).await? {
-            let transfers =
-                self.exits.run(core, self.queue.q_mgr(), vec![fetched], &mut attempt).await.deliveries;
+            let transfers = self
+                .exits
+                .run(core, self.queue.q_mgr(), vec![fetched], &mut attempt, &mut Joiner::default())
+                .await
+                .deliveries;
             let is_cancellation = |delivery: &Delivery| matches!(delivery, Delivery::Queue { message } if is_cancel_queue(&message.queue));
             if !transfers.first().is_some_and(|first| is_cancellation(&first.delivery)) {
                 return Ok(false);

@@ -42,8 +42,9 @@ const CORE: &[&[&str]] = &[
     &["placement"],
     &["presence", "storage"],
     &["unit"],
+    &["incidents"],
     &["messages", "turn", "jobs"],
-    &["undelivered", "exit_state", "bodies"],
+    &["undelivered", "exit_state", "segments", "bodies"],
     &["lanes", "watch"],
 ];
 

@@ -2,6 +2,7 @@
 
 mod cookbook;
 mod dry_runs;
+mod duplicates;
 mod emitting;
 mod restrictions;
 mod retries;
@@ -31,7 +32,7 @@ const BY_FILE: &str = "[[exit]]\nkind = 'by-file'\noptions = { directory = '.' }
 fn with_each_source(config: &[&str], test: impl Fn(&Service, &Service)) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let mut gateway = remote::gateway(GATEWAY, &hq, "", &config.concat());
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &config.concat()).with_protocols();
     gateway.restart();
     test(&gateway, &hq);
     let gateway = start(config);

@@ -88,6 +88,7 @@ mod scale_out;
 mod scenarios;
 mod scheduling;
 mod secrets;
+mod segments;
 mod sending;
 mod services;
 mod sharding;

@@ -11,6 +11,7 @@ use integration_tests::frames::FrameClient;
 use integration_tests::mq::Mq;
 use integration_tests::mqtt::{self, Client, DisconnectReasonCode, Packet, PubAckReason, QoS};
 use integration_tests::service::Service;
+use integration_tests::uploads::Route;
 use integration_tests::{tools, wait};
 use mq_client::ConnectOptions;
 use mq_wire::QMgrName;
@@ -202,6 +203,31 @@ fn put_over_budget_gets_retryable_error() {
     let short = DeviceMessage::new("DEV.QUEUE.2".parse().unwrap(), vec![0; 100_000].into());
     assert_eq!(connect_native(&service, "DEV4").put(1, &short), PutOutcome::Taken);
     service.wait_until_problem("3 incoming messages were refused");
+}
+
+#[test]
+fn slow_upload_waits_on_disk_and_blocks_no_route() {
+    const LONG: usize = 2_000_000;
+    let service = start("[limits]\nincoming_bytes_max = 2000000\nupload_stall_seconds_max = 3600");
+    let mut slow = http_put(service.http(), "DEV_SLOW", LONG, LONG / 2);
+    wait::until("the file", TIMEOUT, || {
+        (service.metric("mqe_incoming_disk_bytes") > 900_000.0).then_some(())
+    });
+
+    let data = Bytes::from_iter((0..LONG).map(|at| (at % 251) as u8));
+    std::fs::write(service.folder().join("upload"), &data).unwrap();
+    thread::scope(|scope| {
+        for (number, route) in Route::ALL.into_iter().enumerate() {
+            scope.spawn(route.prepare(&service, number, data.clone()));
+        }
+    });
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    let queue = app.open(QUEUE, "", mq_wire::OpenOptions::INPUT_SHARED).unwrap();
+    assert!((0..3).all(|_| app.get_any_length(queue).is_some_and(|got| got.data == data)));
+
+    slow.write_all(&data[LONG / 2..]).unwrap();
+    assert!(read_until_closed(slow).starts_with("HTTP/1.1 201"));
+    assert_eq!(service.metric("mqe_incoming_disk_bytes") as u64, 0);
 }
 
 /// With `MQE_TESTS=full`, the clients send 2.5 GB to a service that may allocate 1 GiB.

@@ -166,9 +166,10 @@ fn service_lines(r: &StatusReport) -> Lines {
 }
 
 fn incoming_lines(incoming: &IncomingReport) -> Lines {
-    let IncomingReport { bytes: used, bytes_max, waiting, refused, stalled } = *incoming;
+    let IncomingReport { bytes: used, disk_bytes, bytes_max, waiting, refused, stalled } = *incoming;
     let counts = format!("{waiting} waiting, {refused} refused and {stalled} stalled since startup");
-    let text = format!("{} of {} in memory; {counts}", bytes(used), bytes(bytes_max));
+    let on_disk = if disk_bytes > 0 { format!(", {} on disk", bytes(disk_bytes)) } else { String::new() };
+    let text = format!("{} of {} in memory{on_disk}; {counts}", bytes(used), bytes(bytes_max));
     // An older service does not report incoming message memory, so its limit reads as 0.
     (bytes_max > 0).then_some(("incoming", text)).into_iter().collect()
 }

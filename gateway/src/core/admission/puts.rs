@@ -8,8 +8,10 @@ use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut};
 use crate::core::admission::predict_put;
 use crate::core::messages::{Delivery, Disposition, EmittedPut, Refusal};
 use crate::core::placement::Placement;
+use crate::core::placement::claims::Stay;
 use crate::core::turn::Turn;
 use crate::core::undelivered::policy::RefusalSource;
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::requested_report;
@@ -55,17 +57,20 @@ impl PlannedPut {
         planned.map(Some)
     }
 
-    pub(super) fn apply(&self, unit: &mut Unit<'_>) -> Result<Disposition, Refusal> {
+    pub(super) fn apply(&self, placement: &Placement, unit: &mut Unit<'_>) -> Result<Disposition, Refusal> {
         let message = &self.entry.message;
         let outcome = if let Some(source) = &self.source {
             unit.add_outbox_entry(source, self.entry.device.as_ref(), &self.entry).map(drop)
         } else if let Some((md, body)) = message.to_mq_with_properties(unit.turn.now.wall_ms) {
             let put = TransactionalPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body };
-            unit.put(&gateway_put_identity(Rights::Device), put, message.file.clone()).map(drop)
+            let first_op = unit.turn.batch.ops().len();
+            let put = unit.put(&gateway_put_identity(Rights::Device), put, message.file.clone());
+            put.map(|_| placement.watch_claims(message, first_op, Stay::Destination, unit))
         } else {
             if let Some(report) = requested_report(ReportKind::Expiration, message, unit.turn) {
                 unit.report(None, &report);
             }
+            placement.free_claims(Some(&trail_of(message, None)), unit);
             return Ok(Disposition::Discarded);
         };
         outcome.map(|()| Disposition::Moved).map_err(|reason| self.refusal(reason))

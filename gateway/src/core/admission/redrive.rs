@@ -42,7 +42,7 @@ pub(in crate::core) fn handle_mq_call(
     let needs_exits = || {
         let (Verb::Put1(put) | Verb::Put1File(put, _)) = &verb else { return false };
         let is_unchecked = |record: LetterRecord| {
-            record.trail.stage == Stage::UncheckedPut
+            record.trail.is_unfinished_put()
                 && record.queue == put.od.object_name.to_string()
                 && record.q_mgr == put.od.object_q_mgr_name.to_string()
         };

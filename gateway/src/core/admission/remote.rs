@@ -22,6 +22,7 @@ use super::deliver;
 use crate::core::messages::{Delivery, Disposition, MessageKey, Transfer, TransferResult};
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
+use crate::core::undelivered::letter::dead_letter;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -187,10 +188,19 @@ impl RemoteStates {
             };
             return PreparedOutcome { number, result, reports: Vec::new() };
         }
-        for transfer in
-            deliveries.iter().filter(|transfer| matches!(transfer.delivery, Delivery::DiscardedByExit))
-        {
-            unit.stores.trace_undelivered(transfer, Disposition::Discarded);
+        for transfer in &deliveries {
+            match transfer.delivery {
+                Delivery::DiscardedByExit => unit.stores.trace_undelivered(transfer, Disposition::Discarded),
+                Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
+                    let letter = dead_letter(&transfer.original, None, reason);
+                    unit.stores.note_refused_part(
+                        transfer.reporter.unwrap_or(letter.q_mgr),
+                        &letter.md,
+                        reason,
+                    );
+                }
+                _ => {}
+            }
         }
         let note =
             encode_prepare_metadata(&source, number, &unit.stores.area.unit_expired(unit.id), &msg_ids);

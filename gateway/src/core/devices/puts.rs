@@ -11,7 +11,7 @@ use store::Id;
 use super::blocked::PutId;
 use super::refusals::RefusedAction;
 use super::{Devices, busy_retry_ms};
-use crate::core::exit_state::Holder;
+use crate::core::exit_state::{Holder, StateUse};
 use crate::core::messages::{DevicePut, DevicePutBody, DevicePutOptions, ExitEffects};
 use crate::core::placement::Placement;
 use crate::core::placement::forward::Forwarded;
@@ -36,8 +36,8 @@ pub(super) struct UncommittedPut {
 
     /// The reason why the put became a dead letter, if it did.
     dead_letter_reason: Option<Reason>,
-    /// Whether an exit discarded the put.
-    is_discarded: bool,
+    /// The explanation of the exit that discarded the put, if one did.
+    discarded: Option<String>,
     /// The outbox entry that the response must wait for, if any, or the reason why nothing was written.
     pub(super) outcome: Result<Option<Id>, Reason>,
 }
@@ -187,8 +187,8 @@ impl Devices {
             }
             None => {
                 note_put(&device, written, None, unit.stores);
-                if written.is_discarded {
-                    unit.stores.area.note_discarded(&device, &written.msg_id);
+                if let Some(why) = &written.discarded {
+                    unit.stores.area.note_discarded_by_exit(Some(&device), &written.msg_id, why);
                 }
             }
         }
@@ -230,34 +230,78 @@ pub(super) fn write_or_dead_letter(
     let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
     let addressed = body.as_ref().ok().or(options.refused_body.as_deref());
     let to = addressed.map(|body| QueueAddress { queue: body.queue, q_mgr: body.q_mgr });
-    let mut outcome = body.as_mut().map_err(|reason| *reason).and_then(|body| {
+    let routed = body.as_mut().map_err(|reason| *reason).and_then(|body| {
         add_sender_property(device, &mut body.message, placement, unit.stores)?;
         add_token(device, body, unit)?;
-        let routed = route_with_emitted(device, body, &mut options.exits, &mut msg_id, placement, unit);
-        if routed.is_err() && !options.exits.emitted.is_empty() {
-            // Drop the messages that were accepted, because a dead letter would commit them.
-            unit.restart(placement);
-            add_token(device, body, unit)?;
-        }
-        routed
+        route_with_emitted(device, body, &mut options.exits, &mut msg_id, placement, unit)
     });
 
-    if outcome.is_ok() {
-        unit.stores.exit_state.stage(options.exits.state.as_deref(), unit.id, unit.turn.now.wall_ms);
-    }
     let custody =
         if options.dead_letter_on_refusal { Custody::Gateway { can_wait } } else { Custody::Sender };
-    if let Err(reason) = outcome
-        && custody.decide(RefusedBy::Gateway(reason)) == Verdict::DeadLetter
-        && let Some(letter) = body.as_ref().ok().or(options.refused_body.as_deref()).cloned()
-    {
-        dead_letter_reason = Some(reason);
-        let dead_letter = dead_letter_for(device, letter, reason, options, placement, unit.stores, unit.turn);
-        outcome = dead_letter
-            .and_then(|dead_letter| placement.put_dead_letter(dead_letter, None, unit))
-            .map(|()| None);
+    let outcome = match routed {
+        // Another device has refused it. The letter of the original replaces that of the changed message.
+        Ok(Forwarded::DeadLetter(reason)) if has_usable_original(device, options, placement, unit.stores) => {
+            let reporter = to.map(|to| to.q_mgr);
+            replace_with_letter(device, body, reason, reporter, options, placement, unit)
+        }
+        Ok(forwarded) => {
+            unit.stage_state(options.exits.state.as_deref());
+            Ok(if let Forwarded::Accepted(entry) = forwarded { entry } else { None })
+        }
+        Err(reason) if to.is_some() && custody.decide(RefusedBy::Gateway(reason)) == Verdict::DeadLetter => {
+            dead_letter_reason = Some(reason);
+            replace_with_letter(device, body, reason, None, options, placement, unit)
+        }
+        Err(reason) => Err(reason),
+    };
+    let why_discarded = || options.exits.state.as_deref().map_or("", StateUse::why_discarded).to_owned();
+    UncommittedPut {
+        msg_id,
+        to,
+        dead_letter_reason,
+        discarded: options.exits.is_discarded.then(why_discarded),
+        outcome,
     }
-    UncommittedPut { msg_id, to, dead_letter_reason, is_discarded: options.exits.is_discarded, outcome }
+}
+
+/// Returns whether the letter of a put that has passed the exits can be the put as it was before them. Its retry then runs them
+/// again, which restores the state that the refusal has dropped.
+fn has_usable_original(
+    device: DeviceName,
+    options: &DevicePutOptions,
+    placement: &Placement,
+    stores: &Stores,
+) -> bool {
+    options
+        .refused_body
+        .as_ref()
+        .is_some_and(|original| placement.forbidden_action(device, original, stores).is_none())
+}
+
+/// Drops whatever a put has written, and writes its dead letter.
+fn replace_with_letter(
+    device: DeviceName,
+    body: &Result<DevicePutBody, Reason>,
+    reason: Reason,
+    reporter: Option<QMgrName>,
+    options: &mut DevicePutOptions,
+    placement: &mut Placement,
+    unit: &mut Unit<'_>,
+) -> Result<Option<Id>, Reason> {
+    if let Ok(passed) = body {
+        unit.restart(placement);
+        // If this fails, that is the reason for the letter.
+        _ = add_token(device, passed, unit);
+        if reason == Reason::NOT_AUTHORIZED || !has_usable_original(device, options, placement, unit.stores) {
+            options.refused_body = None;
+        }
+    }
+    let content = options.refused_body.as_deref().or(body.as_ref().ok()).cloned().ok_or(reason)?;
+    let mut letter = dead_letter_for(device, content, reason, options, placement, unit.stores, unit.turn)?;
+    if body.is_ok() && options.refused_body.is_some() {
+        letter.set_accepted_by_exits();
+    }
+    placement.put_dead_letter(letter, reporter, unit).map(|()| None)
 }
 
 /// Routes a put, unless an exit discarded it, and then the messages that exits emitted for it.
@@ -268,18 +312,12 @@ fn route_with_emitted(
     msg_id: &mut MsgId,
     placement: &mut Placement,
     unit: &mut Unit<'_>,
-) -> Result<Option<Id>, Reason> {
-    let forwarded = match exits.is_discarded {
+) -> Result<Forwarded, Reason> {
+    let mut forwarded = match exits.is_discarded {
         true => Forwarded::Accepted(None),
         false => placement.route_device_message(device, body, msg_id, unit)?,
     };
-    let entry = match forwarded {
-        Forwarded::Accepted(entry) => entry,
-        Forwarded::DeadLetter => {
-            exits.state = None;
-            None
-        }
-    };
+    let is_atomic = exits.state.as_deref().is_some_and(StateUse::is_atomic);
     for emitted in &mut exits.emitted {
         add_sender_property(device, &mut emitted.message, placement, unit.stores)?;
         let routed = placement.route_device_message(device, emitted, &mut MsgId::default(), unit);
@@ -289,8 +327,11 @@ fn route_with_emitted(
             exits.explanation.get_or_insert(format!("{reason} for the message that an exit emits to {to}"));
             return Err(reason);
         }
+        if is_atomic && let Ok(refused @ Forwarded::DeadLetter(_)) = routed {
+            forwarded = refused;
+        }
     }
-    Ok(entry)
+    Ok(forwarded)
 }
 
 /// Adds the device's id to its message if its class asks for that, replacing any value that the device

@@ -31,6 +31,19 @@ impl StateUse {
         !self.access.writes.is_empty()
     }
 
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.access.is_atomic
+    }
+
+    /// Returns whether the exits must run again for a retry, because a refusal drops what they have done.
+    pub(crate) fn is_lost_by_refusal(&self) -> bool {
+        self.has_writes() || self.is_atomic() || self.access.discarded.is_some()
+    }
+
+    pub(crate) fn why_discarded(&self) -> &str {
+        self.access.discarded.as_deref().unwrap_or_default()
+    }
+
     /// Returns whether the core has refused to commit the message until its exits have run again.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::Acquire)
@@ -43,15 +56,25 @@ pub(crate) struct ExitAttempt {
     pending: PendingWrites,
     /// The keys that the messages used in the previous attempt, if that lost a conflict.
     contended: BTreeSet<StateKey>,
+    exact_exits: BTreeSet<Arc<str>>,
     reservation: Option<Reservation>,
+    waits_for_key: bool,
 }
 
 impl ExitAttempt {
     /// Returns the attempt that follows a conflict. It reserves the keys of these messages when it begins.
     pub(crate) fn after_conflict<'a>(uses: impl IntoIterator<Item = &'a Arc<StateUse>>) -> Self {
-        let keys =
-            uses.into_iter().flat_map(|used| used.access.reads.keys().chain(used.access.writes.keys()));
-        Self { contended: keys.cloned().collect(), ..Self::default() }
+        let mut attempt = Self::default();
+        for StateAccess { reads, writes, exact_exits, .. } in uses.into_iter().map(|used| &used.access) {
+            attempt.contended.extend(reads.keys().chain(writes.keys()).cloned());
+            attempt.exact_exits.extend(exact_exits.iter().cloned());
+        }
+        attempt
+    }
+
+    /// Returns whether its messages were held for another one's keys. Setting them aside would then be no remedy.
+    pub(crate) fn waits_for_key(&self) -> bool {
+        self.waits_for_key
     }
 
     /// Runs the exits on the next messages, which see the writes of the earlier ones.
@@ -63,7 +86,9 @@ impl ExitAttempt {
     ) -> impl Iterator<Item = (ChainOutcome, Option<Arc<StateUse>>)> + use<> {
         let mut processed = ProcessedBatch::default();
         if !self.contended.is_empty() {
-            let reservation = state.reservations.reserve(std::mem::take(&mut self.contended));
+            let reservation = state
+                .reservations
+                .reserve(std::mem::take(&mut self.contended), std::mem::take(&mut self.exact_exits));
             _ = Box::pin(tokio::time::timeout(TURN_WAIT_MAX, reservation.wait_for_turn())).await;
             if let Some(key) = reservation.waits_for() {
                 let why = format!(
@@ -72,6 +97,7 @@ impl ExitAttempt {
                 );
                 let held = ChainOutcome::Held { retry_after: Some(RETRY_AFTER), is_closed: false, why };
                 processed.outcomes = vec![held; messages.len()];
+                self.waits_for_key = true;
             }
             self.reservation = Some(reservation);
         }

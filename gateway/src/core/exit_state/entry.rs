@@ -1,9 +1,29 @@
 //! A key with its value and expiry, and its encoding.
 
 use bytes::{Buf, BufMut};
+use mqe_exits::ClaimValue;
 
 /// The length byte that announces a length of four bytes.
 const LONG_VALUE: u8 = u8::MAX;
+
+/// The space that entries take, and the part of it that counts towards `state_bytes_max`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Size {
+    pub(super) stored: u64,
+    pub(super) counted: u64,
+}
+
+impl Size {
+    pub(super) fn add(&mut self, other: Self) {
+        self.stored += other.stored;
+        self.counted += other.counted;
+    }
+
+    pub(super) fn subtract(&mut self, other: Self) {
+        self.stored -= other.stored;
+        self.counted -= other.counted;
+    }
+}
 
 /// Stored as the key's length (1 byte), the key, the expiry (4), the value's length (1, or 255 and 4) and the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +46,11 @@ impl<'a> Entry<'a> {
     pub(super) fn encoded_length(&self) -> usize {
         let length_bytes = if self.value.len() < LONG_VALUE.into() { 1 } else { 5 };
         1 + self.key.len() + 4 + length_bytes + self.value.len()
+    }
+
+    pub(super) fn size(&self) -> Size {
+        let stored = self.encoded_length();
+        Size { stored: stored as u64, counted: (stored - ClaimValue::uncounted_bytes(self.value)) as u64 }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

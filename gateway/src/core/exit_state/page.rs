@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::entry::{Entry, entries};
+use super::entry::{Entry, Size, entries};
 
 #[derive(Debug, Default)]
 pub(super) struct Page(Box<[u8]>);
@@ -78,8 +78,8 @@ impl Page {
         position.next.filter(|_| position.is_match).map(|(packed, _)| Entry { key: &[], ..packed.rest })
     }
 
-    /// Adds or replaces an entry. Returns the encoded length of the one that it replaces.
-    pub(super) fn insert(&mut self, new: Entry<'_>) -> Option<usize> {
+    /// Adds or replaces an entry. Returns the size of the one that it replaces.
+    pub(super) fn insert(&mut self, new: Entry<'_>) -> Option<Size> {
         let Position { offset, shared_with_previous, next, is_match } = self.search(new.key);
         let mut bytes = Vec::with_capacity(4 * new.encoded_length());
         Packed::new(new, shared_with_previous).encode(&mut bytes);
@@ -87,8 +87,7 @@ impl Page {
             next.sharing(shared).encode(&mut bytes);
         }
         let next = next.map(|(next, _)| next);
-        let replaced =
-            next.filter(|_| is_match).map(|old| Entry { key: new.key, ..old.rest }.encoded_length());
+        let replaced = next.filter(|_| is_match).map(|old| Entry { key: new.key, ..old.rest }.size());
         self.splice(offset..offset + next.map_or(0, |next| next.encoded_length()), &bytes);
         replaced
     }

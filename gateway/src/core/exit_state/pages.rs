@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::entry::{Entry, entries};
+use super::entry::{Entry, Size, entries};
 use super::page::{Page, shared_length};
 
 /// The size above which a page with several entries is split. A lookup scans one page.
@@ -60,7 +60,7 @@ pub(super) struct Pages {
     /// The number of entries, including expired ones that have not been removed yet.
     keys: u64,
     /// The encoded length of the entries.
-    bytes: u64,
+    size: Size,
 }
 
 impl Pages {
@@ -91,7 +91,11 @@ impl Pages {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.size.stored
+    }
+
+    pub(super) fn counted_bytes(&self) -> u64 {
+        self.size.counted
     }
 
     pub(super) fn get(&self, key: &[u8], now_ms: u64) -> Option<&[u8]> {
@@ -132,7 +136,8 @@ impl Pages {
         };
         let replaced = page.insert(new);
         self.keys += u64::from(replaced.is_none());
-        self.bytes = self.bytes + new.encoded_length() as u64 - replaced.unwrap_or(0) as u64;
+        self.size.add(new.size());
+        self.size.subtract(replaced.unwrap_or_default());
         if page.size() > PAGE_BYTES_MAX {
             let boundary = boundary.clone();
             self.repack(boundary, &[]);
@@ -186,7 +191,7 @@ impl Pages {
         let mut removed = removed.iter();
         self.pages.remove(boundary).unwrap_or_default().for_each(|entry| {
             self.keys -= 1;
-            self.bytes -= entry.encoded_length() as u64;
+            self.size.subtract(entry.size());
             if removed.next() != Some(&true) {
                 entry.encode(encoded);
             }
@@ -207,8 +212,10 @@ impl Pages {
             self.add(boundary, &encoded[..middle]);
             self.add(Boundary::between(lower, upper), &encoded[middle..]);
         } else if !encoded.is_empty() {
-            self.keys += entries(encoded).count() as u64;
-            self.bytes += encoded.len() as u64;
+            for entry in entries(encoded) {
+                self.keys += 1;
+                self.size.add(entry.size());
+            }
             self.pages.insert(boundary, page);
         }
     }

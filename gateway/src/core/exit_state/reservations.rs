@@ -18,6 +18,8 @@ pub(super) struct Reservations(Arc<Mutex<BTreeMap<StateKey, VecDeque<Arc<Ticket>
 #[derive(Debug)]
 pub(super) struct Ticket {
     is_lock: bool,
+    /// The exits for whose keys it waits as long as a lock lasts.
+    exact_exits: BTreeSet<Arc<str>>,
     advanced: Notify,
 }
 
@@ -30,12 +32,12 @@ pub(super) struct Reservation {
 }
 
 impl Reservations {
-    pub(super) fn reserve(&self, keys: BTreeSet<StateKey>) -> Reservation {
-        self.join(keys, false)
+    pub(super) fn reserve(&self, keys: BTreeSet<StateKey>, exact_exits: BTreeSet<Arc<str>>) -> Reservation {
+        self.join(keys, false, exact_exits)
     }
 
     pub(super) fn lock(&self, keys: BTreeSet<StateKey>) -> Reservation {
-        self.join(keys, true)
+        self.join(keys, true, BTreeSet::new())
     }
 
     /// Returns whether a message's reads and writes respect the reservations of others.
@@ -47,8 +49,8 @@ impl Reservations {
             && used.access.writes.keys().filter_map(first).all(is_own)
     }
 
-    fn join(&self, keys: BTreeSet<StateKey>, is_lock: bool) -> Reservation {
-        let ticket = Arc::new(Ticket { is_lock, advanced: Notify::new() });
+    fn join(&self, keys: BTreeSet<StateKey>, is_lock: bool, exact_exits: BTreeSet<Arc<str>>) -> Reservation {
+        let ticket = Arc::new(Ticket { is_lock, exact_exits, advanced: Notify::new() });
         let mut queues = self.queues();
         for key in &keys {
             let queue = queues.entry(key.clone()).or_default();
@@ -70,12 +72,16 @@ impl Reservation {
         self.keys.iter().find(|key| first(*key).is_some_and(|first| !Arc::ptr_eq(first, &self.ticket)))
     }
 
-    /// Returns the keys that others are also queuing for.
+    /// Returns the keys that others are also queuing for, and that may be committed early for them.
     pub(super) fn awaited_keys(&self) -> Vec<StateKey> {
         let queues = self.reservations.queues();
         self.keys
             .iter()
-            .filter(|key| queues.get(*key).is_some_and(|queue| queue.len() > 1))
+            .filter(|key| {
+                queues.get(*key).is_some_and(|queue| {
+                    queue.iter().skip(1).any(|other| !other.exact_exits.contains(&key.exit))
+                })
+            })
             .cloned()
             .collect()
     }

@@ -36,7 +36,7 @@ pub(crate) struct ListedKey {
 impl SharedState {
     /// Returns the sizes for all exits that have keys, including those that are no longer configured.
     pub(crate) fn usage(&self) -> BTreeMap<String, StateUsage> {
-        let usage = |pages: &Pages| StateUsage { keys: pages.keys(), bytes: pages.bytes() };
+        let usage = |pages: &Pages| StateUsage { keys: pages.keys(), bytes: pages.counted_bytes() };
         let tables = self.tables();
         let all = tables.iter().map(|(exit, table)| (exit.to_string(), usage(table.pages())));
         all.filter(|(_, usage)| usage.keys > 0).collect()
@@ -69,6 +69,6 @@ impl StateReader for SharedState {
     }
 
     fn bytes(&self, exit: &str) -> u64 {
-        self.tables().get(exit).map_or(0, |table| table.pages().bytes())
+        self.tables().get(exit).map_or(0, |table| table.pages().counted_bytes())
     }
 }

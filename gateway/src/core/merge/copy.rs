@@ -11,6 +11,7 @@ use store::{Batch, Id, Journal, Location, OpenOptions, Record, RecoveredMessage,
 
 use super::report::Outcome;
 use crate::clock;
+use crate::core::segments::is_stored_segment;
 use crate::core::storage::durable::DurabilityNotifier;
 use crate::core::unit::tokens::ReplyTokens;
 
@@ -40,6 +41,8 @@ pub(in crate::core) enum Owner {
     Kept(KeptMessage),
     Queue(QueueOrigin),
     Outbox(String),
+    /// A segment of an incomplete message. The retry of its dead letter joins it with any others.
+    Segment,
 }
 
 /// A message to add to the store.
@@ -91,7 +94,9 @@ impl StoreCopy {
             return Err(Outcome::Expired);
         }
 
-        let owner = if is_outbox(message.owner) {
+        let owner = if is_stored_segment(message) {
+            Some(Owner::Segment)
+        } else if is_outbox(message.owner) {
             let source = self.outbox.targets().find(|source| self.outbox.lane(source, message.id).is_some());
             source.map(|source| Owner::Outbox(source.to_owned()))
         } else if let Some(number) = device_of_owner(message.owner) {
@@ -128,7 +133,9 @@ impl Owner {
     /// Returns the outcome if the store has the same devices and queues as the copy.
     pub(super) fn expected_outcome(&self) -> Outcome {
         match self {
-            Self::Device { pending: Some(PendingReport::DeadLetter(_)), .. } => Outcome::DeadLetter,
+            Self::Device { pending: Some(PendingReport::DeadLetter(_)), .. } | Self::Segment => {
+                Outcome::DeadLetter
+            }
             Self::Device { is_parked: true, .. } => Outcome::Parked,
             Self::Device { .. } | Self::Kept(_) => Outcome::Device,
             Self::Queue(_) => Outcome::Queue,

@@ -96,6 +96,10 @@ fn merge_message(
             };
             placement.letter_of_entry(&source, &entry, reason, wall_ms)
         }
+        Owner::Segment => {
+            let segment = OutboxEntry::from_record(&envelope, body)?.message.with_file(file);
+            DeadLetter::of_segment(&segment, Reason::INCOMPLETE_MSG, wall_ms)
+        }
         Owner::Queue(origin) => {
             let mut md = Mqmd::decode(&mut Reader::new(&envelope, Coding::NATIVE))?;
             if expiry_ms > 0 {

@@ -1,67 +1,12 @@
-//! Remembers recent events that nobody was told about in a response, for `status`: a request that had no effect, or an
-//! effect that nobody requested.
-
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+//! Collects the incidents of a turn, and describes them.
 
 use mqe::area::SenderMistake;
 use qmgr::AccessRefusal;
 
-use crate::clock;
 use crate::core::devices::Devices;
 use crate::core::devices::refusals::RefusedAction;
-use crate::core::turn::format_time;
+use crate::core::incidents::{IncidentKind, Incidents};
 use crate::core::unit::stores::Stores;
-
-/// How long `status` reports an incident.
-const REPORTED_FOR: Duration = Duration::from_secs(3_600);
-
-/// The kinds of incident. `status` has one line for each, so that a frequent kind cannot hide another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::core) enum IncidentKind {
-    ScriptOverride,
-    FailedStart,
-    ReplacedUser,
-    ReusedNumber,
-    OldRepeat,
-    IgnoredProperty,
-    UnreadableHeader,
-    UnconvertedText,
-}
-
-#[derive(Debug)]
-struct Latest {
-    description: String,
-    at: Instant,
-    wall_ms: u64,
-    /// The number of incidents of this kind since the start.
-    count: u64,
-}
-
-#[derive(Debug, Default)]
-pub(in crate::core) struct Incidents(BTreeMap<IncidentKind, Latest>);
-
-impl Incidents {
-    pub(in crate::core) fn record(&mut self, kind: IncidentKind, description: String) {
-        tracing::warn!(?kind, what = description, "incident");
-        let now = clock::now();
-        let count = self.0.get(&kind).map_or(0, |latest| latest.count) + 1;
-        self.0.insert(kind, Latest { description, at: now.instant, wall_ms: now.wall_ms, count });
-    }
-
-    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
-        let now = clock::instant();
-        self.0.values().filter(move |latest| now < latest.at + REPORTED_FOR).map(|latest| {
-            let Latest { description, count, .. } = latest;
-            let others = if *count > 1 {
-                format!("; the last of {count} such cases in the log")
-            } else {
-                String::new()
-            };
-            format!("{description} ({}{others})", format_time(latest.wall_ms))
-        })
-    }
-}
 
 /// Records the incidents that the queue manager and the device store have found.
 pub(in crate::core) fn collect_incidents(
@@ -73,6 +18,9 @@ pub(in crate::core) fn collect_incidents(
         let grant = if remedy.is_empty() { remedy } else { format!("; to grant it: {remedy}") };
         let description = format!("user {:?} lacks the authority to {asked}, so {rule}{grant}", user.text());
         incidents.record(IncidentKind::ReplacedUser, description);
+    }
+    for (kind, description) in stores.incidents.drain(..) {
+        incidents.record(kind, description);
     }
     for mistake in stores.area.take_mistakes() {
         let Some((kind, description)) = describe(&mistake) else { continue };

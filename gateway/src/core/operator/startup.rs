@@ -18,9 +18,9 @@ use store::{Batch, Commit, Recovered};
 use twox_hash::XxHash64;
 
 use self::plan::{ScriptPlan, Subject, kinds_in};
-use super::incidents::IncidentKind;
 use crate::clock;
 use crate::core::event_loop::Core;
+use crate::core::incidents::IncidentKind;
 use crate::core::turn::Turn;
 
 const SCRIPTS: &[u8] = b"gOs";

@@ -3,9 +3,9 @@
 use mq_wire::{ChannelName, Chars};
 
 use super::exposure::{DEVELOPER_CHANNELS, developer_warning};
-use super::incidents::IncidentKind;
 use crate::core::channels::add_channel_status;
 use crate::core::event_loop::Core;
+use crate::core::incidents::IncidentKind;
 use crate::core::placement::sources::restored_outbox_notice;
 use crate::core::storage::offload::OffloadStats;
 use crate::core::turn::format_time;
@@ -200,6 +200,7 @@ impl Core {
         report.add_problems(ProblemKind::RefusedDevices, self.devices.refusals.describe_lockouts());
         report.add_problems(ProblemKind::Queue, self.devices.refusals.describe_blocked_put());
         report.problems.extend(self.process.incidents.problems());
+        report.problems.extend(self.stores.segments.problems());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.stores.queue_manager.unmatchable_rules());
         report

@@ -163,6 +163,12 @@ impl Core {
             if self.is_forwarded(&submission) { Submitted::Forwarded } else { Submitted::Finished };
         let transfers = if let Submission::Transfers(transfers) = &submission { &transfers[..] } else { &[] };
         for transfer in transfers {
+            if let Some(trail) = transfer.original.trail()
+                && let Some(detail) = self.stores.exit_state.find_duplicate(trail, None, turn.now.wall_ms)
+            {
+                let detail = format!("{detail}; this letter is a duplicate, so discard it");
+                return Err(SubmitError::Refused { reason: mqe_exits::STOPPED_BY_MSG_EXIT, detail });
+            }
             match is_withdrawn(&transfer.delivery, intake, &self.placement, &self.stores, turn) {
                 Ok(true) => outcome = Submitted::Withdrawn,
                 Err(EnqueueError::NotInMemory { device })

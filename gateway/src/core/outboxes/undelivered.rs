@@ -12,7 +12,6 @@ use mq_wire::{Reason, ReportOptions};
 use mqe::outbox::OutboxEntry;
 use store::{Commit, Id};
 
-use crate::core::exit_state::Holder;
 use crate::core::placement::Placement;
 use crate::core::placement::letters::LocalOutcome;
 use crate::core::turn::Turn;
@@ -83,7 +82,6 @@ fn complete_locally(
     match placement.dispose_locally(source, reason, entry, explanation, &mut unit) {
         Ok(outcome) => {
             unit.stores.outbox.remove(source, id, &mut unit.record);
-            unit.stores.exit_state.decide(Holder::Entry(id), false, &mut unit.record, unit.turn.now.wall_ms);
             unit.stores.complete_puts(&[id], None, &mut unit.record, unit.turn);
             unit.commit(placement);
             Ok(outcome)

@@ -8,6 +8,7 @@ use qmgr::ReportKind;
 use super::Placement;
 use super::sharding::route::check_route;
 use super::sharding::{Sender, to_trailer};
+use crate::core::placement::claims::Stay;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -29,8 +30,21 @@ impl Placement {
         let admission = admission.inspect_err(|error| {
             unit.stores.area.record_refusal(now, &device, error, &mut unit.turn.batch);
         })?;
-        Ok(match unit.stores.area.apply(now, admission, unit.id, &mut unit.turn.batch) {
-            EnqueueOutcome::Expired => requested_report(ReportKind::Expiration, message, unit.turn),
+        let first_op = unit.turn.batch.ops().len();
+        let outcome = unit.stores.area.apply(now, admission, unit.id, &mut unit.turn.batch);
+        let is_parked = intake == Intake::Park && !unit.stores.area.has_device(&device);
+        if outcome == EnqueueOutcome::Expired || is_parked && self.is_gateway_name(&device) {
+            self.free_claims(Some(&trail_of(message, None)), unit);
+        } else {
+            let stay = if is_parked { Stay::Parked(device) } else { Stay::Destination };
+            self.watch_claims(message, first_op, stay, unit);
+        }
+
+        Ok(match outcome {
+            EnqueueOutcome::Expired => {
+                unit.stores.note_expired_part(device, &message.descriptor);
+                requested_report(ReportKind::Expiration, message, unit.turn)
+            }
             // It has not arrived yet, so it gets its report when it is put again.
             EnqueueOutcome::Stored(_) if intake == Intake::Park && self.is_gateway_name(&device) => None,
             EnqueueOutcome::Stored(_) => requested_report(ReportKind::Arrival, message, unit.turn),
@@ -95,6 +109,7 @@ impl Placement {
             return self.follow(to, &message, before_exits, due_ms, unit).map(|()| None);
         }
 
+        let first_op = unit.turn.batch.ops().len();
         match treatment {
             Treatment::Held { has_waves: true } => {
                 // All its waves have the place of a follower. Nothing refuses a wave, so its original is not needed.
@@ -106,14 +121,27 @@ impl Placement {
             }
             // A message that is only scheduled arrives when it is released.
             Treatment::Held { .. } => {
-                self.hold(to, message, before_exits, message.not_before_ms(), unit).map(|()| None)
+                self.hold(to, message, before_exits, message.not_before_ms(), unit)?;
+                let area = &unit.stores.area;
+                if self.sharding.is_none() && !to.is_class() && !area.has_device(&to) && !area.may_enrol(&to)
+                {
+                    self.watch_claims(message, first_op, Stay::Parked(to), unit);
+                }
+                Ok(None)
             }
             Treatment::Retained => {
                 let release = Release::retained(unit.stores.area.new_version(&mut unit.turn.batch));
                 self.release(to, message, before_exits, release, sender, unit)?;
                 Ok(requested_report(ReportKind::Arrival, message, unit.turn))
             }
-            _ if self.sharding.is_some() => self.route(to, message, before_exits, sender, unit),
+            _ if self.sharding.is_some() => {
+                let report = self.route(to, message, before_exits, sender, unit)?;
+                // Another member may already have the message of a group.
+                if !to.is_class() {
+                    self.watch_claims(message, first_op, Stay::Transit, unit);
+                }
+                Ok(report)
+            }
             _ => self.store_here(to, message, sender.intake(), unit),
         }
     }

@@ -10,12 +10,14 @@ use store::Id;
 use super::Placement;
 use super::sharding::Sender;
 use crate::core::messages::DevicePutBody;
+use crate::core::placement::claims::Stay;
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::policy::{Custody, Verdict};
-use crate::core::undelivered::trail::set_sender_trail;
+use crate::core::undelivered::trail::{set_sender_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::reports::reporter;
 use crate::refusal::RefusedBy;
+use crate::settings::QueueAddress;
 
 /// The result of forwarding a device's message in its unit.
 #[derive(Clone, Copy)]
@@ -23,7 +25,7 @@ pub(in crate::core) enum Forwarded {
     /// The destination has accepted it. The response must wait for this outbox entry, if any.
     Accepted(Option<Id>),
     /// The device that it is for has refused it.
-    DeadLetter,
+    DeadLetter(Reason),
 }
 
 impl Placement {
@@ -62,7 +64,10 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> Result<Forwarded, Reason> {
         if self.sharding.is_some() {
-            return self.send_put(device, rights, body, unit).map(Forwarded::Accepted);
+            let first_op = unit.turn.batch.ops().len();
+            let entry = self.send_put(device, rights, body, unit)?;
+            self.watch_claims(&body.message, first_op, Stay::Transit, unit);
+            return Ok(Forwarded::Accepted(entry));
         }
         let is_to_device =
             DeviceName::try_from(body.q_mgr).is_ok_and(|target| unit.stores.area.has_device(&target));
@@ -121,6 +126,7 @@ impl Placement {
         message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(unit.turn.now.wall_ms) else {
             // The message expired in transit, so accept it without a put.
+            self.free_claims(Some(&trail_of(message, None)), unit);
             return Ok(Forwarded::Accepted(None));
         };
 
@@ -133,9 +139,11 @@ impl Placement {
             context: PutContext::Default,
         };
         let put = TransactionalPut { queue, q_mgr, md, body: payload };
+        let first_op = unit.turn.batch.ops().len();
         match unit.put(&putter, put, message.file.clone()) {
             Ok(generated) => {
                 *msg_id = generated;
+                self.watch_claims(message, first_op, Stay::Put(QueueAddress { queue, q_mgr }), unit);
                 Ok(Forwarded::Accepted(None))
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
@@ -172,7 +180,8 @@ impl Placement {
                 let dead_letter =
                     DeadLetter::for_device(message, target, error.reason(), unit.turn.now.wall_ms);
                 self.put_dead_letter(dead_letter, reporter(target), unit)?;
-                Ok(Forwarded::DeadLetter)
+                self.free_claims(Some(&trail_of(message, None)), unit);
+                Ok(Forwarded::DeadLetter(error.reason()))
             }
             // The device is unknown only until the enrolment rate limit admits it.
             Err(EnqueueError::UnknownDevice { .. }) if unit.stores.area.may_enrol(target) => {

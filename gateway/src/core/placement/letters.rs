@@ -18,7 +18,7 @@ use crate::core::undelivered::trail::set_trail;
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::{RequestedReport, entry_reporter, report_entry, reporter};
-use crate::refusal::RefusedBy;
+use crate::refusal::{RefusedBy, is_too_long};
 
 /// The local outcome for an outbox entry that could not be put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,13 +65,16 @@ impl Placement {
             LocalOutcome::DeadLettered
         };
 
+        if entry.kind == EntryKind::Put {
+            self.free_claims(letter.trail(), unit);
+        }
         // Put the report last, because there is nothing to report if the entry has to stay.
         self.report_exception(source, failed, Feedback(letter.reason.0), unit)?;
         Ok(outcome)
     }
 
     /// Handles a message in the gateway's custody whose dead letter was refused.
-    pub(super) fn fall_back(
+    pub(in crate::core) fn fall_back(
         &self,
         letter: &DeadLetter,
         mut message: DeviceMessage,
@@ -254,13 +257,19 @@ impl Placement {
             unit.stores.divert_to_redrive_queue(unit.turn);
         }
         let identity = gateway_put_identity(Rights::Admin);
-        let mut put = |put| unit.put(&identity, put, letter.file.clone()).map(drop);
-        let outcome = match put(with_record) {
-            Err(reason) if letter.may_fit_without_record(reason) => {
-                put(TransactionalPut { queue, q_mgr, md: letter.md.clone(), body: letter.body.clone() })
-            }
-            outcome => outcome,
-        };
+        let put = |put, unit: &mut Unit<'_>| unit.put(&identity, put, letter.file.clone()).map(drop);
+        let mut outcome = put(with_record.clone(), unit);
+        // A joined message can be longer than the transmission queue that its segments came through.
+        if outcome.is_err_and(is_too_long) && self.addressing.names.contains(&q_mgr) {
+            unit.stores.divert_to_redrive_queue(unit.turn);
+            outcome = put(with_record, unit);
+        }
+        if outcome.is_err_and(|reason| letter.may_fit_without_record(reason)) {
+            outcome = put(
+                TransactionalPut { queue, q_mgr, md: letter.md.clone(), body: letter.body.clone() },
+                unit,
+            );
+        }
         unit.stores.queue_manager.divert(None);
         outcome
     }

@@ -8,6 +8,7 @@ use store::Id;
 use super::Placement;
 use super::sharding::member::send_redirect;
 use crate::clock;
+use crate::core::exit_state::ClaimChange;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -39,10 +40,16 @@ impl Placement {
         let stored = if self.sharding.is_some() {
             send_redirect(to, &message, &mut unit);
             Ok(())
+        } else if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
+            Ok(())
         } else {
+            self.change_claims(&trail, ClaimChange::Unparked, &mut unit);
             self.store_here(to, &message, Intake::Redirect, &mut unit).map(drop)
         };
         let outcome = stored.map(|()| unit.stores.area.take_parked(&from, id, &mut unit.record));
+        if outcome == Ok(true) {
+            unit.stores.watched.forget(id, &mut unit.record);
+        }
         unit.commit_or_back_out(outcome == Ok(true), self);
         if let Err(EnqueueError::NotInMemory { device }) = &outcome {
             _ = stores.area.ensure_loaded(device);

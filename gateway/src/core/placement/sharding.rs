@@ -10,6 +10,7 @@
 //! | `gHk` number | a ticket, as JSON |
 //! | `gHs` MsgId, and that of a cancellation | the parts of a summary so far: JSON, a newline and the envelope to reply to |
 
+mod claims;
 mod lost;
 pub(in crate::core) mod member;
 mod merge;

@@ -16,6 +16,7 @@ use store::{Commit, Id, Recovered};
 
 use super::Placement;
 use super::sharding::Queue;
+use crate::core::placement::claims::Stay;
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::unit::Unit;
 use crate::core::unit::readers::OutboxShared;
@@ -173,8 +174,12 @@ impl Placement {
 
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
         let is_hubs_unit = self.sharding.is_some() && !Queue::is_name(source);
+        let first_op = unit.turn.batch.ops().len();
         match unit.add_outbox_entry(source, Some(device), &entry) {
-            Ok(id) => Ok(put_wait.then_some(id)),
+            Ok(id) => {
+                self.watch_claims(&entry.message, first_op, Stay::Transit, unit);
+                Ok(put_wait.then_some(id))
+            }
             // The unit has only this put, and the messages that exits emitted for it. A hub's has a member's whole batch.
             Err(Reason::Q_FULL)
                 if !is_hubs_unit && unit.stores.outbox.can_never_hold(source, &entry, Some(unit.id)) =>

@@ -87,6 +87,7 @@ impl Blocking {
             unit,
         );
         if outcome.is_ok() {
+            placement.free_claims(letter.trail(), unit);
             unit.stores.trace_refusal(&kept.address, &letter, letter.copy_state());
         }
         _ = request.send(outcome);

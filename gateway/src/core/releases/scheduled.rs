@@ -217,6 +217,7 @@ fn record_end(
 ) {
     unit.stores.area.end_held_copy(kept.id, state);
     placement.record_refused(kept.address, &content.message, state, unit);
+    placement.free_claims(letter.trail(), unit);
     unit.stores.trace_refusal(&kept.address, letter, state);
 }
 

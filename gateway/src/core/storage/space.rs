@@ -4,6 +4,7 @@ use mqe::outbox::is_outbox;
 use store::{DiskSpace, MovedMessage, OwnerId};
 
 use super::Storage;
+use crate::core::segments::is_segment_owner;
 use crate::core::turn::Turn;
 use crate::core::unit::stores::Stores;
 use crate::core::watch;
@@ -71,6 +72,7 @@ impl Storage {
     pub(in crate::core) fn compact(&mut self, stores: &mut Stores, turn: &mut Turn) {
         let (queue_manager, area, outbox) = (&mut stores.queue_manager, &mut stores.area, &mut stores.outbox);
         let mut dispatch = |moved: &MovedMessage| match moved.owner {
+            owner if is_segment_owner(owner) => stores.segments.moved(moved),
             owner if is_outbox(owner) => outbox.moved(moved),
             // The store tracks the new location of an offloaded message, unless a load has already read the
             // old one.

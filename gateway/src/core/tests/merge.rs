@@ -190,6 +190,7 @@ fn stored(directory: &TempDir) -> Vec<Stored> {
             Owner::Kept(kept) => kept.address.to_string(),
             Owner::Queue(origin) => origin.queue.to_string(),
             Owner::Outbox(source) => source,
+            Owner::Segment => "a segment".to_owned(),
         };
         Some(Stored { owner, entry: *entry, record: Record { file: None, ..copy.read(entry).unwrap() } })
     };

@@ -59,7 +59,9 @@ impl Core {
             disk.prepared.iter().flat_map(|unit| &unit.messages).filter(|record| !is_outbox(record.owner));
         for record in disk.messages.iter().chain(prepared) {
             let bytes = u64::from(record.envelope_length + record.body_length);
-            if is_outbox(record.owner) {
+            if crate::core::segments::is_segment_owner(record.owner) {
+                recount.records += 1;
+            } else if is_outbox(record.owner) {
                 recount.records += 1;
                 counted.add_usage("the outboxes", 1, bytes);
             } else if let Some(number) = device_of_owner(record.owner) {

@@ -66,6 +66,11 @@ impl DeadLetter {
         Self { trail: Some(trail_of(message, None)), ..letter }
     }
 
+    /// Returns the letter of a stored segment, which has the address that its application used.
+    pub(in crate::core) fn of_segment(segment: &DeviceMessage, reason: Reason, wall_ms: u64) -> Self {
+        Self::of_message(segment, segment.via_queue, segment.via_qmgr, reason, wall_ms)
+    }
+
     /// Like [`Self::of_message`], for a message that is addressed to a device or group.
     pub(in crate::core) fn for_device(
         message: &DeviceMessage,
@@ -126,6 +131,10 @@ impl DeadLetter {
     /// Records that the message is a device's put.
     pub(in crate::core) fn set_sender(&mut self, device: DeviceName, stage: Stage) {
         self.trail = Some(self.trail.take().unwrap_or_default().put_by(device.as_str(), stage));
+    }
+
+    pub(in crate::core) fn set_accepted_by_exits(&mut self) {
+        self.trail.get_or_insert_default().was_accepted = true;
     }
 
     /// Records the remote source that the message came from, unless it has had an earlier origin.

@@ -13,7 +13,7 @@ use mq_wire::{
     Ccsid, Coding, DataDescription, Mqmd, Mqrfh2, Properties, PropertyHeaders, PropertyValue, QMgrName,
     Reader, parse_properties, without_properties,
 };
-use mqe_exits::{Stage, Trail};
+use mqe_exits::Trail;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -58,7 +58,7 @@ impl LetterRecord {
 
     /// Returns whether the message would pass the same exits without it.
     pub(crate) fn is_optional(&self) -> bool {
-        !self.trail.is_essential() && self.trail.stage != Stage::UncheckedPut
+        !self.trail.is_essential() && !self.trail.is_unfinished_put()
     }
 }
 

@@ -10,10 +10,13 @@ use qmgr::QueueManager;
 use store::{Commit, Id, UnitId};
 
 use super::dropped_reports::DroppedReports;
+use super::parts::ExpiredGroups;
 use super::readers::OutboxReaders;
 use super::tokens::ReplyTokens;
-use crate::core::exit_state::{ExitState, Holder};
+use crate::core::exit_state::{ExitState, Holder, StateUse, WatchedMessages};
+use crate::core::incidents::IncidentKind;
 use crate::core::messages::{Delivery, Disposition, Refusal, Transfer};
+use crate::core::segments::SegmentStore;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::{DeadLetter, dead_letter};
 use crate::core::undelivered::policy::RefusalSource;
@@ -26,6 +29,11 @@ pub(crate) struct Stores {
     pub(in crate::core) area: Area,
     pub(in crate::core) outbox: Outbox,
     pub(in crate::core) exit_state: ExitState,
+    pub(in crate::core) watched: WatchedMessages,
+    pub(in crate::core) segments: SegmentStore,
+    pub(in crate::core) expired_groups: ExpiredGroups,
+    /// The incidents of the current turn.
+    pub(in crate::core) incidents: Vec<(IncidentKind, String)>,
     pub(in crate::core) tokens: ReplyTokens,
     pub(in crate::core) readers: OutboxReaders,
     pub(in crate::core) seal: Arc<Seal>,
@@ -101,27 +109,36 @@ impl Stores {
         turn: &Turn,
     ) -> bool {
         !self.exit_state.is_current(transfer.state.as_deref(), unit, turn.now.wall_ms)
+            || transfer.segments.as_ref().is_some_and(|used| !self.segments.is_current(used, unit))
     }
 
     /// Records in the message history that a message which never entered a queue has this outcome.
     pub(in crate::core) fn trace_refusal(&mut self, to: &DeviceName, letter: &DeadLetter, state: CopyState) {
         let event = refusal_event(letter.reason, state == CopyState::Discarded);
         self.area.note_undelivered_to(to, &letter.md.msg_id, event);
+        self.note_refused_part(to, &letter.md, letter.reason);
+    }
+
+    /// Records the letter of a message whose device is not known.
+    pub(in crate::core) fn trace_letter(&mut self, letter: &DeadLetter) {
+        self.area.note_undelivered(&letter.md.msg_id, refusal_event(letter.reason, letter.is_discarded()));
     }
 
     /// Records a dead-lettered or discarded message in the message history.
     pub(in crate::core) fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
         let reason = match transfer.delivery {
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => reason,
-            Delivery::DiscardedByExit => Reason::NONE,
+            Delivery::DiscardedByExit => {
+                let why = transfer.state.as_deref().map_or("", StateUse::why_discarded);
+                return self.area.note_discarded_by_exit(None, &transfer.msg_id(), why);
+            }
             _ => return,
         };
-        let event = match transfer.delivery {
-            Delivery::DiscardedByExit => TraceEventKind::Discarded(None),
-            _ => refusal_event(reason, !matches!(disposition, Disposition::DeadLettered)),
-        };
+        let event = refusal_event(reason, !matches!(disposition, Disposition::DeadLettered));
 
-        let msg_id = dead_letter(&transfer.original, None, reason).md.msg_id;
+        let letter = dead_letter(&transfer.original, None, reason);
+        let msg_id = letter.md.msg_id;
+        self.note_refused_part(transfer.reporter.unwrap_or(letter.q_mgr), &letter.md, reason);
         match transfer.reporter.and_then(|device| DeviceName::try_from(device).ok()) {
             Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),
             None => self.area.note_undelivered(&msg_id, event),

@@ -14,7 +14,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use bytes::Bytes;
-use http_body_util::BodyExt;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::{LoginClientInfo, Repeat};
 use mqe::frame::{self, ErrorCode, PutOutcome};

@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use super::reason::{self, MqttError};
 use super::replies;
 use super::topics::TopicMapper;
+use crate::device::metadata::PART_FIELDS;
 use crate::device::metadata::{self, Metadata, MetadataError};
 use crate::device::text::DevicePayload;
 use crate::settings::QueueAddress;
@@ -135,7 +136,7 @@ pub(super) fn drop_optional_property(publish: &mut Publish) -> bool {
     let find = |predicate: fn(&str) -> bool| pairs.iter().position(|(name, _)| predicate(name));
     let optional = find(|name| name == "mq-message-id")
         .or_else(|| find(|name| name == "mq-uid"))
-        .or_else(|| find(|name| name.starts_with("mq-")));
+        .or_else(|| find(|name| name.starts_with("mq-") && !PART_FIELDS.contains(&name)));
     optional.map(|index| pairs.remove(index)).is_some()
         || std::mem::take(&mut properties.is_utf8_payload)
         || properties.message_expiry_interval.take().is_some()

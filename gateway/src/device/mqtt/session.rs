@@ -28,7 +28,8 @@ use super::topics::TopicMapper;
 use super::wire::{PacketStream, ack, release_ack};
 use crate::clock;
 use crate::core::{
-    Command, DeviceOutput, DownloadSource, Lane, RefusedAction, SessionCommand, Stopped, SubscriptionUpdate,
+    Command, DeviceOutput, DownloadSource, IncidentKind, Lane, RefusedAction, SessionCommand, Stopped,
+    SubscriptionUpdate,
 };
 use crate::device::core_connection::{
     COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, wait_for_puts,
@@ -71,8 +72,8 @@ pub(super) struct Session<'a> {
     hold: DeliveryHold,
     /// The last refusal, until it is reported to the core.
     last_refusal: Option<(RefusedAction, String)>,
-    /// The texts that were sent unconverted, until they are reported to the core.
-    text_problems: Vec<String>,
+    /// The incidents of sent messages, until they are reported to the core.
+    incidents: Vec<(IncidentKind, String)>,
     /// The keep-alive timeout: one and a half keep-alive intervals.
     keep_alive_timeout: Option<Duration>,
     had_expiry: bool,
@@ -135,7 +136,7 @@ impl<'a> Session<'a> {
             is_get_due: true,
             hold,
             last_refusal: None,
-            text_problems: Vec::new(),
+            incidents: Vec::new(),
             keep_alive_timeout: (connect.keep_alive > 0)
                 .then(|| Duration::from_millis(1_500) * connect.keep_alive.into()),
             had_expiry: connect.session_expiry_interval_secs > 0,
@@ -404,8 +405,8 @@ impl<'a> Session<'a> {
         core_conn: &mut CoreConnection<'_>,
         must_confirm: bool,
     ) -> Result<(), Stopped> {
-        for problem in std::mem::take(&mut self.text_problems) {
-            core_conn.core.send(Lane::Control, Command::UnconvertedText { problem }).await?;
+        for (kind, problem) in std::mem::take(&mut self.incidents) {
+            core_conn.core.send(Lane::Control, Command::Incident { kind, problem }).await?;
         }
         if let Some((action, detail)) = self.last_refusal.take() {
             core_conn

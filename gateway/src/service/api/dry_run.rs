@@ -240,7 +240,7 @@ impl DryRun<'_> {
 
     async fn destination(
         &mut self,
-        passed: ExitMessage,
+        mut passed: ExitMessage,
         is_emitted: bool,
         original: &ExitMessage,
     ) -> Result<String, Problem> {
@@ -251,6 +251,7 @@ impl DryRun<'_> {
         } else {
             Vec::new()
         };
+        crate::source::address_to_origin(&mut passed, *q_mgr);
         let delivery = resolve_delivery(passed.clone(), &addressing, original, 0);
         Ok(match crate::source::resolve_emitted(delivery, &passed, &queue_managers) {
             Delivery::Device { device, message } if device.is_class() => {

@@ -175,6 +175,7 @@ fn describe(entry: HistoryEntry) -> TraceEvent {
             let events = human::count_with(count, "connection or refusal", "connections or refusals");
             event.text = Some(format!("{events}, because the device had too many"));
         }
+        Happening::Message(TraceEventKind::Discarded(None)) => event.text = text,
         _ => event.queue = text,
     }
     event

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use mq_wire::{Mqxqh, QMgrName, QName, Reason};
 use mqe::{DeviceId, DeviceName};
-use mqe_exits::{ExitMessage, ExitResponse, Origin, StableId, Tap};
+use mqe_exits::{ExitMessage, Origin, StableId};
 use qmgr::TransactionalPut;
 use store::{BodyFile, SharedBody};
 
 use super::backend::Backend;
-use super::exit_calls::{Detail, describe_call};
 use super::gather;
 use crate::clock;
 use crate::core::sharding::ShardingError;
@@ -19,7 +18,7 @@ use crate::core::{
 };
 use crate::schema::{Problem, Scope};
 use crate::settings::group_or_class_address;
-use crate::source::{Exits, Interruption, SourceMessage};
+use crate::source::{Exits, Interruption, Joiner, SourceMessage};
 
 /// The time for which a message waits if an exit, such as a rate limit, asks for a retry.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(2);
@@ -56,9 +55,6 @@ impl Submitter {
         StoredData { file, shared_body, stable_id, record }: StoredData,
         attempt: &mut ExitAttempt,
     ) -> Result<Vec<Transfer>, Problem> {
-        let msg_id = put.md.msg_id;
-        let is_this_message =
-            move |message: &ExitMessage| message.xqh().is_ok_and(|xqh| xqh.msg_desc.msg_id == msg_id);
         let mut message = SourceMessage {
             key: MessageKey::new(0),
             message: stable_id.into_iter().fold(self.wrap(put), ExitMessage::with_stable_id),
@@ -66,6 +62,7 @@ impl Submitter {
             shared_body,
             expiry_ms,
             routed: None,
+            segments: None,
         };
         if let Some(record) = record {
             message.message.set_retry(record.trail, Reason(record.reason));
@@ -73,9 +70,10 @@ impl Submitter {
 
         let deadline = clock::instant() + RETRY_TIME_MAX;
         loop {
-            // The chain's outcome does not say which exit discarded a message.
-            let mut tap = self.exits.chain.tap(None, 1, is_this_message);
-            let resolved = self.exits.run(core, self.q_mgr, vec![message.clone()], attempt).await;
+            let resolved = self
+                .exits
+                .run(core, self.q_mgr, vec![message.clone()], attempt, &mut Joiner::default())
+                .await;
             match resolved.interruption {
                 None if resolved
                     .deliveries
@@ -84,7 +82,8 @@ impl Submitter {
                 {
                     // The exit may have based this on state that a crash could still undo.
                     core.update_durably(|_, _| ()).await?;
-                    return Err(Problem::refused(describe_discard(&mut tap)));
+                    let advice = if message.message.trail().is_some() { "; discard its letter" } else { "" };
+                    return Err(Problem::refused(describe_discard(&resolved.deliveries) + advice));
                 }
                 None => return Ok(resolved.deliveries),
                 Some(Interruption::Retry { after, .. }) if clock::instant() + after < deadline => {
@@ -126,15 +125,12 @@ pub(super) async fn store_submission(
     }
 }
 
-/// Names the exit that discarded a sampled message, with its explanation.
-fn describe_discard(tap: &mut Tap) -> String {
-    let mut samples = std::iter::from_fn(|| tap.try_next());
-    let Some(sample) = samples.find(|sample| matches!(sample.response, Some(ExitResponse::Discard { .. })))
-    else {
-        return "an exit discards the message".to_owned();
-    };
-    let why = describe_call(&sample, Detail::NoContent).explanation.unwrap_or_default();
-    format!("exit {} discards the message: {why}", sample.exit)
+/// Names the exit that discarded a message, with its explanation.
+fn describe_discard(transfers: &[Transfer]) -> String {
+    match transfers.first().and_then(|own| own.state.as_ref()?.why_discarded().split_once(": ")) {
+        Some((exit, why)) => format!("{exit} discards the message: {why}"),
+        None => "an exit discards the message".to_owned(),
+    }
 }
 
 /// Parses the device id or group address in a field of a request.

@@ -206,6 +206,7 @@ impl CommandServer {
                 reporter: None,
                 explanation: None,
                 before_exits: None,
+                segments: None,
                 state: None,
             };
             let transfer_command = |responder| {

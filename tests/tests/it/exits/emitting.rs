@@ -176,3 +176,19 @@ fn send_declares_or_converts_a_code_page() {
     fails(&gateway, "send DEV1 ORDERS 価格 --ccsid 500", "lacks a character");
     fails(&gateway, "send DEV1 ORDERS a --ccsid 9999", "cannot convert");
 }
+
+#[test]
+fn atomic_section_stores_all_messages_or_none() {
+    let gateway = start(&[&copying("QM1", "'AUDIT'"), "atomic = true\n"]);
+    put(&gateway, "PRICES%DEV1", "without its copy", "");
+    wait_for_explanation(&gateway, "a message that an exit has emitted for it was refused");
+    gateway.mqsc(AUDIT);
+    succeeds(&gateway, "devices add DEV2 && gw devices disable DEV2 --intake refuse --yes", "");
+    put(&gateway, "PRICES%DEV2", "only its copy", "");
+    put(&gateway, "PRICES%DEV1", "both", "");
+    assert_eq!(pull(&gateway, "DEV1", 1), ["both"]);
+    assert_eq!(gateway.depth("AUDIT"), 1);
+
+    succeeds(&gateway, "devices enable DEV2 && gw dead-letters retry --all --yes", "");
+    assert_eq!(get_texts(&mut app(&gateway), "AUDIT", 3), ["both", "without its copy", "only its copy"]);
+}

@@ -16,7 +16,8 @@ use serde_json::Value;
 use super::*;
 use crate::run_tool;
 
-const DEDUPLICATE: &str = "[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:order retention=1h'\n";
+pub(super) const DEDUPLICATE: &str =
+    "[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:order retention=1h'\n";
 const NUMBER: &str = "[[exit]]\nkind = 'number'\n";
 
 /// Puts a message whose text is its key.
@@ -35,12 +36,12 @@ fn put_orders(queue_manager: &Service, device: &str, keys: &[&str]) {
     keys.iter().for_each(|key| put_order(&mut app, &format!("ORDERS%{device}"), key));
 }
 
-fn post_order(gateway: &Service, device: &str, queue: &str, key: &str) -> u16 {
+pub(super) fn post_order(gateway: &Service, device: &str, queue: &str, key: &str) -> u16 {
     let request = format!("POST /v1/devices/{device}/queues/{queue}");
     http::call(gateway, &request, &[&format!("Mq-Properties: order={key}")], key).status
 }
 
-fn keys(gateway: &Service, exit: &str) -> Vec<String> {
+pub(super) fn keys(gateway: &Service, exit: &str) -> Vec<String> {
     let entries: Vec<Value> =
         serde_json::from_str(&run_tool(gateway, &["exits", "state", "show", exit, "--json"])).unwrap();
     entries.iter().map(|entry| entry["key"].as_str().unwrap().to_owned()).collect()

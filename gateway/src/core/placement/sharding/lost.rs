@@ -35,6 +35,7 @@ impl Placement {
                 Upstream::Receipt { .. }
                 | Upstream::Part(_)
                 | Upstream::LetterRecords
+                | Upstream::Claims { .. }
                 | Upstream::Vacated { .. }
                 | Upstream::Announced { .. } => false,
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),
@@ -75,7 +76,7 @@ impl Placement {
             }
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
-            Routed::LetterRecords => return Ok(Some(false)),
+            Routed::LetterRecords | Routed::FreeClaims { .. } => return Ok(Some(false)),
             Routed::Cancel { subject, is_operators, .. } => {
                 let note = Routed::Cancel { subject, is_operators, stub: None };
                 topology

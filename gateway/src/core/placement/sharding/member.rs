@@ -19,6 +19,7 @@ use super::queues::{AppliedEntries, HUB_QUEUE, Refused};
 use super::resize::ShardingError;
 use super::route::to_entry;
 use super::topology::{Phase, Topology};
+use crate::core::exit_state::ClaimChange;
 use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer, TransferResult};
 use crate::core::placement::Placement;
 use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
@@ -226,6 +227,10 @@ impl Placement {
                 send_receipt(*stub, is_stored && !is_unknown, refused, unit);
                 return Ok(Disposition::Moved);
             }
+            (_, Routed::FreeClaims { claims }) => {
+                unit.change_claims(claims, ClaimChange::Undelivered);
+                return Ok(Disposition::Moved);
+            }
             (Delivery::Queue { message }, Routed::LetterRecords) => {
                 if !unit.stores.area.import_letters(&message.payload, &mut unit.record, &mut unit.turn.batch)
                 {
@@ -286,6 +291,7 @@ impl Placement {
                         let letter =
                             DeadLetter::for_device(message, device, error.reason(), unit.turn.now.wall_ms);
                         let disposition = Disposition::for_dead_letter(&letter);
+                        self.free_claims(letter.trail(), unit);
                         send_letter(Some(*device), QMgrName::BLANK, letter, unit);
                         (disposition, false)
                     }
@@ -294,6 +300,8 @@ impl Placement {
             }
             (Delivery::Discard(reason), _) => {
                 let letter = dead_letter(&transfer.original, None, *reason);
+                self.free_claims(letter.trail(), unit);
+                unit.stores.note_refused_part(transfer.reporter.unwrap_or(letter.q_mgr), &letter.md, *reason);
                 send_report(*device, *origin, &RequestedReport::exception(&letter), unit);
                 (Disposition::Discarded, record_refused(CopyState::Discarded, unit))
             }
@@ -302,6 +310,8 @@ impl Placement {
                 letter.explanation.clone_from(&transfer.explanation);
                 let disposition = Disposition::for_dead_letter(&letter);
                 let state = letter.copy_state();
+                self.free_claims(letter.trail(), unit);
+                unit.stores.note_refused_part(transfer.reporter.unwrap_or(letter.q_mgr), &letter.md, *reason);
                 // The hub has the queue, and its refusal must not hold up this member's other devices.
                 send_letter(*device, *origin, letter, unit);
                 (disposition, record_refused(state, unit))

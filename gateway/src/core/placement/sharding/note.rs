@@ -4,12 +4,14 @@
 use mq_wire::MsgId;
 use mqe::area::{Release, RolloutRequest};
 use mqe::slots::SlotSet;
+use mqe_exits::{Claim, Trail};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::original::Original;
 use super::to_json;
 use super::topology::slot_set;
+use crate::core::exit_state::ClaimChange;
 use crate::schema::{CopyReport, DeliveryReport};
 
 /// A MsgId, as hexadecimal text.
@@ -46,6 +48,8 @@ pub(crate) enum Routed {
     Parked,
     /// The records of dead letters from the previous owner of their slots, as the entry's data.
     LetterRecords,
+    /// The keys of a put that has not reached its queue.
+    FreeClaims { claims: Vec<Claim> },
     /// A message for those members of the entry's group that are in `scope`.
     Group {
         #[serde(with = "slot_set")]
@@ -101,6 +105,8 @@ pub(crate) enum Upstream {
     },
     /// The records of dead letters for the new owner of their slots, as the entry's data.
     LetterRecords,
+    /// What has become of a message that owns keys.
+    Claims { trail: Box<Trail>, change: ClaimChange },
     /// A parked message that an operator has given to the entry's device.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
@@ -141,7 +147,7 @@ impl Routed {
             | Self::Hold { stub, .. }
             | Self::Request { stub, .. } => Some(*stub),
             Self::Changed { note, .. } => note.stub(),
-            Self::Plain | Self::Parked | Self::LetterRecords => None,
+            Self::Plain | Self::Parked | Self::LetterRecords | Self::FreeClaims { .. } => None,
         }
     }
 }

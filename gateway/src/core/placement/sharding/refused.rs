@@ -35,6 +35,7 @@ impl Placement {
                 unit.stores.area.cancel_in(unit.turn.mqe_now(), msg_id, &mut unit.record);
             }
         }
+        self.free_claims(letter.trail(), unit);
         unit.stores.trace_refusal(&group, letter, letter.copy_state());
     }
 

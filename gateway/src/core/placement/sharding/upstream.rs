@@ -16,12 +16,14 @@ use super::note::{Routed, Upstream};
 use super::queues::{HUB_QUEUE, Refused};
 use super::route::Sender;
 use super::topology::{MemberName, StoreTag};
+use crate::core::exit_state::ClaimChange;
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::policy::{Custody, Verdict};
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, reporter};
 use crate::core::unit::stores::Stores;
@@ -244,6 +246,9 @@ impl Placement {
         if let Err(refused) = self.put_dead_letter(letter.clone(), None, unit) {
             self.fall_back(&letter, message, refused, unit)?;
         }
+        if upstream.is_put() {
+            self.free_claims(letter.trail(), unit);
+        }
         Ok(None)
     }
 
@@ -270,6 +275,12 @@ impl Placement {
                     unit.add_reply_token(reply_token(&device, &queue), device, queue)?;
                 }
 
+                // The member has freed the keys of a refused put, and does not know of the retry of its dead letter.
+                let trail = trail_of(message, None);
+                if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
+                    return Ok(());
+                }
+
                 let body = DevicePutBody {
                     queue: message.queue,
                     q_mgr,
@@ -288,8 +299,20 @@ impl Placement {
                     is_to_device,
                     &mut Default::default(),
                     unit,
-                )
-                .map(drop)
+                )?;
+                unit.stores.exit_state.reclaim(
+                    &trail,
+                    message.descriptor.msg_id,
+                    true,
+                    unit.id,
+                    unit.turn.now.wall_ms,
+                );
+                unit.stage_state(None);
+                Ok(())
+            }
+            Upstream::Claims { trail, change } => {
+                self.change_claims(trail, *change, unit);
+                Ok(())
             }
             Upstream::Event => self.put_members_event(q_mgr, message, unit),
             Upstream::Report { feedback } => {
@@ -335,10 +358,16 @@ impl Placement {
             }
             Upstream::Redirect => {
                 let to = device.ok_or(Reason::UNEXPECTED_ERROR)?;
+                let trail = trail_of(message, None);
+                if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
+                    return Ok(());
+                }
                 let answer =
                     unit.stores.area.check_routing(to, message).unwrap_or(false).then_some(Answer::Summary);
                 self.route_direct(to, &upstream.entry, None, Sender::DeadLetterQueue, answer, unit)
-                    .map_err(|error| error.reason())
+                    .map_err(|error| error.reason())?;
+                self.change_claims(&trail, ClaimChange::Unparked, unit);
+                Ok(())
             }
             Upstream::Receipt { stub, is_stored, refusal } => {
                 let refusal = refusal.map(Reason);

@@ -13,7 +13,7 @@ use rmqtt_codec::v5::Packet;
 use super::Session;
 use super::selection::AddressedMessage;
 use crate::clock;
-use crate::core::{DownloadSource, RefusedAction, SessionCommand, Stopped};
+use crate::core::{DownloadSource, IncidentKind, RefusedAction, SessionCommand, Stopped};
 use crate::device::core_connection::{CoreConnection, Failure};
 use crate::device::download::{DownloadError, Opened};
 use crate::device::metadata::CONTENT_TYPE;
@@ -45,11 +45,18 @@ impl Session<'_> {
         };
         let payload = form.payload(&message);
         if !head.resent {
-            self.text_problems.extend(form.problem(
-                self.topics.id.name(),
-                &message.descriptor,
-                payload.is_text,
-            ));
+            let device = self.topics.id.name();
+            let md = &message.descriptor;
+            let unconverted = form.problem(device, md, payload.is_text);
+            self.incidents.extend(unconverted.map(|problem| (IncidentKind::UnconvertedText, problem)));
+            if md.msg_flags.is_partial() && !wire.is_v5() {
+                let problem = format!(
+                    "device {device} got message {}, a segment or a member of a group, without the fields that say so, because MQTT 3.1.1 \
+                     has none: use MQTT 5, or for segments set [gateway] segments = \"join\"",
+                    md.msg_id
+                );
+                self.incidents.push((IncidentKind::UnmarkedPart, problem));
+            }
         }
 
         let (before, is_v5) = (wire.output_bytes(), wire.is_v5());

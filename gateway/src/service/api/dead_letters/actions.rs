@@ -291,6 +291,19 @@ impl<'a> Batch<'a> {
         }
 
         let trail = &mut record.trail;
+        // Wherever such a put goes, the exits' state must learn of it.
+        let needs_state = trail.was_accepted
+            || trail.is_unfinished_put()
+                && !trail.claims.is_empty()
+                && matches!(destination.route, RetryRoute::QueueManager(_));
+        if needs_state && !self.request.skip_exits {
+            if destination.q_mgr.is_blank() && self.to_queue.is_some() {
+                destination.q_mgr = self.submitter.q_mgr;
+            }
+            destination.route = RetryRoute::Gateway;
+            return Some(record);
+        }
+
         let is_directed = self.request.skip_exits || self.request.action == DeadLetterAction::Redirect;
         if is_directed {
             // The exits that have routed a changed message to its queue do not run again.

@@ -122,7 +122,7 @@ impl Messages {
     }
 
     /// Returns the longest payload that any device may be sent.
-    pub(super) fn longest_payload(&self) -> u32 {
+    pub(crate) fn longest_payload(&self) -> u32 {
         let Some(limits) = &self.payload_limits else { return self.settings.message_bytes_max };
         limits.classes.iter().copied().fold(limits.default, u32::max)
     }
@@ -342,7 +342,9 @@ fn tags(message: &DeviceMessage, reports: bool) -> [u64; 2] {
     [digest(&md.msg_id.0), (digest(&md.correl_id.0) & !REPORTS_TAG) | reports]
 }
 
-/// Returns whether the message requests a report on its delivery or expiry.
+/// Returns whether the message must be read after its delivery or expiry: for a report, or to notice that its device has only a
+/// part of a group.
 fn requests_reports(message: &DeviceMessage) -> bool {
-    message.descriptor.report.intersects(ReportOptions::COD | ReportOptions::EXPIRATION)
+    let md = &message.descriptor;
+    md.report.intersects(ReportOptions::COD | ReportOptions::EXPIRATION) || md.msg_flags.is_partial()
 }

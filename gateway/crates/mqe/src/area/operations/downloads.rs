@@ -14,6 +14,12 @@ impl Area {
         self.messages.set_payload_limits(limits);
     }
 
+    /// Returns the longest payload that any device may be sent.
+    #[doc(hidden)]
+    pub fn longest_payload(&self) -> u32 {
+        self.messages.longest_payload()
+    }
+
     /// Sets the length above which a native connection downloads a message.
     #[doc(hidden)]
     pub fn set_download_bytes(&mut self, conn: ConnId, bytes: u32) {

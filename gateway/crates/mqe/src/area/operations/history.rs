@@ -27,6 +27,14 @@ impl Area {
         self.note_undelivered_to(device, msg_id, TraceEventKind::Discarded(None));
     }
 
+    /// Records that an exit discarded a message, with its explanation.
+    #[doc(hidden)]
+    pub fn note_discarded_by_exit(&mut self, sender: Option<&DeviceName>, msg_id: &MsgId, why: &str) {
+        let number =
+            sender.and_then(|device| self.registry.device_number(device)).unwrap_or(DeviceNumber::NONE);
+        self.messages.note_unstored_for(number, msg_id, TraceEventKind::Discarded(None), why);
+    }
+
     /// Records in `commit` that a refused message, which has ended, was discarded in place of becoming a dead letter.
     #[doc(hidden)]
     pub fn record_discarded_letter(

@@ -1,0 +1,95 @@
+//! The requests of the tasks that join segments, and that make dead letters of abandoned ones.
+
+use std::time::Duration;
+
+use mqe::DeviceMessage;
+use mqe::message::ENVELOPE_BYTES_MAX;
+use store::{Commit, Id};
+
+use crate::core::event_loop::Core;
+use crate::core::incidents::IncidentKind;
+use crate::core::segments::SegmentedId;
+use crate::core::segments::coverage::Coverage;
+use crate::core::turn::{LockReply, Turn};
+use crate::core::undelivered::letter::DeadLetter;
+use crate::core::unit::Unit;
+
+impl Core {
+    pub(crate) fn has_segments(&self) -> bool {
+        !self.stores.segments.is_empty()
+    }
+
+    /// Returns what has arrived of a message, and the longest that any device accepts, with its properties.
+    pub(crate) fn segment_coverage(&self, id: SegmentedId) -> Option<(Coverage, u64)> {
+        let bytes_max = u64::from(self.stores.area.longest_payload()) + ENVELOPE_BYTES_MAX as u64;
+        Some((self.stores.segments.coverage(id)?, bytes_max))
+    }
+
+    /// Returns the offsets of a message's stored segments, and sends their bodies to `bodies`.
+    pub(crate) fn read_segments(&self, id: SegmentedId, bodies: LockReply, turn: &mut Turn) -> Vec<u32> {
+        let (offsets, records) = self.stores.segments.records(id).unzip();
+        self.storage.reply_with_locked_messages(Ok(records), bodies, turn);
+        offsets
+    }
+
+    /// Returns the messages of the next segments that must become dead letters, and sends their bodies to `bodies`.
+    pub(crate) fn abandoned_segments(
+        &mut self,
+        wait_max: Duration,
+        idle_sources: &[String],
+        bodies: LockReply,
+        turn: &mut Turn,
+    ) -> Vec<SegmentedId> {
+        self.stores.segments.abandon_overdue(wait_max, idle_sources);
+        let (ids, records) = self.stores.segments.next_abandoned().unzip();
+        self.storage.reply_with_locked_messages(Ok(records), bodies, turn);
+        ids
+    }
+
+    /// Replaces a segment with its dead letter. Returns `false` if it has to stay for now.
+    pub(crate) fn dead_letter_segment(
+        &mut self,
+        id: SegmentedId,
+        record: Id,
+        read: anyhow::Result<DeviceMessage>,
+        turn: &mut Turn,
+    ) -> bool {
+        let Some(fault) = self.stores.segments.fault_of_first(id, record) else { return false };
+        let message = match read {
+            Ok(message) => message,
+            Err(error) => {
+                // The record stays in the store, for a salvage.
+                self.stores.segments.remove_first(id, &mut Commit::default());
+                self.storage.record_damaged(record, format!("segment {record} of a message: {error}"));
+                return true;
+            }
+        };
+
+        let letter = DeadLetter::of_segment(&message, fault.reason(), turn.now.wall_ms)
+            .explained(Some(format!("the message cannot be joined: {fault}")));
+        let mut unit = Unit::begin(&mut self.stores, turn);
+        let outcome = self
+            .placement
+            .dead_letter_to_origin(None, message.origin_qmgr, letter.clone(), &mut unit)
+            .or_else(|_| self.placement.put_dead_letter(letter.clone(), None, &mut unit))
+            .or_else(|refused| {
+                self.placement.fall_back(&letter, message, refused, &mut unit).map(drop).map_err(|_| refused)
+            });
+        unit.stores.segments.letter_refusal = outcome.err();
+        if outcome.is_err() {
+            unit.back_out(&mut self.placement);
+            return false;
+        }
+        unit.stores.segments.remove_first(id, &mut unit.record);
+        unit.stores.trace_letter(&letter);
+        unit.commit(&mut self.placement);
+
+        if !self.stores.segments.has(id) {
+            let DeadLetter { queue, q_mgr, .. } = letter;
+            let description =
+                format!("a segmented message for {queue} at {q_mgr} was not delivered, because {fault}");
+            self.process.incidents.record(IncidentKind::UnjoinedMessage, description);
+        }
+        true
+    }
+}

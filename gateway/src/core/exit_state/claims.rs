@@ -1,0 +1,111 @@
+//! Keeps the keys that a message has claimed in step with what becomes of it (exactly-once.md#claimed-keys).
+
+use bytes::Bytes;
+use mq_wire::MsgId;
+use mqe_exits::{Claim, ClaimState, ClaimValue, StateKey, Trail};
+use serde::{Deserialize, Serialize};
+use store::UnitId;
+
+use super::{ExitState, Write};
+
+/// What has become of a message that owns keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ClaimChange {
+    /// It was refused or lost before it reached its destination's queue.
+    Undelivered,
+    /// The same, at a hub for a member's put. The hub remembers the key, to compare a repeat with the retry of the dead letter.
+    UndeliveredForMember,
+    /// It is parked for an unknown device.
+    Parked,
+    /// That device exists now.
+    Unparked,
+}
+
+impl ExitState {
+    /// Returns why a message that has passed the exits earlier is a duplicate by now, if it is.
+    pub(in crate::core) fn find_duplicate(
+        &self,
+        trail: &Trail,
+        unit: Option<UnitId>,
+        now_ms: u64,
+    ) -> Option<String> {
+        trail.claims.iter().find_map(|claim| {
+            let stored = self.latest(&claim.state_key(), unit, now_ms)?;
+            if claim.own_value(&stored).is_some() {
+                return None;
+            }
+            Some(format!(
+                "exit {}: another message has arrived meanwhile with its {}",
+                claim.exit,
+                claim.owner_in(&stored)?
+            ))
+        })
+    }
+
+    /// Gives such a message its keys again. With `known_only`, only those of which this store has a record.
+    pub(in crate::core) fn reclaim(
+        &mut self,
+        trail: &Trail,
+        msg_id: MsgId,
+        known_only: bool,
+        unit: UnitId,
+        now_ms: u64,
+    ) {
+        for claim in &trail.claims {
+            let is_needed = match self.latest(&claim.state_key(), Some(unit), now_ms) {
+                Some(stored) => claim.own_value(&stored).is_none_or(|own| own.state != ClaimState::Held),
+                None => !known_only,
+            };
+            if is_needed {
+                self.stage_claim(claim, Some(claim.value(msg_id, trail.origin.as_deref())), unit, now_ms);
+            }
+        }
+    }
+
+    /// Applies a change to a key, unless another message has taken it.
+    pub(in crate::core) fn change_claim(
+        &mut self,
+        claim: &Claim,
+        change: ClaimChange,
+        unit: UnitId,
+        now_ms: u64,
+    ) {
+        let own = match self.latest(&claim.state_key(), Some(unit), now_ms) {
+            Some(stored) => claim.own_value(&stored),
+            None => (change == ClaimChange::UndeliveredForMember).then(|| claim.value(MsgId::NONE, None)),
+        };
+        let Some(mut value) = own else { return };
+        let state = match change {
+            ClaimChange::Undelivered => return self.stage_claim(claim, None, unit, now_ms),
+            ClaimChange::UndeliveredForMember => ClaimState::Free,
+            ClaimChange::Parked => ClaimState::Parked,
+            ClaimChange::Unparked => ClaimState::Held,
+        };
+        if std::mem::replace(&mut value.state, state) != state {
+            self.stage_claim(claim, Some(value), unit, now_ms);
+        }
+    }
+
+    /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.
+    fn latest(&self, key: &StateKey, unit: Option<UnitId>, now_ms: u64) -> Option<Bytes> {
+        let staged = unit.and_then(|unit| self.staged.get(&unit));
+        let mut undecided = staged.into_iter().chain(self.held.values().map(|held| &held.writes));
+        match undecided.find_map(|writes| writes.get(key)) {
+            Some(write) => write.entry(key).is_live(now_ms).then(|| write.value.clone()),
+            None => self.shared.get_at(key, now_ms),
+        }
+    }
+
+    fn stage_claim(&mut self, claim: &Claim, value: Option<ClaimValue>, unit: UnitId, now_ms: u64) {
+        let key = claim.state_key();
+        let expires_s = now_ms.div_ceil(1_000).saturating_add(claim.ttl_s).try_into().unwrap_or(u32::MAX);
+        let write =
+            value.map_or(Write::new(None, now_ms), |value| Write { value: value.encode(), expires_s });
+        // A put that waits for its outbox would otherwise undo the change when it is answered.
+        for held in self.held.values_mut().filter_map(|held| held.writes.get_mut(&key)) {
+            held.clone_from(&write);
+        }
+        self.staged.entry(unit).or_default().insert(key, write);
+    }
+}

@@ -1,0 +1,116 @@
+//! Reports what has become of a message to the store that has the keys which it has claimed.
+
+use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Trail;
+use qmgr::RouteOutcome;
+use store::{Commit, Op};
+
+use super::Placement;
+use crate::core::exit_state::{ClaimChange, Risks};
+use crate::core::turn::Turn;
+use crate::core::undelivered::trail::trail_of;
+use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
+use crate::settings::QueueAddress;
+
+/// Where a message has been written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::core) enum Stay {
+    Destination,
+    /// An outbox, or a member's queue at the hub.
+    Transit,
+    /// The queue to which the embedded queue manager resolves this address.
+    Put(QueueAddress),
+    /// The park area or the schedule, for a device that is unknown.
+    Parked(DeviceName),
+}
+
+impl Placement {
+    /// Frees the keys of a message that will not reach its destination's queue.
+    pub(in crate::core) fn free_claims(&self, trail: Option<&Trail>, unit: &mut Unit<'_>) {
+        if let Some(trail) = trail {
+            self.change_claims(trail, ClaimChange::Undelivered, unit);
+        }
+    }
+
+    /// Does that for an outbox entry that a remote queue manager has refused.
+    pub(crate) fn free_claims_of_entry(&mut self, trail: &Trail, stores: &mut Stores, turn: &mut Turn) {
+        let mut unit = Unit::begin(stores, turn);
+        self.free_claims(Some(trail), &mut unit);
+        unit.commit(self);
+    }
+
+    pub(in crate::core) fn change_claims(&self, trail: &Trail, change: ClaimChange, unit: &mut Unit<'_>) {
+        if !trail.claims.is_empty() {
+            let change = self.share_claim_change(trail, change, unit);
+            unit.change_claims(&trail.claims, change);
+        }
+    }
+
+    /// Watches a message that was written since the batch had `first_op` operations, if it may yet be lost.
+    pub(in crate::core) fn watch_claims(
+        &self,
+        message: &DeviceMessage,
+        first_op: usize,
+        stay: Stay,
+        unit: &mut Unit<'_>,
+    ) {
+        if message.annotation().is_none() {
+            return;
+        }
+        let written = unit.turn.batch.ops()[first_op..].iter().find_map(|op| match op {
+            Op::Message(stored, written) => Some((stored.id, written.persistent)),
+            _ => None,
+        });
+        let Some((record, is_persistent)) = written else { return };
+        let mut risks = Risks { is_non_persistent: !is_persistent, ..Risks::default() };
+        match stay {
+            Stay::Parked(device) => risks.parked_for = Some(device.to_string()),
+            Stay::Transit => risks.expiry_ms = message.expiry_ms,
+            Stay::Put(QueueAddress { queue, q_mgr }) if message.expiry_ms.is_some() => {
+                if let RouteOutcome::Remote { .. } =
+                    unit.stores.queue_manager.explain_route(queue, q_mgr).outcome
+                {
+                    risks.expiry_ms = message.expiry_ms;
+                }
+            }
+            Stay::Put(_) | Stay::Destination => {}
+        }
+        if risks == Risks::default() {
+            return;
+        }
+
+        let trail = trail_of(message, None);
+        if trail.claims.is_empty() {
+            return;
+        }
+        if risks.parked_for.is_some() {
+            self.change_claims(&trail, ClaimChange::Parked, unit);
+        }
+        unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
+    }
+
+    /// Applies what has become of the watched messages. Call it before each batch is submitted.
+    pub(in crate::core) fn settle_claims(
+        &mut self,
+        checks_parked: bool,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        let mut commit = Commit::default();
+        let mut changes = stores.watched.take_ended(&turn.batch, &stores.area, turn.now.wall_ms, &mut commit);
+        if checks_parked {
+            changes.extend(stores.watched.take_unparked(&stores.area));
+        }
+        if changes.is_empty() {
+            return turn.batch.commit(commit);
+        }
+
+        let mut unit = Unit::begin(stores, turn);
+        unit.record.changes = commit.changes;
+        for (trail, change) in changes {
+            self.change_claims(&trail, change, &mut unit);
+        }
+        unit.commit(self);
+    }
+}

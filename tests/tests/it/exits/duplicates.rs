@@ -1,0 +1,261 @@
+//! `deduplicate` leaves exactly one copy of each order, whatever becomes of the first.
+
+use integration_tests::mq;
+use integration_tests::mqtt::{Packet, connect};
+use integration_tests::shards::{Layout, Shards};
+use mq_wire::{DataDescription, GroupId, MessageFlags, Mqmd, Properties, prepend_properties};
+
+use super::state::{DEDUPLICATE, keys, post_order};
+use super::*;
+use crate::run_tool;
+
+const DEAD_LETTERS: &str = "DEV.DEAD.LETTER.QUEUE";
+const INHIBIT: &str = "ALTER QLOCAL(DEV.QUEUE.1) PUT(DISABLED)";
+const ENABLE: &str = "ALTER QLOCAL(DEV.QUEUE.1) PUT(ENABLED)";
+
+fn publish_at_qos_0(gateway: &Service, device: &str, key: &str) {
+    publish_to(gateway, device, "DEV.QUEUE.1", key);
+}
+
+fn publish_to(gateway: &Service, device: &str, queue: &str, key: &str) {
+    let mut client = Client::connect(gateway, connect(device, true), false);
+    let mut sale = publish(&format!("devices/{device}/out/{queue}"), QoS::AtMostOnce, 0, key);
+    sale.properties.get_or_insert_default().user_properties.push(("order".to_owned(), key.to_owned()));
+    client.send(Packet::Publish(sale));
+    client.sync();
+}
+
+#[track_caller]
+fn wait_for_depth(queue_manager: &Service, queue: &str, depth: u64) {
+    wait::until(queue, TIMEOUT, || (queue_manager.depth(queue) == depth).then_some(()));
+}
+
+#[track_caller]
+fn wait_for_keys(gateway: &Service, expected: &[&str]) {
+    wait::until("the keys", TIMEOUT, || (keys(gateway, "deduplicate") == expected).then_some(()));
+}
+
+#[test]
+fn restart_frees_only_the_key_of_a_message_that_it_loses() {
+    let mut gateway = start(&[REWRITE, DEDUPLICATE]);
+    publish_at_qos_0(&gateway, "DEV1", "read");
+    wait_for_depth(&gateway, "DEV.QUEUE.1", 1);
+    app(&gateway).drain("DEV.QUEUE.1");
+    publish_at_qos_0(&gateway, "DEV1", "lost");
+    wait_for_depth(&gateway, "DEV.QUEUE.1", 1);
+    gateway.stop();
+    gateway.restart();
+    for (key, depth) in [("read", 0), ("lost", 1), ("lost", 1)] {
+        assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1", key), 201);
+        assert_eq!(gateway.depth("DEV.QUEUE.1"), depth, "{key}");
+    }
+}
+
+#[test]
+fn retried_puts_are_checked() {
+    let gateway = start(&[REWRITE, DEDUPLICATE]);
+    gateway.mqsc(INHIBIT);
+    for (letters, key) in (1..).zip(["1", "2", "2"]) {
+        publish_at_qos_0(&gateway, "DEV1", key);
+        wait_for_depth(&gateway, DEAD_LETTERS, letters);
+    }
+    gateway.mqsc(ENABLE);
+    assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1", "1"), 201);
+    fails(&gateway, "dead-letters retry --all --yes", "key d:1, first in a put of device DEV1");
+    assert_eq!(gateway.depth("DEV.QUEUE.1"), 2);
+}
+
+#[test]
+fn message_for_a_misspelt_device_can_be_sent_again() {
+    with_each_source(
+        &["[devices]\nonboarding = 'listed'\nlisted = ['DEV1']\n", REWRITE, DEDUPLICATE],
+        |gateway, queue_manager| {
+            for (device, key) in [("TYPO", 1), ("NEW", 2), ("NEW", 2), ("DEV1", 1), ("DEV1", 1), ("DEV1", 3)]
+            {
+                put(
+                    queue_manager,
+                    &format!("ORDERS%{device}"),
+                    &key.to_string(),
+                    &format!("--property order={key}"),
+                );
+            }
+            assert_eq!(pull(gateway, "DEV1", 2), ["1", "3"]);
+            succeeds(gateway, "devices add NEW", "");
+            assert_eq!(gateway.device("NEW").unwrap()["waiting"], 1);
+        },
+    );
+}
+
+#[test]
+fn remote_refusal_frees_the_key_of_an_accepted_put() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &[REWRITE, DEDUPLICATE].concat()).with_protocols();
+    gateway.restart();
+    assert_eq!(post_order(&gateway, "DEV1", "DEV.MISSING", "1"), 201);
+    wait_for_depth(&hq, DEAD_LETTERS, 1);
+    assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1", "1"), 201);
+    wait_for_depth(&hq, "DEV.QUEUE.1", 1);
+}
+
+#[test]
+fn put_that_expires_in_transit_frees_its_key() {
+    let hq = remote::queue_manager(GATEWAY);
+    let mut with_outbox =
+        remote::gateway(GATEWAY, &hq, "", &[REWRITE, DEDUPLICATE].concat()).with_protocols();
+    with_outbox.restart();
+    let with_channel = start(&[REWRITE, DEDUPLICATE]);
+    with_channel.mqsc("DEFINE QLOCAL(FAR) USAGE(XMITQ)");
+    with_channel.mqsc("DEFINE QREMOTE(DEV.SALES) RNAME(SALES) RQMNAME(FAR)");
+    for gateway in [&with_outbox, &with_channel] {
+        for (key, expiry) in [("short", 1), ("long", 3_600)] {
+            let headers = [&*format!("Mq-Properties: order={key}"), &format!("Mq-Expiry: {expiry}")];
+            assert_eq!(http::call(gateway, "POST queues/DEV.SALES", &headers, key).status, 201);
+        }
+        wait_for_keys(gateway, &["d:long"]);
+    }
+}
+
+#[test]
+fn scheduled_message_for_a_misspelt_device_can_be_sent_again() {
+    let gateway = start(&["[devices]\nonboarding = 'listed'\nlisted = ['DEV1']\n", REWRITE, DEDUPLICATE]);
+    put(
+        &gateway,
+        "ORDERS%TYPO",
+        "early",
+        "--property order=1 --property mqe_not_before=$(($(date +%s) + 3600))000",
+    );
+    put(&gateway, "ORDERS%DEV1", "corrected", "--property order=1");
+    assert_eq!(pull(&gateway, "DEV1", 1), ["corrected"]);
+}
+
+#[test]
+fn redirected_puts_are_checked() {
+    let gateway = start(&[REWRITE, DEDUPLICATE]);
+    for letters in 1..=2 {
+        publish_to(&gateway, "DEV1", "DEV.TYPO", "1");
+        wait_for_depth(&gateway, DEAD_LETTERS, letters);
+    }
+    fails(&gateway, "dead-letters redirect --all --to-queue DEV.QUEUE.1 --yes", "discard its letter");
+    assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1", "1"), 201);
+    assert_eq!(gateway.depth("DEV.QUEUE.1"), 1);
+}
+
+#[test]
+fn duplicate_that_cannot_be_kept_is_not_delivered_by_its_retry() {
+    let gateway = start(&[REWRITE, DEDUPLICATE, "keep_discarded = 'DEV.LATE'\n"]);
+    for _ in 0..2 {
+        publish_at_qos_0(&gateway, "DEV1", "1");
+    }
+    wait_for_depth(&gateway, DEAD_LETTERS, 1);
+    gateway.mqsc("DEFINE QLOCAL(DEV.LATE)");
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    assert_eq!([gateway.depth("DEV.QUEUE.1"), gateway.depth("DEV.LATE")], [1, 1]);
+}
+
+#[test]
+fn group_with_the_key_in_its_first_member_is_discarded_as_a_whole() {
+    let gateway = start(&[REWRITE, DEDUPLICATE]);
+    let mut sender = app(&gateway);
+    for (group, key) in [(1, Some("1")), (2, Some("1")), (2, None), (1, Some("2"))] {
+        for (number, msg_flags) in [(1, MessageFlags::MSG_IN_GROUP), (2, MessageFlags::LAST_MSG_IN_GROUP)] {
+            let group_id = GroupId([group; 24]);
+            let mut md = Mqmd { version: 2, group_id, msg_seq_number: number, msg_flags, ..mq::persistent() };
+            let mut data = format!("{group}.{number}").into();
+            if let (1, Some(key)) = (number, key) {
+                let mut properties = Properties::default();
+                properties.set("order", key.to_owned().into()).unwrap();
+                let description;
+                (description, data) = prepend_properties(&properties, DataDescription::from_md(&md), &data);
+                description.apply_to(&mut md);
+            }
+            sender.put_md("ORDERS%DEV1", "GATE1", md, data).unwrap();
+        }
+    }
+    assert_eq!(pull(&gateway, "DEV1", 6), ["1.1", "1.2", "2.1", "2.2", "1.1", "1.2"]);
+}
+
+#[test]
+fn hub_and_member_free_the_keys_of_each_other() {
+    let config = ["[devices]\nmessages_max = 1\n", REWRITE, DEDUPLICATE].concat();
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+    shards.add(1);
+    let mut names = (1..100).map(|number| format!("DEV{number}"));
+    let device = &names
+        .find(|name| {
+            succeeds(&shards[0], &format!("devices add {name}"), "");
+            shards.owner(name) == 1
+        })
+        .unwrap();
+    let [hub, member] = [&shards[0], &shards[1]];
+    for key in ["1", "2"] {
+        put(hub, &format!("ORDERS%{device}"), key, &format!("--property order={key}"));
+    }
+    wait_for_depth(hub, DEAD_LETTERS, 1);
+    wait_for_keys(hub, &["m:1"]);
+    assert_eq!(pull(member, device, 1), ["1"]);
+    put(hub, &format!("ORDERS%{device}"), "again", "--property order=2");
+    assert_eq!(pull(member, device, 1), ["again"]);
+
+    for key in ["resent-first", "retried-first"] {
+        assert_eq!(post_order(member, device, "DEV.LATE", key), 201);
+    }
+    wait_for_depth(hub, DEAD_LETTERS, 3);
+    wait_for_keys(member, &[]);
+    hub.mqsc("DEFINE QLOCAL(DEV.LATE)");
+    post_order(member, device, "DEV.LATE", "resent-first");
+    wait_for_depth(hub, "DEV.LATE", 1);
+    fails(hub, "dead-letters retry --all --yes", "key m:2");
+    post_order(member, device, "DEV.LATE", "retried-first");
+    post_order(member, device, "DEV.QUEUE.1", "end");
+    wait_for_depth(hub, "DEV.QUEUE.1", 1);
+    assert_eq!([hub.depth("DEV.LATE"), hub.depth(DEAD_LETTERS)], [2, 2]);
+
+    succeeds(hub, "re-drive", "2 put");
+    wait_for_depth(hub, "SYSTEM.MQE.REDRIVE.QUEUE", 0);
+    assert_eq!(hub.depth("DEV.LATE"), 2);
+}
+
+#[test]
+fn other_properties_and_members_of_a_group_are_no_duplicates() {
+    let gateway = start(&[REWRITE, DEDUPLICATE]);
+    for _ in 0..2 {
+        assert_shell(
+            &gateway,
+            "seq 2 | gw amqsput ORDERS%DEV1 GATE1 --message-group --property order=1",
+            true,
+            "",
+        );
+    }
+    gateway.wait_until_transferred();
+    let config = fs::read_to_string(gateway.config_file()).unwrap();
+    fs::write(gateway.config_file(), config.replace("property:order", "property:invoice")).unwrap();
+    succeeds(&gateway, "reload", "");
+    for text in ["c", "d"] {
+        put(&gateway, "ORDERS%DEV1", text, "--property invoice=1");
+    }
+    put(&gateway, "ORDERS%DEV1", "end", "");
+    assert_eq!(pull(&gateway, "DEV1", 4), ["1", "2", "c", "end"]);
+}
+
+#[test]
+fn duplicate_is_traced_and_kept() {
+    with_each_source(
+        &[REWRITE, DEDUPLICATE, "keep_discarded = 'DEV.QUEUE.2'\n"],
+        |gateway, queue_manager| {
+            let [first, second] =
+                ["a", "b"].map(|text| put(queue_manager, "ORDERS%DEV1", text, "--property order=1"));
+            wait_for_depth(queue_manager, "DEV.QUEUE.2", 1);
+            let trace = run_tool(gateway, &["trace", &second]);
+            assert!(
+                ["exit deduplicate", "key m:1", &first].iter().all(|part| trace.contains(part)),
+                "{trace}"
+            );
+            for _ in 0..2 {
+                assert_eq!(post_order(gateway, "DEV1", "DEV.QUEUE.1", "1"), 201);
+            }
+            wait_for_depth(queue_manager, "DEV.QUEUE.2", 2);
+            assert_eq!(queue_manager.depth("DEV.QUEUE.1"), 1);
+        },
+    );
+}

@@ -1,0 +1,257 @@
+//! Segmented and grouped messages: joined, carried with their fields, or reported when a part is missing.
+
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::linked::app;
+use integration_tests::mq::{self, Mq};
+use integration_tests::mqtt::{Client, Packet, QoS};
+use integration_tests::service::Service;
+use integration_tests::{expect, remote, wait};
+use mq_wire::{Ccsid, GroupId, MessageFlags, Mqmd, Reason};
+
+use crate::groups::{start, succeeds};
+use crate::http::{Response, call};
+use crate::large_messages::expect_notice;
+use crate::{DEVICE_SIM, GATEWAY};
+
+const JOIN: &str = "[gateway]\nsegments = 'join'\n";
+const DEAD_LETTERS: &str = "DEV.DEAD.LETTER.QUEUE";
+const TIMEOUT: Duration = Duration::from_secs(120);
+const MORE: MessageFlags = MessageFlags::SEGMENT;
+const LAST: MessageFlags = MessageFlags::LAST_SEGMENT;
+
+fn part(group: u8, offset: i32, msg_flags: MessageFlags) -> Mqmd {
+    Mqmd {
+        version: 2,
+        group_id: GroupId([group; 24]),
+        offset,
+        msg_flags,
+        ccsid: Ccsid::UTF_8,
+        ..mq::persistent()
+    }
+}
+
+fn put(app: &mut Mq, md: Mqmd, data: impl AsRef<[u8]>) {
+    app.put_md("Q%DEV_1", "GATE1", md, data.as_ref().to_vec()).unwrap();
+}
+
+fn take(gateway: &Service) -> Response {
+    let next = call(gateway, "GET messages/next?wait=30", &[], "");
+    assert_eq!(call(gateway, &format!("DELETE messages/{}", next.header("mq-uid")), &[], "").status, 204);
+    next
+}
+
+fn wait_for_letters(queue_manager: &Service, count: u64) {
+    wait::until("the dead letters", TIMEOUT, || (queue_manager.depth(DEAD_LETTERS) == count).then_some(()));
+}
+
+/// Runs a test with a local source, and then with a remote one at the given queue manager.
+fn with_each_source(config: &str, test: impl Fn(&mut Service, Option<&Service>)) {
+    test(&mut start(&[JOIN, config]), None);
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway =
+        remote::gateway(GATEWAY, &hq, "", &format!("{JOIN}local = false\n{config}")).with_protocols();
+    gateway.restart();
+    test(&mut gateway, Some(&hq));
+}
+
+#[test]
+fn interleaved_and_repeated_segments_are_joined_across_a_kill() {
+    with_each_source("", |gateway, hq| {
+        let mut sender = app(hq.unwrap_or(gateway));
+        put(&mut sender, part(1, 0, MORE), "total=12");
+        put(&mut sender, part(2, 3, LAST), b"\xBCn");
+        put(&mut sender, part(1, 0, MORE), "total=12");
+        put(&mut sender, mq::persistent(), "before");
+        assert_eq!(take(gateway).body, "before");
+        gateway.kill();
+        gateway.restart();
+
+        let mut sender = app(hq.unwrap_or(gateway));
+        put(&mut sender, Mqmd { ccsid: Ccsid(500), ..part(1, 8, MORE) }, b"\xF5\xF0\x4B");
+        put(&mut sender, part(2, 0, MORE), b"gr\xC3");
+        put(&mut sender, part(1, 11, LAST), "00");
+        put(&mut sender, mq::persistent(), "after");
+        assert_eq!([(); 3].map(|()| take(gateway).body), ["grün", "total=1250.00", "after"]);
+
+        // A segment that had been left behind would conflict with these.
+        gateway.kill();
+        gateway.restart();
+        let mut sender = app(hq.unwrap_or(gateway));
+        put(&mut sender, part(1, 0, MORE), "a");
+        put(&mut sender, part(1, 1, LAST), "b");
+        assert_eq!(take(gateway).body, "ab");
+    });
+}
+
+#[test]
+fn segments_that_cannot_be_joined_become_dead_letters() {
+    with_each_source("segment_wait_seconds_max = 2\n", |gateway, hq| {
+        let queue_manager = hq.unwrap_or(gateway);
+        let mut sender = app(queue_manager);
+        succeeds(gateway, "sources pause --all --yes", "");
+        put(&mut sender, part(1, 0, MORE), "alone");
+        put(&mut sender, part(2, 0, MORE), "over");
+        put(&mut sender, part(2, 3, LAST), "lap");
+        put(&mut sender, part(3, 9_000_000, LAST), "far");
+        put(&mut sender, Mqmd { ccsid: Ccsid(819), ..part(4, 0, MORE) }, "one");
+        put(&mut sender, part(4, 3, LAST), "€");
+        put(&mut sender, mq::persistent(), "after");
+        succeeds(gateway, "sources start", "");
+        assert_eq!(take(gateway).body, "after");
+
+        wait_for_letters(queue_manager, 6);
+        for reason in ["2030", "2242", "2243", "2251"] {
+            succeeds(queue_manager, "dead-letters list", reason);
+        }
+        gateway.wait_until_problem("a segmented message for Q%DEV_1 at GATE1 was not delivered");
+    });
+}
+
+#[test]
+fn retried_letters_of_segments_are_joined() {
+    let gateway = start(&[JOIN, "segment_wait_seconds_max = 2\n"]);
+    put(&mut app(&gateway), part(1, 0, MORE), "too ");
+    wait_for_letters(&gateway, 1);
+    put(&mut app(&gateway), part(1, 4, LAST), "late");
+    wait_for_letters(&gateway, 2);
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    assert_eq!(take(&gateway).body, "too late");
+}
+
+#[test]
+fn refused_message_is_one_letter_even_if_its_source_cannot_hold_that() {
+    with_each_source(
+        "[[class]]\nname = 'big'\npattern = 'BIG*'\nmessage_bytes_max = 9000000\n",
+        |gateway, hq| {
+            let mut sender = app(hq.unwrap_or(gateway));
+            put(&mut sender, part(1, 0, MORE), "a".repeat(2_500_000));
+            put(&mut sender, part(1, 2_500_000, LAST), "b".repeat(2_500_000));
+            put(&mut sender, mq::persistent(), "after");
+            assert_eq!(take(gateway).body, "after");
+            wait_for_letters(gateway, 1);
+            succeeds(gateway, "dead-letters list", &Reason::MSG_TOO_BIG_FOR_Q.0.to_string());
+        },
+    );
+}
+
+#[test]
+fn joining_follows_a_reloaded_limit() {
+    let gateway = start(&[JOIN, "[devices]\nmessage_bytes_max = 2000\n"]);
+    let config = std::fs::read_to_string(gateway.config_file()).unwrap();
+    std::fs::write(gateway.config_file(), config.replace("bytes_max = 2000", "bytes_max = 900000")).unwrap();
+    succeeds(&gateway, "reload", "");
+    put(&mut app(&gateway), part(1, 0, MORE), "a".repeat(400_000));
+    put(&mut app(&gateway), part(1, 400_000, LAST), "b");
+    assert_eq!(take(&gateway).body.len(), 400_001);
+}
+
+#[test]
+fn parked_message_returns_although_its_transmission_queue_cannot_hold_it() {
+    let gateway = start(&[JOIN]);
+    for queue in ["GATE1", DEAD_LETTERS] {
+        gateway.mqsc(&format!("ALTER QLOCAL({queue}) MAXMSGL(10000)"));
+    }
+    let md = Mqmd { version: 2, msg_flags: MessageFlags::SEGMENTATION_ALLOWED, ..mq::persistent() };
+    app(&gateway).put_md("Q%/late", "GATE1", md, "a".repeat(30_000)).unwrap();
+    gateway.wait_until_problem("1 message is parked");
+    succeeds(&gateway, "devices add DEV_1 && gw groups add late DEV_1 && gw park release GATE1", "");
+    assert_eq!(take(&gateway).body.len(), 30_000);
+}
+
+#[test]
+fn expiry_is_reported_only_if_it_leaves_a_part() {
+    let gateway = start(&[]);
+    let put_group = |group, expiries: [i32; 2]| {
+        for (msg_seq_number, expiry) in (1..).zip(expiries) {
+            let md = Mqmd { msg_seq_number, expiry, ..part(group, 0, MessageFlags::MSG_IN_GROUP) };
+            put(&mut app(&gateway), md, "member");
+        }
+    };
+    let wait_for_expired = |count: u64| {
+        wait::until("the expiry", TIMEOUT, || {
+            (gateway.device("DEV_1")?["counters"]["expired"] == count).then_some(())
+        });
+    };
+    put_group(1, [20, 20]);
+    put_group(2, [20, -1]);
+    wait_for_expired(3);
+    assert!(!gateway.status().to_string().contains("only a part"));
+    take(&gateway);
+    gateway.wait_until_problem("its first part has expired");
+    put_group(3, [-1, 20]);
+    gateway.wait_until_problem("number 2 at offset 0");
+}
+
+#[test]
+fn carried_parts_have_their_fields() {
+    let gateway = start(&[]);
+    let md = Mqmd { msg_seq_number: 2, ..part(1, 8, MORE | MessageFlags::LAST_MSG_IN_GROUP) };
+    let id = "01".repeat(24);
+    let fields = [
+        ("mq-group-id", &*id),
+        ("mq-group-sequence", "2"),
+        ("mq-group-last", "true"),
+        ("mq-segment-offset", "8"),
+        ("mq-segment-last", "false"),
+    ];
+    put(&mut app(&gateway), md.clone(), "50.");
+    let response = take(&gateway);
+    assert_eq!(fields.map(|(name, _)| (name, response.header(name))), fields);
+
+    let mut client = Client::connect_and_subscribe(&gateway, "DEV-1", QoS::AtLeastOnce);
+    put(&mut app(&gateway), md, "50.");
+    let properties = expect!(client, Packet::Publish(publish) => publish).properties.unwrap().user_properties;
+    assert!(
+        fields.iter().all(|(name, value)| properties.contains(&((*name).to_owned(), (*value).to_owned()))),
+        "{properties:?}"
+    );
+}
+
+#[test]
+fn full_queue_reports_a_missing_member() {
+    for (policy, missing) in [("reject", 3), ("drop-oldest", 1)] {
+        let gateway = start(&[&format!("[devices]\nmessages_max = 2\nwhen_full = '{policy}'\n")]);
+        for msg_seq_number in 1..=3 {
+            put(
+                &mut app(&gateway),
+                Mqmd { msg_seq_number, ..part(1, 0, MessageFlags::MSG_IN_GROUP) },
+                "member",
+            );
+        }
+        gateway.wait_until_problem("DEV_1 may have only a part");
+        gateway.wait_until_problem(&format!("number {missing} "));
+    }
+}
+
+#[suite::java]
+#[test]
+fn java_client_sends_50_mb_to_each_protocol_through_kills() {
+    let text = String::from_iter((0..50_000).map(|number| format!("{number:.<998}é")));
+    let devices = "batch_messages_max = 1\n[devices]\nlisted = ['DEV_1', 'DEV_2', 'DEV_3']\nmessage_bytes_max = 60000000\n";
+    let mut gateway = start(&[JOIN, devices]);
+    gateway.mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) MAXMSGL(104857600)");
+    succeeds(&gateway, "sources pause --all --yes", "");
+    let file = gateway.folder().join("update");
+    std::fs::write(&file, &text).unwrap();
+    let args = [gateway.mq().port().to_string(), "UPDATES%/all".to_owned(), file.display().to_string()];
+    crate::interop::java().run("SegmentedPut", &args, gateway.folder(), TIMEOUT).assert_success();
+    assert_eq!(gateway.depth("GATE1"), 12);
+
+    succeeds(&gateway, "sources start", "");
+    for remaining in [9, 5, 1, 0] {
+        wait::until("more segments to be moved", TIMEOUT, || {
+            (gateway.depth("GATE1") <= remaining).then_some(())
+        });
+        gateway.kill();
+        gateway.restart();
+    }
+    assert!(take(&gateway).body == text);
+    assert_eq!(call(&gateway, "GET messages/next", &[], "").status, 204);
+    let url = expect_notice(&mut Client::connect_and_subscribe(&gateway, "DEV-2", QoS::AtLeastOnce)).url;
+    assert!(call(&gateway, &format!("GET {}", &url[url.find("/v1/").unwrap()..]), &[], "").body == text);
+    let pulled = Device::new(DEVICE_SIM, gateway.devices(), "DEV-3", gateway.folder()).pull(1);
+    assert!(pulled[0]["payload"] == text);
+}
