@@ -27,7 +27,7 @@ use super::scenario::{MISSPELT_NAME, REMOVED_DEVICE, device_name};
 use super::workload::{Message, Route, find_tag};
 use super::world::EPOCH;
 
-/// The property that some messages carry. Its value is the message's number.
+/// The property that some messages carry. Its value is the number of the message, or of the one that it duplicates.
 pub(super) const PROPERTY: &str = "number";
 
 /// The CorrelId of a control message.
@@ -94,9 +94,18 @@ impl Application {
             self.run.sleep_until_due(first).await;
             let unit = unsent.clone().take_while(|message| message.due <= first.due.max(self.run.now()));
             let mut events = Events::new();
-            for message in unit.take(1 + random_below(UNIT_MESSAGES_MAX) as usize) {
+            let unit = Vec::from_iter(unit.take(1 + random_below(UNIT_MESSAGES_MAX) as usize));
+            // The unit's messages are interleaved: only the put that completes each one is in its turn.
+            let mut last_puts = Vec::new();
+            for message in &unit {
+                let mut puts = self.puts_of(message);
+                last_puts.extend(puts.pop());
+                for (od, md, data) in puts {
+                    session.connection.put1(od, md, syncpoint_options(), data).await?;
+                }
+            }
+            for (message, (od, md, data)) in unit.into_iter().zip(last_puts) {
                 self.run.record(message.number, Event::SendStarted);
-                let (od, md, data) = to_mq(message);
                 session.connection.put1(od, md, syncpoint_options(), data).await?;
                 events.push((Some(message.number), Event::Accepted));
                 if let Some(number) = message.cancels {
@@ -120,6 +129,41 @@ impl Application {
             self.finish_unit(&mut session, events).await?;
         }
         session.connection.disconnect().await
+    }
+
+    /// Returns the put of a message, or those of its segments, which are out of order and have a repeat.
+    fn puts_of(&self, message: &Message) -> Vec<(Mqod, Mqmd, Bytes)> {
+        let (od, md, data) = to_mq(message);
+        // A transmission queue could lose single segments of the others, which the model has no outcome for.
+        let is_lasting = message.expiry.is_none() && !message.is_non_persistent;
+        if !self.run.scenario.has(Feature::Segments) || !message.number.is_multiple_of(3) || !is_lasting {
+            return vec![(od, md, data)];
+        }
+
+        // The history follows the segment with the tag, so that one completes the message. For a version it is also the first,
+        // whose put time counts.
+        let headers = data.len() - message.data().len();
+        let filler = data.len() - message.filler_bytes;
+        let (first_cut, order) = if headers == 0 || message.key.is_some() || message.is_setting() {
+            (filler - 1, [1, 2, 2, 0])
+        } else {
+            (headers, [0, 2, 0, 1])
+        };
+        let cuts = [0, first_cut, filler + message.filler_bytes / 2, data.len()];
+        let segment = |index: usize| {
+            let mut md = Mqmd {
+                group_id: GroupId(id(b'G', message.number)),
+                offset: cuts[index] as i32,
+                ..md.clone()
+            };
+            md.msg_flags |= if index == 2 { MessageFlags::LAST_SEGMENT } else { MessageFlags::SEGMENT };
+            if index > 0 {
+                md.format = FormatName::STRING;
+                md.msg_id = MsgId::NONE;
+            }
+            (od.clone(), md, data.slice(cuts[index]..cuts[index + 1]))
+        };
+        order.map(segment).into()
     }
 
     async fn read_units(&self) -> Result<(), ClientError> {
@@ -332,7 +376,7 @@ pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     }
     let mut data = message.data();
     let values = [
-        (PROPERTY, message.has_property.then_some(PropertyValue::Int32(message.number as i32))),
+        (PROPERTY, message.property().map(PropertyValue::Int32)),
         // Clients differ in the folder that they use.
         (["mqe_replace", "own.mqe_replace"][message.number % 2], message.key.map(PropertyValue::Int32)),
         ("mqe_summary", message.wants_summary.then_some(PropertyValue::Boolean(true))),

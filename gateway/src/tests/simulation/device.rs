@@ -147,7 +147,7 @@ impl Device {
         run.record(number, Event::Read { device });
 
         run.require(message, arrival.data == message.changed_data(), "a device received other data");
-        let property = message.has_property.then(|| number.to_string());
+        let property = message.property().map(|value| value.to_string());
         run.require(
             message,
             arrival.property.as_ref().is_none_or(|found| *found == property),

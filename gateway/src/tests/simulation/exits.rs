@@ -136,8 +136,8 @@ impl ReceiveExit for ScriptedExit {
         if planned.route == Route::ToCrowd {
             return Ok(ExitResponse::Ok);
         } else if cx.is_copy() {
-            if planned.has_property {
-                message.set_property(PROPERTY, planned.number as i32)?;
+            if let Some(value) = planned.property() {
+                message.set_property(PROPERTY, value)?;
             }
             let retries =
                 !self.0.faults_have_stopped() && cx.attempt() <= RETRIES_MAX && super::context::chance(20);

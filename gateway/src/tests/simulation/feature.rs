@@ -25,11 +25,11 @@ features! {
         BlockedReplyQueue BlockedDeadLetterQueue ByteRate SlowLink Native Mqtt Http TwoProtocols PoisonMessages
         ExitRetries ExitSplits ExitPerCopy Reloads Presence Replacements Cancellations OperatorActions Crashes BrokenLinks
         Templates OperatorSends LetterRetries Backlog InvalidMessages Moves Blockers SetAside Sharding Resizing
-        Scheduling Results CurrentMessages Rollouts ExitState Downloads;
+        Scheduling Results CurrentMessages Rollouts ExitState Downloads Segments;
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo FirmwareClass
         NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases
-        MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk Passwords Ignoring RetryLimit Misspelt DueWhileFull
+        MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk Passwords Ignoring RetryLimit Misspelt DueWhileFull AtomicExit Deduplication
 }
 
 /// Coverage counts over many seeds.

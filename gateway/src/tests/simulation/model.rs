@@ -13,12 +13,14 @@
 //! 9. An exit's state is committed once with each accepted message, never with a refused one, and loses no update.
 //! 10. However a message returns, each exit changes it once, and nothing that an exit emitted is repeated.
 //! 11. A scheduled message counts as put at its due time, and until then belongs to its device's backlog.
+//! 12. Of two messages with one key, a device gets at most one, and neither is discarded for one that did not arrive.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
 
 mod blocked;
 mod causes;
+mod duplicates;
 mod excuses;
 mod order;
 mod outcome;
@@ -98,6 +100,7 @@ pub(super) fn check(
     model.check_durability();
     model.check_order();
     model.check_discards();
+    model.check_duplicates();
     model.check_releases();
     model.check_presence();
     let observed: Vec<_> = observed.collect();

@@ -164,14 +164,41 @@ impl Scenario {
         if scenario.messages.len().is_multiple_of(2) {
             scenario.features.insert(ExitState);
             let concurrency = if scenario.messages.len().is_multiple_of(4) { 4 } else { 0 };
-            scenario
-                .exit_settings
-                .insert_str(0, &format!("[[exit]]\nkind = 'tally'\nconcurrency = {concurrency}\n"));
+            let is_atomic = scenario.messages.len() % 8 < 4;
+            scenario.features.extend(is_atomic.then_some(AtomicExit));
+            scenario.exit_settings.insert_str(
+                0,
+                &format!("[[exit]]\nkind = 'tally'\nconcurrency = {concurrency}\natomic = {is_atomic}\n"),
+            );
+            if scenario.has(Properties) {
+                scenario.add_duplicates();
+            }
         }
         if scenario.messages.len() % 5 < 2 {
             scenario.add_downloads();
         }
         scenario
+    }
+
+    /// Adds `deduplicate`, and gives some messages the key of the previous one with the same recipients.
+    fn add_duplicates(&mut self) {
+        self.features.insert(Deduplication);
+        self.exit_settings.insert_str(0, "[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:number'\n");
+
+        let mut unpaired: Vec<(Route, usize)> = Vec::new();
+        for message in &mut self.messages {
+            // A version, or an exit that emits or redirects, decides on its own who gets what.
+            let has_own_recipients = message.route == Route::ToTills
+                || matches!(message.exit, ExitAction::Emit | ExitAction::Redirect(_));
+            if !message.has_property || message.is_emitted || has_own_recipients {
+                continue;
+            }
+            match unpaired.iter().position(|(route, _)| *route == message.route) {
+                Some(index) => message.duplicates = Some(unpaired.remove(index).1),
+                None if message.number.is_multiple_of(2) => unpaired.push((message.route, message.number)),
+                None => {}
+            }
+        }
     }
 
     /// Lengthens a fifth of the messages for devices. A backlog has enough long ones.
@@ -460,7 +487,14 @@ impl Scenario {
             () if self.has(CustomRule) => "'scripted'".to_owned(),
             () => format!("'compat'\nundelivered_data = 'first=1 max=2 tries={}'", pick(&[2, 5, 10])),
         };
-        let segments = if self.has(GroupsRefused) { "refuse" } else { "carry" };
+        if !self.has(GroupsRefused) && batch != 10 {
+            self.features.insert(Segments);
+        }
+        let segments = match () {
+            () if self.has(GroupsRefused) => "refuse",
+            () if self.has(Segments) => "join",
+            () => "carry",
+        };
         let mut text = format!(
             "[gateway]\nlocal = {}\nbatch_messages_max = {batch}\nundelivered = {rule}\nsegments = '{segments}'\n\
              exit_instances = {}\n",

@@ -101,6 +101,8 @@ pub(super) struct Message {
     pub(super) has_unknown_reply_queue: bool,
     pub(super) is_non_persistent: bool,
     pub(super) has_property: bool,
+    /// The earlier message whose property it repeats, which is the key of `deduplicate`.
+    pub(super) duplicates: Option<usize>,
     pub(super) is_grouped: bool,
     /// The value of `mqe_replace`.
     pub(super) key: Option<i32>,
@@ -133,6 +135,10 @@ impl Message {
     /// subscribes to that queue's topics late.
     pub(super) fn is_setting(&self) -> bool {
         self.has_property && self.key.is_none()
+    }
+
+    pub(super) fn property(&self) -> Option<i32> {
+        self.has_property.then(|| self.duplicates.unwrap_or(self.number) as i32)
     }
 
     /// Returns whether the message is refused for a temporary reason that never ends.

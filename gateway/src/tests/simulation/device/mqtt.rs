@@ -215,7 +215,7 @@ impl<'a> Connection<'a> {
             (false, false) => format!("devices/{name}/in/ORDERS"),
             (false, true) => format!("devices/{name}/in/SETTINGS"),
             (true, false) => format!("shop/{name}/orders"),
-            (true, true) => format!("$cfg/SETTINGS/{}", message.number),
+            (true, true) => format!("$cfg/SETTINGS/{}", message.property().unwrap()),
         };
         run.require(message, topic == expected && qos == self.client.qos, "wrong topic or QoS");
         let is_subscribed = !topic.starts_with('$') || self.device.mqtt.borrow().has_requested_settings;

@@ -59,6 +59,7 @@ impl Model<'_> {
                 ("refusal", self.may_be_refused(message)),
                 ("put again", is_put_again),
                 ("discard", self.may_be_discarded(message)),
+                ("duplicate", self.may_be_discarded_as_duplicate(message)),
                 ("expiry", self.may_expire(message)),
                 ("purge", self.may_be_purged(message)),
                 ("restart", self.may_be_lost_in_restart(message)),

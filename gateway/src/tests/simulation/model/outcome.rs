@@ -247,6 +247,7 @@ impl Model<'_> {
         let may_expire_silently = may_expire && !requests(ReportOptions::EXPIRATION);
         let may_be_discarded = self.may_be_discarded(message);
         if self.may_be_lost_in_restart(message)
+            || self.may_be_discarded_as_duplicate(message)
             || message.is_from_operator && self.count(message, &Event::Accepted) == 0
             || may_expire_silently && !self.is_expiry_counted(message)
             || may_be_discarded && !requests(ReportOptions::EXCEPTION)

@@ -46,17 +46,15 @@ impl Model<'_> {
             let returns = self.returns(message);
             let may_repeat =
                 message.sender().is_some_and(|device| self.guarantee(device) == Guarantee::AtLeastOnce);
-            // The state of a put is dropped when it is set aside, although the put has passed the exits.
-            let has_lost_state = message.sender().is_some() && has(|event| *event == Event::SetAsideEarly);
             // The tally comes before the exit that emits, and a crash may undo the transfer of a non-persistent message.
-            if has_arrived && !has_lost_state && !message.is_emitted && !self.may_be_lost_in_restart(message)
-            {
+            if has_arrived && !message.is_emitted && !self.may_be_lost_in_restart(message) {
                 self.require(message, tally > 0, "it has arrived, but its exit's state was not committed");
             }
             if may_repeat {
                 continue;
             }
             let may_be_overdue = self.scenario.has(Feature::PutWait)
+                && !self.scenario.has(Feature::AtomicExit)
                 && (matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. })
                     || self.scenario.has(Feature::Sharding) && self.exceeds_outbox(message))
                 && self.follows_slow_put(message.number);
@@ -66,11 +64,7 @@ impl Model<'_> {
             } else {
                 1
             };
-            self.require(
-                message,
-                tally <= attempts + returns,
-                format!("its exit's state was committed {tally} times"),
-            );
+            self.require(message, tally <= attempts, format!("its exit's state was committed {tally} times"));
             let is_direct = matches!(message.route, Route::ToDevice(_) | Route::FromDevice { .. });
             let is_refused_by_exit = is_direct
                 && !matches!(message.exit, ExitAction::Split(_))

@@ -18,6 +18,7 @@ use crate::tests::simulation::application::id;
 use crate::tests::simulation::context::{chance, random_below};
 use crate::tests::simulation::device::destination_queue;
 use crate::tests::simulation::exits::REPAIRED_AT;
+use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::{Event, is_deleted_by_park_purge};
 use crate::tests::simulation::run::{Status, crowd_copies};
 use crate::tests::simulation::scenario::{
@@ -48,7 +49,12 @@ impl Operator<'_> {
                 self.reload(None).await;
                 self.operate(Operation::AddDevice { device: device_name(REMOVED_DEVICE) }).await;
             }
-            if self.is_hopeless(message, status) && self.others_have_finished(message).await {
+            // An atomic section makes the messages that need a waiting put's keys wait for its outcome.
+            let scenario = &self.host.run.scenario;
+            let holds_keys = message.blocks == Blocked::Outbox
+                && scenario.has(Feature::AtomicExit)
+                && scenario.has(Feature::PutWait);
+            if self.is_hopeless(message, status) && (holds_keys || self.others_have_finished(message).await) {
                 self.set_aside(message, status).await;
             }
         }
