@@ -19,6 +19,7 @@
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `rollouts` | Current messages for 10,000 new devices, and five waves to 100,000, against plain group messages |
 //! | `large` | 100 MB: bytes written for 1,500 devices, 200 downloads against nginx, and another device's confirms meanwhile |
+//! | `uploads` | Twenty simultaneous puts of 100 MB by each route: time and peak memory |
 //! | `presence` | The cost of presence events in a reconnect storm |
 //! | `history` | The cost of recording the connections of that storm |
 //! | `exits` | The cost of idle exits, and the overlap of calls that wait |
@@ -41,6 +42,7 @@ mod rates;
 mod rollouts;
 mod space;
 mod table;
+mod uploads;
 
 use std::path::Path;
 
@@ -49,7 +51,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 19] = [
+const PARTS: [&str; 20] = [
     "mqtt",
     "latency",
     "templates",
@@ -64,6 +66,7 @@ const PARTS: [&str; 19] = [
     "withdrawal",
     "rollouts",
     "large",
+    "uploads",
     "presence",
     "history",
     "exits",
@@ -97,6 +100,7 @@ fn main() {
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "rollouts" => rollouts::run(&mut table).await,
                 "large" => large::run(&mut table).await,
+                "uploads" => uploads::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
                 "history" => fleet::history(&mut table).await,
                 "state" => exits::deduplicate(&mut table).await,
