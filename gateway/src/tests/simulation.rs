@@ -239,11 +239,11 @@ fn all_seeds_satisfy_model() {
 /// A message that is scheduled after a move, a redirected one that a member refuses, an overdue one that is too large to hold, a
 /// later version behind a held wave, a retry behind a due message, a discarded due message whose report has no place, a quick move
 /// back, a restart while a group passes a device, a wave beside a prepared version, ranges under a byte rate, and a discarded copy
-/// whose slot moves.
+/// whose slot moves. Also a source that waits for the keys of a blocked put, and a purge of scheduled messages on a full disk.
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
-    for seed in [27, 158, 187, 261, 345, 366, 946, 1370, 1496, 1576, 1587, 2221, 2301, 2568, 2992] {
+    for seed in [27, 126, 158, 187, 258, 261, 345, 366, 946, 1370, 1496, 1576, 1587, 2221, 2301, 2568, 2992] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();
         assert_eq!(first.map(|violation| violation.text), None, "seed {seed}");

@@ -157,7 +157,11 @@ impl Area {
     pub fn cancel_scheduled(&mut self, id: Id, batch: &mut Batch) {
         let mut tx = Transaction::default();
         let device = self.kept_message(id).and_then(|kept| self.registry.device_number(&kept.address));
-        self.messages.count_lazily(device, Counter::Purged, 1, &mut tx);
+        match device {
+            // This drains the store, so it may use a full disk's reserve.
+            Some(device) => self.messages.count(device, Counter::Purged, 1, &mut tx),
+            None => self.messages.count_lazily(None, Counter::Purged, 1, &mut tx),
+        }
         self.messages.cancel_scheduled(id, &mut tx);
         self.messages.commit(tx, batch);
     }
