@@ -8,7 +8,7 @@ use store::UnitId;
 
 use super::{ExitState, Write};
 
-/// What has become of a message that owns keys.
+/// The outcome of a message that owns keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClaimChange {

@@ -1,4 +1,4 @@
-//! Reports what has become of a message to the store that has the keys which it has claimed.
+//! Reports the outcome of a message to the store that holds its claimed keys.
 
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::Trail;
@@ -90,7 +90,7 @@ impl Placement {
         unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
     }
 
-    /// Applies what has become of the watched messages. Call it before each batch is submitted.
+    /// Applies the outcomes of the watched messages. Call it before each batch is submitted.
     pub(in crate::core) fn settle_claims(
         &mut self,
         checks_parked: bool,

@@ -105,7 +105,7 @@ pub(crate) enum Upstream {
     },
     /// The records of dead letters for the new owner of their slots, as the entry's data.
     LetterRecords,
-    /// What has become of a message that owns keys.
+    /// The outcome of a message that owns keys.
     Claims { trail: Box<Trail>, change: ClaimChange },
     /// A parked message that an operator has given to the entry's device.
     Redirect,
