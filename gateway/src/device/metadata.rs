@@ -130,13 +130,18 @@ impl Metadata<&'static str> {
             && !matches!(md.msg_type, MsgType::REPLY | MsgType::REPORT)
             && !md.report.contains(ReportOptions::PASS_CORREL_ID);
         let correl_id = if echoes_msg_id { md.msg_id.into() } else { md.correl_id };
+        // A segment may be a part of valid text.
+        let is_invalid_utf_8 = md.format == FormatName::STRING
+            && md.ccsid == Ccsid::UTF_8
+            && !md.msg_flags.intersects(MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT);
+        let has_format = !is_text && !md.format.is_blank();
         let fields = [
             ("mq-uid", Some(head.uid.to_string())),
             ("mq-message-id", (!md.msg_id.is_none()).then(|| hex::encode(md.msg_id.0))),
             ("mq-priority", (md.priority != 0).then(|| md.priority.to_string())),
             ("mq-type", (md.msg_type != MsgType::DATAGRAM).then(|| md.msg_type.0.to_string())),
-            ("mq-format", (!is_text && !md.format.is_blank()).then(|| md.format.text())),
-            ("mq-ccsid", (!is_text && !md.format.is_blank()).then(|| md.ccsid.0.to_string())),
+            ("mq-format", has_format.then(|| md.format.text())),
+            ("mq-ccsid", (has_format && !is_invalid_utf_8).then(|| md.ccsid.0.to_string())),
         ];
         let declared_type = message.properties.get(CONTENT_TYPE).and_then(as_text);
         let content_type = declared_type.and_then(|declared| match MediaType::parse(&declared) {

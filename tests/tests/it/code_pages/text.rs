@@ -126,6 +126,11 @@ fn unconverted_text_is_binary_and_a_problem() {
         }
     }
 
+    put(&gateway, "DEV_1", text_in(1208), b"caf\xE9");
+    let next = take(&gateway, &[]);
+    assert_eq!(next.header("content-type"), "application/octet-stream");
+    assert!(!next.head.contains("mq-ccsid"), "{next:?}");
+
     std::fs::write(gateway.folder().join("cut"), b"\x95").unwrap();
     let mut client = Client::connect_and_subscribe(&gateway, "DEV2", QoS::AtLeastOnce);
     succeeds(
