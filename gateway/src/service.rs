@@ -391,7 +391,8 @@ impl Service {
         );
         let shard =
             Shard::new(config, (parts.core.connection(), parts.topology.clone()), &certificates, &incoming)?;
-        let (source_tasks, sources) = SourceTasks::new(config, &parts, shard.as_ref(), &chain, &rule)?;
+        let (source_tasks, sources) =
+            SourceTasks::new(config, &parts, shard.as_ref(), &chain, &rule, &incoming)?;
         source_tasks.watch_certificates(&certificates);
         let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;
         let listeners = sockets.addresses()?;

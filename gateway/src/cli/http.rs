@@ -499,7 +499,7 @@ fn send_request(
         .http_status_as_error(false)
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .timeout_per_read(read_timeout)
-        .timeout_per_write(Some(IO_TIMEOUT))
+        .timeout_per_write(read_timeout.max(Some(IO_TIMEOUT)))
         .build();
     let agent = Agent::with_parts(config, link, DefaultResolver::default());
     let response = try_each_address(addresses, |address| {

@@ -40,6 +40,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a complete message waits for memory while others take their turns.
 pub(crate) const QUEUED_TIME_MAX: Duration = Duration::from_secs(300);
 
+/// How long the joining of segments waits for memory, during which its source does nothing else.
+const JOIN_WAIT_MAX: Duration = Duration::from_secs(10);
+const JOIN_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A handle to the memory budget. Clones share the same budget.
 #[derive(Debug, Clone)]
 pub(crate) struct IncomingBudget(Arc<Shared>);
@@ -53,6 +57,8 @@ struct Shared {
     spool: Arc<Spool>,
     /// The number of messages that have been loaded from their files.
     loads: AtomicU64,
+    /// Held by the joined message that is next, so that two of them do not wait for each other.
+    next_joined: tokio::sync::Mutex<()>,
 }
 
 /// The kind of sender, which decides how long its upload may wait.
@@ -155,6 +161,7 @@ impl IncomingBudget {
             released: Notify::new(),
             spool: Spool::new(directory),
             loads: AtomicU64::new(0),
+            next_joined: tokio::sync::Mutex::new(()),
         }))
     }
 
@@ -173,6 +180,19 @@ impl IncomingBudget {
         let mut charge = MemoryReservation { budget: self.clone(), bytes: 0 };
         charge.set(bytes);
         charge
+    }
+
+    /// Reserves memory for a message that is joined from stored segments. It goes ahead of the waiting uploads, and is never
+    /// refused.
+    pub(crate) async fn reserve_for_joining(&self, bytes: usize) -> MemoryReservation {
+        let deadline = clock::instant() + JOIN_WAIT_MAX;
+        let _turn = self.0.next_joined.lock().await;
+        let reservation = self.reserve(bytes);
+        let others = || self.usage().bytes as usize - bytes;
+        while !self.fits(bytes, others()) && clock::instant() < deadline {
+            clock::sleep_until(Some(clock::instant() + JOIN_RECHECK_INTERVAL)).await;
+        }
+        reservation
     }
 
     pub(crate) fn report(&self) -> IncomingReport {

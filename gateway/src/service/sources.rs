@@ -13,6 +13,7 @@ use super::CoreParts;
 use crate::core::sharding::Queue;
 use crate::core::{BatchLimits, CoreHandle, redrive_queue};
 use crate::net::Certificates;
+use crate::net::IncomingBudget;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
 use crate::settings::{Config, HUB_SOURCE, LOCAL_SOURCE, SourceQueues};
@@ -46,12 +47,15 @@ impl SourceTasks {
         shard: Option<&Arc<Shard>>,
         chain: &Arc<Chain>,
         rule: &Arc<Rule>,
+        incoming: &IncomingBudget,
     ) -> anyhow::Result<(Self, Sources)> {
         let (mut tasks, mut sources) = (Self::default(), Sources::default());
         let (core, store, stop) = (&parts.core, parts.identity.store, &parts.tasks.stopping);
         let gateway = DeviceName::try_from(config.gateway.name)?;
         let hub = shard.and_then(Shard::device_lookup);
-        let exits = |redrives| Exits::new(config, Arc::clone(chain), redrives).with_hub(hub.clone());
+        let exits = |redrives| {
+            Exits::new(config, Arc::clone(chain), redrives).with_hub(hub.clone()).with_budget(incoming)
+        };
         let limits = |messages_max: u32, bytes_max: u64| BatchLimits {
             messages_max: messages_max as usize,
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),

@@ -17,6 +17,7 @@ use crate::core::{
     StateUse, Transfer, has_same_tail, needed_capacity, to_mq_even_if_expired, trail_of, write_body_file,
 };
 use crate::device::AddressingRules;
+use crate::net::IncomingBudget;
 use crate::settings::{Config, SegmentMode};
 
 /// The exit chain of a source, with its addressing settings.
@@ -35,6 +36,8 @@ pub(crate) struct Exits {
     /// Whether another process may make the dead letter of a message.
     is_sharded: bool,
     hub: Option<Arc<dyn DeviceLookup>>,
+    /// The budget for joined messages.
+    incoming: Option<IncomingBudget>,
     pub(super) device_addressing: AddressingRules,
 }
 
@@ -59,12 +62,17 @@ impl Exits {
             redrives,
             is_sharded: config.sharding.is_on(),
             hub: None,
+            incoming: None,
             device_addressing: AddressingRules::from_config(config),
         }
     }
 
     pub(crate) fn with_hub(self, hub: Option<Arc<dyn DeviceLookup>>) -> Self {
         Self { hub, ..self }
+    }
+
+    pub(crate) fn with_budget(self, incoming: &IncomingBudget) -> Self {
+        Self { incoming: Some(incoming.clone()), ..self }
     }
 
     pub(super) fn addressing(&self, q_mgr: QMgrName) -> AddressSettings {
@@ -176,7 +184,7 @@ impl Exits {
             && is_segment(&fetched.message)
             && self.stage_of(&mut fetched.message) == Stage::FromMq
         {
-            Box::pin(joiner.join(core, origin, fetched)).await?;
+            Box::pin(joiner.join(core, origin, fetched, self.incoming.as_ref())).await?;
         }
         Ok(())
     }

@@ -321,8 +321,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 Err(interruption) => return interruption,
             }
             let mut attempt = next_attempt.take().unwrap_or_default();
+            let mut joiner = Joiner::default();
             let ResolvedChunk { deliveries: batch, interruption, held } =
-                match self.fetch_and_resolve(core, first, limits, &mut attempt).await {
+                match self.fetch_and_resolve(core, first, limits, &mut attempt, &mut joiner).await {
                     Ok(resolved) => resolved,
                     Err(interruption) => return interruption,
                 };
@@ -336,6 +337,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 let count = count_originals(&batch);
                 match self.move_batch(batch.into(), pending_counts).await {
                     Ok(BatchOutcome::Complete) => {
+                        drop(joiner);
                         contended_max = contended_max.saturating_mul(2);
                         self.wait_for_followers(core).await;
                     }
@@ -431,16 +433,16 @@ impl<Q: TransmissionQueue> Listener<Q> {
         first: Vec<SourceMessage>,
         limits: BatchLimits,
         attempt: &mut ExitAttempt,
+        joiner: &mut Joiner,
     ) -> Result<ResolvedChunk, Interruption> {
         let (mut chunk, mut remaining, mut batch) = (first, limits, Vec::new());
         remaining.subtract(&chunk);
-        let mut joiner = Joiner::default();
         while !chunk.is_empty() {
             let q_mgr = self.queue.q_mgr();
             let (queue, exits) = (&mut self.queue, &self.exits);
             let exits_done = AtomicBool::new(false);
             let run_exits = async {
-                let resolved = exits.run(core, q_mgr, chunk, attempt, &mut joiner).await;
+                let resolved = exits.run(core, q_mgr, chunk, attempt, joiner).await;
                 exits_done.store(true, Ordering::Relaxed);
                 resolved
             };

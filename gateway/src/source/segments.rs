@@ -27,19 +27,22 @@ use crate::clock;
 use crate::core::{
     CoreHandle, Coverage, Delivery, Segment, SegmentFault, SegmentUse, SegmentedId, Span, split_xqh,
 };
+use crate::net::{IncomingBudget, MemoryReservation};
 
 const SEGMENT_FLAGS: MessageFlags = MessageFlags::SEGMENT.union(MessageFlags::LAST_SEGMENT);
 /// The length of the joined messages beyond which a batch ends, unless it has only one.
 const BATCH_BYTES_MAX: u64 = 16 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The segmented messages of one batch.
+/// The segmented messages of one batch. Keep it until the batch is transferred.
 #[derive(Debug, Default)]
 pub(crate) struct Joiner {
     messages: BTreeMap<SegmentedId, Assembly>,
     joined_bytes: u64,
     /// The longest message that is joined.
     bytes_max: u64,
+    /// The memory for the first joined message. Any others are short.
+    reservation: Option<MemoryReservation>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +64,7 @@ impl Joiner {
         core: &CoreHandle,
         origin: QMgrName,
         fetched: &mut SourceMessage,
+        budget: Option<&IncomingBudget>,
     ) -> Result<(), Interruption> {
         let mut message = address::to_parkable(&fetched.message, origin);
         message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
@@ -90,6 +94,9 @@ impl Joiner {
         if let Some(length) = assembly.coverage.whole_length() {
             if self.joined_bytes > 0 && self.joined_bytes + length > BATCH_BYTES_MAX {
                 return Err(Interruption::BatchFull);
+            }
+            if let (Some(budget), None) = (budget, &self.reservation) {
+                self.reservation = Some(budget.reserve_for_joining(length as usize).await);
             }
             match assembly.join_into(core, id, length as usize, fetched).await {
                 Ok(()) => {

@@ -122,3 +122,21 @@ async fn upload_below_minimum_rate_is_aborted() {
         assert_eq!(send.await, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn joined_message_takes_its_turn_ahead_of_waiting_uploads() {
+    let budget = budget(8);
+    let started = tokio::time::Instant::now();
+    let loaded = budget.reserve(4 * MIB);
+    let upload = async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        drop(loaded);
+        assert!(!begin_upload(&budget, SenderKind::Server, 4 * MIB, 4 * MIB).1);
+    };
+    let (_first, ()) = tokio::join!(budget.reserve_for_joining(4 * MIB), upload);
+    assert_eq!(started.elapsed().as_secs(), 3);
+
+    // Memory that is never released must not stop the source.
+    let _second = budget.reserve_for_joining(4 * MIB).await;
+    assert_eq!(started.elapsed().as_secs(), 13);
+}
