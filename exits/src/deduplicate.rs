@@ -5,13 +5,11 @@ use std::time::Duration;
 use blake2::{Blake2b256, Digest};
 use mq_wire::{MessageFlags, Mqmd, Mqmde};
 
-use crate::DataOptions;
 use crate::prelude::*;
+use crate::{DataOptions, short_key};
 
 const RETENTION_S_DEFAULT: u64 = 86_400;
 const RETENTION_S_MAX: u64 = 3_650 * 86_400;
-/// The length above which a key is replaced by its digest, to bound its memory. A UUID fits, with its prefix.
-const PLAIN_KEY_BYTES_MAX: usize = 38;
 /// The length of each of the two digests in a value that 0.1.14 has stored.
 const MARK_BYTES: usize = 3;
 
@@ -108,25 +106,24 @@ impl Deduplicate {
         value: &str,
         number: i32,
     ) -> ExitResult<String> {
-        let is_from_mq = cx.direction() == Direction::FromMq;
-        let letter = if is_from_mq { 'm' } else { 'd' };
-        let direction = if number > 1 { format!("{letter}{number}") } else { letter.to_string() };
-        let key = match self.per_device {
-            false => format!("{direction}:{value}"),
-            true if is_from_mq => {
-                let header = message.xqh()?;
-                // Before `destination-rewrite`, the device is still a part of the queue name.
-                let is_rewritten = !cx.gateway_names().contains(&header.remote_q_mgr_name);
-                let device = if is_rewritten { message.device()? } else { message.queue()? };
-                format!("{direction}:{device}:{value}")
-            }
-            true => format!("{direction}:{}:{value}", cx.source()),
-        };
-        Ok(match key.len() {
-            ..=PLAIN_KEY_BYTES_MAX => key,
-            _ => format!("{direction}#{}", hex::encode(&Blake2b256::digest(key)[..16])),
-        })
+        let kind = key_kind(cx, number);
+        Ok(short_key(match (self.per_device, cx.direction()) {
+            (false, _) => format!("{kind}:{value}"),
+            (true, Direction::FromMq) => format!("{kind}:{}:{value}", device_address(cx, message)?),
+            (true, _) => format!("{kind}:{}:{value}", cx.source()),
+        }))
     }
+}
+
+fn key_kind(cx: &ExitContext, number: i32) -> String {
+    let letter = if cx.direction() == Direction::FromMq { 'm' } else { 'd' };
+    if number > 1 { format!("{letter}{number}") } else { letter.to_string() }
+}
+
+/// Returns the device of a message from MQ. Before `destination-rewrite`, that is `QUEUE%DEVICE`.
+fn device_address(cx: &ExitContext, message: &ExitMessage) -> ExitResult<String> {
+    let is_rewritten = !cx.gateway_names().contains(&message.xqh()?.remote_q_mgr_name);
+    if is_rewritten { message.device() } else { message.queue() }
 }
 
 /// Returns whether a message is the retry of a dead letter that 0.1.14 has made, which has no record. That version stored a digest
@@ -169,22 +166,28 @@ impl ReceiveExit for Deduplicate {
             });
         };
 
-        let mut key = self.state_key(cx, message, &value, 1)?;
+        let mut number = 1;
+        let mut key = self.state_key(cx, message, &value, number)?;
         match cx.state().get(&key)?.filter(|stored| is_old_value(stored)) {
             Some(old) if is_retry_of_old_letter(&old, cx, &message.xqh()?.msg_desc) => {
                 return Ok(ExitResponse::Ok);
             }
             None if let Some(member) = part => {
-                key = self.state_key(cx, message, &value, member.msg_seq_number)?;
+                number = member.msg_seq_number;
+                key = self.state_key(cx, message, &value, number)?;
             }
             _ => {}
         }
-        Ok(match cx.claim(message, name, &key, self.retention)? {
-            None => ExitResponse::Ok,
-            Some(owner) => {
-                ExitResponse::discard(format!("an earlier message has had the same {name} ({owner})"))
-            }
-        })
+        if let Some(owner) = cx.claim(message, name, &key, self.retention)? {
+            return Ok(ExitResponse::discard(format!(
+                "an earlier message has had the same {name} ({owner})"
+            )));
+        }
+        if self.per_device && cx.direction() == Direction::FromMq {
+            let start = format!("{}:{}", key_kind(cx, number), device_address(cx, message)?);
+            cx.bind_claim_to_device(start, format!(":{value}"));
+        }
+        Ok(ExitResponse::Ok)
     }
 }
 

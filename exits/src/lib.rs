@@ -73,7 +73,7 @@ pub use size_limit::SizeLimit;
 pub use stable_id::StableId;
 pub use state::{
     Claim, ClaimState, ClaimValue, ExitState, KeyOwner, PendingWrites, StateAccess, StateKey, StateReader,
-    StateWrite,
+    StateWrite, short_key,
 };
 pub use trail::{EarlierAttempt, Stage, Trail};
 pub use undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredAction, UndeliveredMessage, UndeliveredRule};

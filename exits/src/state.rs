@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use access::{PendingWrites, StateAccess, StateKey, StateReader, StateWrite};
-pub use claim::{Claim, ClaimState, ClaimValue, KeyOwner};
+pub use claim::{Claim, ClaimState, ClaimValue, KeyOwner, short_key};
 pub(crate) use memory::MemoryState;
 pub(crate) use run::Run;
 

@@ -115,7 +115,12 @@ impl Trail {
         self.address = self.is_changed().then(|| [queue.to_string(), q_mgr.to_string()]);
     }
 
-    /// Returns that address.
+    /// Gives a message that an operator sends to another device the keys for that one.
+    pub fn redirect_claims(&mut self, from: &str, to: &str) {
+        self.claims.iter_mut().for_each(|claim| claim.redirect(from, to));
+    }
+
+    /// Returns the address with which a changed message continues.
     pub fn destination(&self) -> Option<(QName, QMgrName)> {
         let [queue, q_mgr] = self.address.as_ref()?;
         Some((QName(Chars::truncated(queue)), QMgrName(Chars::truncated(q_mgr))))

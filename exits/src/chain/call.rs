@@ -111,7 +111,7 @@ pub(super) async fn run_exits(
         }
         let has_written = context.state.end(result.as_ref().is_ok_and(ExitResponse::accepts));
         if result.is_ok() && (has_written || !emitted.is_empty() || item.message.is_changed_from(&input)) {
-            item.record_change(&spec.trail_name, &mut context.state.claims);
+            item.record_change(spec, &mut context.state.claims);
         }
         if is_tapped && let Some(before) = &before {
             item.message.freeze();

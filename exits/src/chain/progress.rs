@@ -11,7 +11,7 @@ use super::ChainOutcome;
 use super::call::ExitSpec;
 use crate::attempts::RetryCounts;
 use crate::state::Run;
-use crate::{Claim, EarlierAttempt, ExitMessage, StableId, Trail};
+use crate::{Claim, Direction, EarlierAttempt, ExitMessage, StableId, Trail};
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -52,9 +52,14 @@ impl Item {
     }
 
     /// Adds the exit that has produced the message to its trail.
-    pub(super) fn record_change(&mut self, exit: &str, claims: &mut Vec<Claim>) {
+    pub(super) fn record_change(&mut self, exit: &ExitSpec, claims: &mut Vec<Claim>) {
         let trail = Arc::make_mut(self.trail.get_or_insert_default());
-        trail.add(exit, &self.message);
+        trail.add(&exit.trail_name, &self.message);
+        if self.message.origin().direction() == Direction::FromDevice {
+            for claim in claims.iter_mut() {
+                claim.keep_on = exit.section.keep_discarded.map(|queue| queue.to_string());
+            }
+        }
         trail.claims.append(claims);
     }
 

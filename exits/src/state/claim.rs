@@ -15,6 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::StateKey;
 use crate::{Direction, ExitContext, ExitMessage, ExitResult};
 
+/// The length above which [`short_key`] returns a digest. A UUID fits, with a prefix.
+const PLAIN_KEY_BYTES_MAX: usize = 38;
+/// The longest text that a message's trail gets, to form its key for another device.
+const DEVICE_KEY_BYTES_MAX: usize = 1_024;
+
 /// The earlier message that has a key. See [`ExitContext::claim`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -37,6 +42,12 @@ pub struct Claim {
     /// The digests of the scope (3 bytes), the message's address (2) and its stable id (3).
     id: u64,
     pub ttl_s: u64,
+    /// The unshortened key, split after the device's name, if each device has its own keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    device_key: Option<[String; 2]>,
+    /// The queue for duplicates, if the message is a device's put and the exit's section has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_on: Option<String>,
 }
 
 /// The first byte of a claimed key's value. No UTF-8 text starts with one.
@@ -84,6 +95,8 @@ impl ExitContext {
             key: format!("{key}#{scope:06x}"),
             id,
             ttl_s: time_to_live.as_secs().max(1),
+            device_key: None,
+            keep_on: None,
         };
 
         // The first scope to use a key gets it as it is.
@@ -112,9 +125,58 @@ impl ExitContext {
         self.state.claims.push(claim);
         Ok(None)
     }
+
+    /// States that the key just claimed is the [`short_key`] of `start` and `rest`, where `start` ends with the message's device.
+    /// If an operator redirects the message, it then needs the key for the other device. `rest` may have 1,024 bytes.
+    pub fn bind_claim_to_device(&mut self, start: String, rest: String) {
+        if let Some(claim) = self.state.claims.last_mut().filter(|_| rest.len() <= DEVICE_KEY_BYTES_MAX) {
+            claim.device_key = Some([start, rest]);
+        }
+    }
+}
+
+/// Returns a key of bounded length: a long one is replaced with its part before the first colon, `#` and its digest.
+pub fn short_key(key: String) -> String {
+    if key.len() <= PLAIN_KEY_BYTES_MAX {
+        return key;
+    }
+    let (kind, _) = key.split_once(':').unwrap_or_default();
+    format!("{kind}#{}", hex::encode(&Blake2b256::digest(&key)[..16]))
 }
 
 impl Claim {
+    /// Returns the claim of a parked message, if `new` takes the key that it had as `old`.
+    pub fn taken_from_parked(key: &StateKey, old: &[u8], new: &[u8]) -> Option<Self> {
+        let old = ClaimValue::decode(old).filter(|old| old.state == ClaimState::Parked)?;
+        ClaimValue::decode(new).filter(|new| new.id != old.id)?;
+        Some(Self {
+            exit: key.exit.to_string(),
+            key: String::from_utf8(key.key.to_vec()).ok()?,
+            id: old.id,
+            ttl_s: 0,
+            device_key: None,
+            keep_on: None,
+        })
+    }
+
+    /// Returns a key that only this message's claim has.
+    pub fn private_key(&self) -> StateKey {
+        let key = format!("#{:016x}{:016x}", self.id, digest(self.key.as_bytes(), 8));
+        StateKey::new(self.exit.as_str().into(), key.into())
+    }
+
+    /// Changes the key to that for another device, if each has its own.
+    pub fn redirect(&mut self, from: &str, to: &str) {
+        if let Some([start, rest]) = &mut self.device_key
+            && let Some(prefix) = start.strip_suffix(from)
+        {
+            *start = format!("{prefix}{to}");
+            let scope = format!("#{:06x}", self.id >> 40);
+            let suffix = if self.key.ends_with(&scope) { scope.as_str() } else { "" };
+            self.key = short_key(format!("{start}{rest}")) + suffix;
+        }
+    }
+
     pub fn state_key(&self) -> StateKey {
         StateKey::new(self.exit.as_str().into(), Bytes::copy_from_slice(self.key.as_bytes()))
     }
@@ -137,21 +199,17 @@ impl Claim {
 
     /// Returns the message that has the key, unless that value leaves the key free for this claim.
     pub fn owner_in(&self, stored: &[u8]) -> Option<KeyOwner> {
-        let mut owner = KeyOwner { key: self.key.clone(), msg_id: None, device: None };
-        let Some(ClaimValue { state, id, name }) = ClaimValue::decode(stored) else { return Some(owner) };
-        let is_free = match state {
-            ClaimState::Held => id >> 40 != self.id >> 40,
-            ClaimState::Parked => id >> 24 != self.id >> 24,
+        let key = self.key.clone();
+        let Some(value) = ClaimValue::decode(stored) else {
+            return Some(KeyOwner { key, msg_id: None, device: None });
+        };
+        let is_free = match value.state {
+            ClaimState::Held => value.id >> 40 != self.id >> 40,
+            ClaimState::Parked => value.id >> 24 != self.id >> 24,
             ClaimState::Free => true,
         };
-        match name[..].try_into() {
-            Ok(msg_id) => owner.msg_id = Some(MsgId(msg_id)),
-            Err(_) => {
-                owner.device =
-                    (!name.is_empty()).then(|| String::from_utf8_lossy(&name).trim_end().to_owned());
-            }
-        }
-        (!is_free).then_some(owner)
+        let (msg_id, device) = value.owner();
+        (!is_free).then_some(KeyOwner { key, msg_id, device })
     }
 }
 
@@ -173,13 +231,37 @@ impl ClaimValue {
     }
 
     /// Returns `None` for a value that was set, and not claimed.
-    fn decode(stored: &[u8]) -> Option<Self> {
+    pub fn decode(stored: &[u8]) -> Option<Self> {
         let (state, rest) = stored.split_first()?;
         let state = [ClaimState::Held, ClaimState::Parked, ClaimState::Free]
             .into_iter()
             .find(|known| *known as u8 == *state)?;
         let (id, name) = rest.split_first_chunk()?;
         Some(Self { state, id: u64::from_be_bytes(*id), name: name.to_vec() })
+    }
+
+    /// Returns the MsgId of the message, or else the device that put it.
+    fn owner(&self) -> (Option<MsgId>, Option<String>) {
+        match self.name[..].try_into() {
+            Ok(msg_id) => (Some(MsgId(msg_id)), None),
+            Err(_) if self.name.is_empty() => (None, None),
+            Err(_) => (None, Some(String::from_utf8_lossy(&self.name).trim_end().to_owned())),
+        }
+    }
+}
+
+impl fmt::Display for ClaimValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.owner() {
+            (Some(msg_id), _) => write!(f, "message {msg_id}")?,
+            (None, Some(device)) => write!(f, "a put of device {device}")?,
+            (None, None) => f.write_str("a message")?,
+        }
+        f.write_str(match self.state {
+            ClaimState::Held => "",
+            ClaimState::Parked => ", which waits for an unknown device",
+            ClaimState::Free => ", which has not arrived",
+        })
     }
 }
 

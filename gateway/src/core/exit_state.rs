@@ -11,6 +11,7 @@
 mod attempt;
 mod claims;
 mod entry;
+mod overdue;
 mod page;
 mod pages;
 mod reservations;
@@ -18,18 +19,20 @@ mod shared;
 mod table;
 mod watched;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context;
 use bytes::{Buf, BufMut, Bytes};
-use mqe_exits::{StateKey, StateWrite};
+use mqe_exits::{Claim, StateKey, StateWrite};
 use store::{Batch, Commit, DiskSpace, Id, KeyedChange, Recovered, UnitId};
 
 use self::entry::Entry;
+use self::overdue::OverduePuts;
 use self::reservations::Reservation;
 use self::table::Table;
 use crate::clock;
+use crate::settings::QueueAddress;
 
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
@@ -45,8 +48,6 @@ const STEP_PAGES: usize = 1_000;
 const UPKEEP_STEPS: usize = 60;
 /// How long a put that waits for its outbox may hold keys that others need. One full queue must not block every device.
 const ENTRY_HOLD_MAX_MS: u64 = 2_000;
-/// How long such keys are then not held for any put.
-const OVERDUE_MS: u64 = 60_000;
 
 /// A new value. A removal is a value that has expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,8 +100,9 @@ pub(super) struct ExitState {
     shared: Arc<SharedState>,
     staged: BTreeMap<UnitId, Writes>,
     held: BTreeMap<Holder, Held>,
-    /// The keys that a put has held for too long, with the time until which they are not held again.
-    overdue: BTreeMap<StateKey, u64>,
+    overdue: OverduePuts,
+    /// The claims of parked messages whose keys others have taken in the current batch.
+    pub(super) taken_claims: Vec<Claim>,
 }
 
 #[derive(Debug)]
@@ -109,6 +111,8 @@ struct Held {
     lock: Reservation,
     /// When another message was first seen waiting for the keys.
     awaited_since_ms: Option<u64>,
+    /// The destination of a put.
+    queue: Option<QueueAddress>,
 }
 
 impl ExitState {
@@ -126,13 +130,18 @@ impl ExitState {
         let now_ms = clock::now().wall_ms;
         let tables = logs.into_iter().map(|(exit, log)| Some((exit, Table::recover(&log, now_ms)?)));
         *shared.tables() = tables.collect::<Option<_>>().context(DAMAGED)?;
-        let mut state =
-            Self { shared, staged: BTreeMap::new(), held: BTreeMap::new(), overdue: BTreeMap::new() };
+        let mut state = Self {
+            shared,
+            staged: BTreeMap::new(),
+            held: BTreeMap::new(),
+            overdue: OverduePuts::recover(recovered),
+            taken_claims: Vec::new(),
+        };
         let prepared = recovered.prepared.iter().flat_map(|unit| &unit.changes);
         let prepared = prepared.filter_map(|change| Some((&change.key, change.value.as_ref()?)));
         for (key, value) in recovered.keyed.iter().map(|(key, value)| (key, value)).chain(prepared) {
             if let Some(holder) = Holder::from_key(key) {
-                state.lock(holder, decode_writes(value).context(DAMAGED)?);
+                state.lock(holder, None, decode_writes(value).context(DAMAGED)?);
             }
         }
         Ok(state)
@@ -161,13 +170,28 @@ impl ExitState {
         }
     }
 
-    /// Holds the writes of a unit. Returns the change that stores them, unless none is held.
-    pub(super) fn hold(&mut self, unit: UnitId, holder: Holder) -> Option<KeyedChange> {
-        let mut writes = self.staged.remove(&unit)?;
-        if matches!(holder, Holder::Entry(_)) {
-            self.staged.insert(unit, self.take_overdue(&mut writes));
-        }
-        self.lock_and_store(holder, writes)
+    /// Holds the writes of a unit that is prepared. Returns the change that stores them, unless it has none.
+    pub(super) fn hold_unit(&mut self, unit: UnitId) -> Option<KeyedChange> {
+        let writes = self.staged.remove(&unit)?;
+        self.lock_and_store(Holder::Unit(unit), None, writes)
+    }
+
+    /// Holds the writes of a put whose device waits for its outbox entry.
+    pub(super) fn hold_put(
+        &mut self,
+        unit: UnitId,
+        entry: Id,
+        queue: Option<QueueAddress>,
+        commit: &mut Commit,
+    ) {
+        let Some(mut writes) = self.staged.remove(&unit) else { return };
+        self.staged.insert(unit, self.overdue.take_writes(entry, queue, &mut writes, commit));
+        commit.changes.extend(self.lock_and_store(Holder::Entry(entry), queue, writes));
+    }
+
+    /// Returns whether writes of a put are committed although its outbox entry has no outcome yet.
+    pub(super) fn has_committed(&self, entry: Id) -> bool {
+        self.overdue.is_committed(entry)
     }
 
     /// Applies the writes of a unit, and adds them to its commit.
@@ -197,6 +221,7 @@ impl ExitState {
             // A salvage renumbers the entries, which are still put. An older version commits a unit without its writes.
             self.decide(holder, true, &mut commit, now_ms);
         }
+        self.overdue.prune(|entry| is_awaited(Holder::Entry(entry)), &mut commit, now_ms);
         self.commit_overdue(&mut commit, now_ms);
         let mut tables = self.shared.tables();
         for table in tables.values_mut() {
@@ -239,50 +264,53 @@ impl ExitState {
 
     /// Commits the writes of the puts that have kept others waiting, as for puts that do not wait for their outbox.
     fn commit_overdue(&mut self, commit: &mut Commit, now_ms: u64) {
-        self.overdue.retain(|_, until_ms| now_ms < *until_ms);
-        let mut overdue_holders = Vec::new();
-        for (holder, held) in self.held.iter_mut().filter(|(holder, _)| matches!(holder, Holder::Entry(_))) {
+        let mut entries = Vec::new();
+        for (holder, held) in &mut self.held {
+            let Holder::Entry(entry) = holder else { continue };
             let awaited = held.lock.awaited_keys();
             if !awaited.is_empty()
                 && *held.awaited_since_ms.get_or_insert(now_ms) + ENTRY_HOLD_MAX_MS <= now_ms
             {
-                self.overdue.extend(awaited.into_iter().map(|key| (key, now_ms + OVERDUE_MS)));
-                overdue_holders.push(*holder);
+                self.overdue.add(awaited, held.queue, now_ms);
+                entries.push(*entry);
             }
         }
-        for holder in overdue_holders {
+        for entry in entries {
+            let holder = Holder::Entry(entry);
             let Some(mut held) = self.held.remove(&holder) else { continue };
-            self.apply(&self.take_overdue(&mut held.writes), commit, now_ms);
+            let overdue = self.overdue.take_writes(entry, held.queue, &mut held.writes, commit);
+            self.apply(&overdue, commit, now_ms);
             commit.remove(holder.key());
-            commit.changes.extend(self.lock_and_store(holder, held.writes));
+            commit.changes.extend(self.lock_and_store(holder, held.queue, held.writes));
         }
     }
 
-    /// Removes and returns all writes of the exits that write an overdue key. Each exit's writes stay atomic.
-    fn take_overdue(&self, writes: &mut Writes) -> Writes {
-        let overdue = writes.keys().filter(|key| self.overdue.contains_key(key));
-        let exits = BTreeSet::from_iter(overdue.map(|key| Arc::clone(&key.exit)));
-        writes.extract_if(.., |key, _| exits.contains(&key.exit)).collect()
-    }
-
-    fn lock_and_store(&mut self, holder: Holder, writes: Writes) -> Option<KeyedChange> {
+    fn lock_and_store(
+        &mut self,
+        holder: Holder,
+        queue: Option<QueueAddress>,
+        writes: Writes,
+    ) -> Option<KeyedChange> {
         if writes.is_empty() {
             return None;
         }
         let value = Some(encode_writes(&writes).into());
-        self.lock(holder, writes);
+        self.lock(holder, queue, writes);
         Some(KeyedChange { key: holder.key(), value })
     }
 
-    fn lock(&mut self, holder: Holder, writes: Writes) {
+    fn lock(&mut self, holder: Holder, queue: Option<QueueAddress>, writes: Writes) {
         let lock = self.shared.reservations.lock(writes.keys().cloned().collect());
-        self.held.insert(holder, Held { writes, lock, awaited_since_ms: None });
+        self.held.insert(holder, Held { writes, lock, awaited_since_ms: None, queue });
     }
 
-    fn apply(&self, writes: &Writes, commit: &mut Commit, now_ms: u64) {
+    fn apply(&mut self, writes: &Writes, commit: &mut Commit, now_ms: u64) {
         let mut tables = self.shared.tables();
         for (key, write) in writes {
-            tables.entry(Arc::clone(&key.exit)).or_default().write(write.entry(key), now_ms);
+            let table = tables.entry(Arc::clone(&key.exit)).or_default();
+            let old = table.pages().get(&key.key, now_ms);
+            self.taken_claims.extend(old.and_then(|old| Claim::taken_from_parked(key, old, &write.value)));
+            table.write(write.entry(key), now_ms);
         }
         save(&mut tables, commit);
     }

@@ -97,7 +97,7 @@ pub(super) fn handle_outbox_command(
             // Entries written in the open batch are readable only after it is submitted.
             let entries = entries.into_iter().map(|(id, location)| {
                 let lane = stores.outbox.lane(&source, id).unwrap_or_default();
-                (id, location, lane, stores.area.is_awaited(id))
+                (id, location, lane, stores.is_refusable(id))
             });
             turn.outbox.push((responder, number, entries.collect(), due));
             return;

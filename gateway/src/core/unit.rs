@@ -17,7 +17,7 @@ use qmgr::ReportMessage;
 use store::{Commit, Prepare, UnitId};
 
 use self::stores::Stores;
-use crate::core::exit_state::{ClaimChange, Holder, StateUse};
+use crate::core::exit_state::{ClaimChange, StateUse};
 use crate::core::turn::Turn;
 
 /// State outside the [`Stores`] that depends on the outcome of a unit.
@@ -134,7 +134,7 @@ impl<'a> Unit<'a> {
     /// Makes the unit durable but not visible. Returns the reports that its source must put.
     pub(super) fn prepare(mut self, note: Bytes) -> Vec<ReportMessage> {
         self.stores.area.prepare_unit(self.id, &mut self.turn.batch);
-        if let Some(change) = self.stores.exit_state.hold(self.id, Holder::Unit(self.id)) {
+        if let Some(change) = self.stores.exit_state.hold_unit(self.id) {
             self.turn.batch.keyed(Some(self.id), change);
         }
         self.turn.batch.prepare(Prepare { unit: self.id, kills: Vec::new(), note });

@@ -59,6 +59,7 @@ const FULL_SEEDS: u64 = 5_000;
 const SEED_DEADLINE: Duration = Duration::from_secs(300);
 /// The number of failures that are printed in full. The others get one line each.
 const EXPLAINED_MAX: usize = 3;
+const SEARCHED_SEEDS_MAX: usize = 100_000;
 
 /// Returns the simulated time since the Unix epoch, if this thread is in a simulation.
 pub(crate) fn since_epoch() -> Option<Duration> {
@@ -182,6 +183,13 @@ fn short_form() -> Vec<u64> {
     seeds
 }
 
+fn has_requested_features(seed: u64) -> bool {
+    let Ok(requested) = std::env::var("MQE_SIMULATION_FEATURES") else { return true };
+    let _guard = Guard::begin(seed);
+    let features = Scenario::generate().features;
+    requested.split(',').all(|name| features.iter().any(|feature| format!("{feature:?}") == name))
+}
+
 fn is_full_run() -> bool {
     std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full")
 }
@@ -191,7 +199,10 @@ fn all_seeds_satisfy_model() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let first = number("MQE_SEED");
     let count = number("MQE_SIMULATION_SEEDS").or(first.map(|_| 1)).or(is_full_run().then_some(FULL_SEEDS));
-    let seeds = count.map_or_else(short_form, |count| (first.unwrap_or(1)..).take(count as usize).collect());
+    let selected =
+        (first.unwrap_or(1)..).take(SEARCHED_SEEDS_MAX).filter(|seed| has_requested_features(*seed));
+    let seeds = count.map_or_else(short_form, |count| selected.take(count as usize).collect());
+    assert!(!seeds.is_empty(), "no seed has all of MQE_SIMULATION_FEATURES");
     let count = seeds.len() as u64;
     let seeds = Mutex::new(seeds.into_iter());
     let (coverage, failures) = (Mutex::new(Coverage::default()), Mutex::new(Vec::new()));

@@ -11,7 +11,7 @@ use store::Id;
 use super::blocked::PutId;
 use super::refusals::RefusedAction;
 use super::{Devices, busy_retry_ms};
-use crate::core::exit_state::{Holder, StateUse};
+use crate::core::exit_state::StateUse;
 use crate::core::messages::{DevicePut, DevicePutBody, DevicePutOptions, ExitEffects};
 use crate::core::placement::Placement;
 use crate::core::placement::forward::Forwarded;
@@ -159,8 +159,9 @@ impl Devices {
                     &mut unit.record,
                 );
                 // The device may still be told of a refusal, after which it must be able to send the put again.
-                let held = entry.and_then(|entry| unit.stores.exit_state.hold(unit.id, Holder::Entry(entry)));
-                unit.record.changes.extend(held);
+                if let Some(entry) = entry {
+                    unit.stores.exit_state.hold_put(unit.id, entry, to, &mut unit.record);
+                }
                 self.record_put(device, &written, &mut unit);
                 unit.commit(placement);
                 if entry.is_some() {

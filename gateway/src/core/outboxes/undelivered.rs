@@ -41,7 +41,7 @@ pub(super) fn resolve_undelivered_entry(
     if !stores.outbox.has(id) {
         return Ok(LocalOutcome::Gone);
     }
-    if stores.area.is_awaited(id) {
+    if stores.is_refusable(id) {
         refuse_entry(source, id, reason, stores, turn);
         return Ok(LocalOutcome::Refused);
     }

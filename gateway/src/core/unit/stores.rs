@@ -145,6 +145,11 @@ impl Stores {
         }
     }
 
+    /// Returns whether the refusal of an outbox entry goes to its device, and not to a dead-letter queue.
+    pub(in crate::core) fn is_refusable(&self, entry: Id) -> bool {
+        self.area.is_awaited(entry) && !self.exit_state.has_committed(entry)
+    }
+
     /// Completes the puts that have waited for these outbox entries, with the state that their exits wrote.
     pub(in crate::core) fn complete_puts(
         &mut self,

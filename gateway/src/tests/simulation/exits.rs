@@ -27,7 +27,7 @@ pub(super) fn registry(run: &Arc<Run>) -> Registry {
     let rule = Arc::clone(&exit);
     registry.register("scripted", move |_| Ok(exit.clone()));
     registry.register_inline_rule("scripted", move |_| Ok(rule.clone()));
-    let tally = Arc::new(TallyExit(Arc::clone(run)));
+    let tally = Arc::new(TallyExit);
     registry.register("tally", move |_| Ok(tally.clone()));
     registry
 }
@@ -35,7 +35,7 @@ pub(super) fn registry(run: &Arc<Run>) -> Registry {
 /// The number of keys in which the exit `tally` sums up. Messages of all sources and devices compete for them.
 pub(super) const TALLY_SUMS: usize = 3;
 
-struct TallyExit(Arc<Run>);
+struct TallyExit;
 
 #[async_trait]
 impl ReceiveExit for TallyExit {
@@ -45,10 +45,6 @@ impl ReceiveExit for TallyExit {
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
         let Some((number, _)) = find_tag(message.bytes()) else { return Ok(ExitResponse::Ok) };
-        let is_put = self.0.scenario.messages[number].sender().is_some();
-        if is_put && self.0.history().events_for_message(number).all(|event| *event != Event::TallyStarted) {
-            self.0.record(number, Event::TallyStarted);
-        }
         for key in [format!("sum {}", number % TALLY_SUMS), format!("message {number}")] {
             let count = cx.state().get(&key)?.map_or(0, |value| tally_count(&value));
             // Let other calls overlap between the read and the write.

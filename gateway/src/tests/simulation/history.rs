@@ -105,8 +105,6 @@ pub(super) enum Event {
         device: Option<usize>,
         result: String,
     },
-    /// The exit `tally` was first called for a device's put.
-    TallyStarted,
     /// The message's count in the state of the exit `tally`, at the end of the run.
     Tallied {
         host: &'static str,

@@ -173,6 +173,13 @@ fn put_for_an_inhibited_queue_does_not_keep_a_shared_key() {
     // The other exit's keys still wait for the answer.
     assert_eq!(post_order(&gateway, "DEV2", "MISSING@HQ", "c"), 422);
     assert_eq!(keys(&gateway, "deduplicate"), ["d:b"]);
+    succeeds(&gateway, "exits state show number --csv", "last,2,");
+
+    // The first put has its number, so it can no longer be refused.
+    gateway.kill();
+    gateway.restart();
+    hq.mqsc("DELETE QLOCAL(CLOSED)");
+    wait::until("its dead letter", TIMEOUT, || (hq.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
 }
 
 #[test]

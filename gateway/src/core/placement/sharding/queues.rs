@@ -224,7 +224,7 @@ impl Placement {
         };
         let entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected).into_iter();
         let entries = entries.map(|(id, location)| {
-            (id, location, stores.outbox.lane(&name, id).unwrap_or_default(), stores.area.is_awaited(id))
+            (id, location, stores.outbox.lane(&name, id).unwrap_or_default(), stores.is_refusable(id))
         });
         let (responder, batch) = oneshot::channel();
         turn.outbox.push((responder, 0, entries.collect(), stores.outbox.next_due(&name)));
@@ -241,6 +241,10 @@ fn delete_applied(queue: &str, applied: &[Refused], stores: &mut Stores, turn: &
     let mut commit = Commit::default();
     for (id, refusal) in applied {
         let id = Id::from_u64(*id);
+        // Its state was committed while the hub had it. The hub gets it again, and then makes a dead letter of it.
+        if refusal.is_some() && stores.exit_state.has_committed(id) {
+            continue;
+        }
         if stores.outbox.remove(queue, id, &mut commit) && stores.area.is_awaited(id) {
             let refusal = refusal.map(Reason);
             stores.complete_puts(&[id], refusal, &mut commit, turn);
