@@ -87,8 +87,16 @@ fn deliver_message(
             placement.accept(device, &message, transfer.before_exits.as_deref(), sender, unit)
         };
         let report = report.map_err(|error| unit.stores.refusal_by_store(&error, device, intake))?;
-        if let Some(report) = report {
-            unit.report_at_source(reporter(&device), message.origin_qmgr, &report);
+        let origin = message.origin_qmgr;
+        match report {
+            // As at a source, a report that has no place is dropped.
+            Some(report)
+                if !unit.is_remote() && placement.remote_recipient(origin, &report, unit).is_some() =>
+            {
+                _ = placement.put_report(Some(&device), origin, &report, unit);
+            }
+            Some(report) => unit.report_at_source(reporter(&device), origin, &report),
+            None => {}
         }
         let Delivery::Park { detail, .. } = &transfer.delivery else { return Ok(Disposition::Moved) };
         if placement.is_gateway_name(&device) {

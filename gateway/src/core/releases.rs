@@ -408,6 +408,10 @@ impl Releases {
                 Some(step)
             }
         };
+        // From here on, its keys depend on where it has gone.
+        if step.is_none_or(|step| matches!(step, RolloutStep::Release(release) if !release.is_early_end())) {
+            unit.stores.watched.forget(kept.id, &mut unit.record);
+        }
         unit.stores.area.complete_step(kept.id, step, &mut unit.record);
         Ok(())
     }

@@ -201,6 +201,10 @@ impl SegmentStore {
         self.messages.is_empty()
     }
 
+    pub(super) fn incomplete_count(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(super) fn has(&self, id: SegmentedId) -> bool {
         self.messages.contains_key(&id)
     }

@@ -102,7 +102,7 @@ pub(crate) struct StatePage {
 pub(crate) struct StateEntry {
     /// The key.
     pub(crate) key: String,
-    /// The first 1,000 bytes of the value.
+    /// The first 1,000 bytes of the value, or for a claimed key the message that has it.
     pub(crate) value: String,
     /// The length of the whole value.
     pub(crate) value_bytes: usize,

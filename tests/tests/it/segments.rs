@@ -8,7 +8,7 @@ use integration_tests::mq::{self, Mq};
 use integration_tests::mqtt::{Client, Packet, QoS};
 use integration_tests::service::Service;
 use integration_tests::{expect, remote, wait};
-use mq_wire::{Ccsid, GroupId, MessageFlags, Mqmd, Reason};
+use mq_wire::{Ccsid, GroupId, MessageFlags, Mqmd, Reason, ReportOptions};
 
 use crate::groups::{start, succeeds};
 use crate::http::{Response, call};
@@ -115,6 +115,8 @@ fn retried_letters_of_segments_are_joined() {
     let gateway = start(&[JOIN, "segment_wait_seconds_max = 2\n"]);
     put(&mut app(&gateway), part(1, 0, MORE), "too ");
     wait_for_letters(&gateway, 1);
+    succeeds(&gateway, "dead-letters retry --all --yes", "1 segmented message cannot be delivered until");
+    wait_for_letters(&gateway, 1);
     put(&mut app(&gateway), part(1, 4, LAST), "late");
     wait_for_letters(&gateway, 2);
     succeeds(&gateway, "dead-letters retry --all --yes", "");
@@ -127,12 +129,20 @@ fn refused_message_is_one_letter_even_if_its_source_cannot_hold_that() {
         "[[class]]\nname = 'big'\npattern = 'BIG*'\nmessage_bytes_max = 9000000\n",
         |gateway, hq| {
             let mut sender = app(hq.unwrap_or(gateway));
-            put(&mut sender, part(1, 0, MORE), "a".repeat(2_500_000));
+            let report = ReportOptions::COA | ReportOptions::COD;
+            let first = Mqmd { report, reply_to_q: "DEV.QUEUE.2".parse().unwrap(), ..part(1, 0, MORE) };
+            put(&mut sender, first, "a".repeat(2_500_000));
             put(&mut sender, part(1, 2_500_000, LAST), "b".repeat(2_500_000));
             put(&mut sender, mq::persistent(), "after");
             assert_eq!(take(gateway).body, "after");
             wait_for_letters(gateway, 1);
             succeeds(gateway, "dead-letters list", &Reason::MSG_TOO_BIG_FOR_Q.0.to_string());
+
+            succeeds(gateway, "devices add BIG1", "");
+            succeeds(gateway, "dead-letters redirect --all --to-device BIG1 --yes", "");
+            crate::sending::succeeds(gateway, "sim pull --device BIG1 --max 1 > /dev/null", "");
+            let reports = || hq.unwrap_or(gateway).depth("DEV.QUEUE.2");
+            wait::until("the reports", TIMEOUT, || (reports() == 2).then_some(()));
         },
     );
 }

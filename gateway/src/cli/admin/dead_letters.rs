@@ -334,6 +334,7 @@ fn add_batch(sum: &mut DeadLetterOutcome, batch: DeadLetterOutcome) {
     sum.succeeded += batch.succeeded;
     sum.forwarded += batch.forwarded;
     sum.withdrawn += batch.withdrawn;
+    sum.incomplete_messages = batch.incomplete_messages.or(sum.incomplete_messages);
     sum.failed += batch.failed;
     sum.message_ids.extend(batch.message_ids);
     sum.next = batch.next;
@@ -357,6 +358,12 @@ fn format_outcome(outcome: &DeadLetterOutcome, request: &DeadLetterRequest) -> S
     }
     if forwarded > 0 {
         lines.push(format!("  {forwarded} {auxiliary}passed on to another queue manager or gateway, which decides the outcome"));
+    }
+    if let Some(incomplete @ 1..) = outcome.incomplete_messages {
+        let messages = count(incomplete, "segmented message");
+        lines.push(format!(
+            "  {messages} cannot be delivered until the remaining segments arrive or are retried"
+        ));
     }
     for DeadLetterFailure { destination, error, letters, .. } in &outcome.failures {
         lines.push(user_input::escape(&format!("  {letters} for {destination}: {error}")).into_owned());

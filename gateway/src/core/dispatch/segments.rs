@@ -19,6 +19,11 @@ impl Core {
         !self.stores.segments.is_empty()
     }
 
+    /// Returns the number of messages that wait for further segments.
+    pub(crate) fn incomplete_message_count(&self) -> u64 {
+        self.stores.segments.incomplete_count() as u64
+    }
+
     /// Returns what has arrived of a message, and the longest that any device accepts, with its properties.
     pub(crate) fn segment_coverage(&self, id: SegmentedId) -> Option<(Coverage, u64)> {
         let bytes_max = u64::from(self.stores.area.longest_payload()) + ENVELOPE_BYTES_MAX as u64;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use mq_wire::MsgId;
+use mqe::slots::SLOTS;
 use mqe_exits::{Claim, ClaimState, ClaimValue, StateKey, Trail};
 use serde::{Deserialize, Serialize};
 use store::UnitId;
@@ -16,6 +17,8 @@ pub(crate) enum ClaimChange {
     Undelivered,
     /// The same, at a hub for a member's put. The hub remembers the key, to compare a repeat with the retry of the dead letter.
     UndeliveredForMember,
+    /// It is for a group, and no device in this number of slots has a copy.
+    Missed { slots: usize },
     /// It is parked for an unknown device.
     Parked,
     /// That device exists now.
@@ -78,6 +81,7 @@ impl ExitState {
         let Some(mut value) = own else { return };
         let state = match change {
             ClaimChange::Undelivered => return self.stage_claim(claim, None, unit, now_ms),
+            ClaimChange::Missed { .. } => return,
             ClaimChange::UndeliveredForMember => ClaimState::Free,
             ClaimChange::Parked => ClaimState::Parked,
             ClaimChange::Unparked => ClaimState::Held,
@@ -85,6 +89,25 @@ impl ExitState {
         if std::mem::replace(&mut value.state, state) != state {
             self.stage_claim(claim, Some(value), unit, now_ms);
         }
+    }
+
+    /// Counts slots whose devices have all missed a group's message. Returns whether every slot has now.
+    pub(in crate::core) fn add_missed(
+        &mut self,
+        claim: &Claim,
+        slots: usize,
+        unit: UnitId,
+        now_ms: u64,
+    ) -> bool {
+        let key = claim.private_key();
+        let stored = self.latest(&key, Some(unit), now_ms);
+        let earlier = stored.and_then(|count| str::from_utf8(&count).ok()?.parse().ok());
+        let missed = slots + earlier.unwrap_or(0);
+        let count = (missed < SLOTS).then(|| missed.to_string().into());
+        if earlier.is_some() || count.is_some() {
+            self.stage_value(key, count, claim.ttl_s, unit, now_ms);
+        }
+        missed >= SLOTS
     }
 
     /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.
@@ -98,10 +121,12 @@ impl ExitState {
     }
 
     fn stage_claim(&mut self, claim: &Claim, value: Option<ClaimValue>, unit: UnitId, now_ms: u64) {
-        let key = claim.state_key();
-        let expires_s = now_ms.div_ceil(1_000).saturating_add(claim.ttl_s).try_into().unwrap_or(u32::MAX);
-        let write =
-            value.map_or(Write::new(None, now_ms), |value| Write { value: value.encode(), expires_s });
+        self.stage_value(claim.state_key(), value.map(|value| value.encode()), claim.ttl_s, unit, now_ms);
+    }
+
+    fn stage_value(&mut self, key: StateKey, value: Option<Bytes>, ttl_s: u64, unit: UnitId, now_ms: u64) {
+        let expires_s = now_ms.div_ceil(1_000).saturating_add(ttl_s).try_into().unwrap_or(u32::MAX);
+        let write = value.map_or(Write::new(None, now_ms), |value| Write { value, expires_s });
         // A put that waits for its outbox would otherwise undo the change when it is answered.
         for held in self.held.values_mut().filter_map(|held| held.writes.get_mut(&key)) {
             held.clone_from(&write);

@@ -1,5 +1,4 @@
-//! Watches the stored messages that own keys, and can end without being read: non-persistent and parked ones, and
-//! those that can expire in transit.
+//! Watches the stored messages that own keys, and can end without being read before they reach a destination's queue.
 //!
 //! | key | value |
 //! |---|---|
@@ -8,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqe::DeviceName;
-use mqe::area::Area;
+use mqe::area::{Area, CopyState};
 use mqe_exits::{Claim, StateKey, Trail};
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Op, Recovered, UnitId};
@@ -19,12 +18,17 @@ const PREFIX: &[u8] = b"gK";
 
 /// The ways in which a stored message can fail to arrive.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(in crate::core) struct Risks {
     pub(in crate::core) is_non_persistent: bool,
     /// The unknown device that it waits for.
     pub(in crate::core) parked_for: Option<String>,
     /// Its expiry, if it is in an outbox or on a transmission queue.
     pub(in crate::core) expiry_ms: Option<u64>,
+    /// Whether it waits for its time or its first wave.
+    pub(in crate::core) is_held: bool,
+    /// The number of slots for which it is copied, if it is for a group.
+    pub(in crate::core) group_slots: Option<usize>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,8 +43,10 @@ pub(in crate::core) struct WatchedMessages {
     messages: BTreeMap<Id, Watched>,
     parked: BTreeMap<DeviceName, BTreeSet<Id>>,
     expiring: BTreeSet<(u64, Id)>,
-    /// The keys of the messages that the current batch has parked. A scheduled one then continues as another record.
-    newly_parked: BTreeSet<StateKey>,
+    /// The private keys of the parked messages' claims.
+    parked_claims: BTreeSet<(StateKey, Id)>,
+    /// The parked messages whose keys others have taken.
+    superseded: BTreeSet<Id>,
     /// The messages that the restart has deleted.
     lost: Vec<Id>,
 }
@@ -84,16 +90,13 @@ impl WatchedMessages {
         unit: UnitId,
         batch: &mut Batch,
     ) {
-        if risks.parked_for.is_some() {
-            self.newly_parked.extend(trail.claims.iter().map(Claim::state_key));
-        }
         let message = Watched { trail, risks };
         let value = serde_json::to_vec(&message).ok().map(Into::into);
         batch.keyed(Some(unit), KeyedChange { key: key_of(record), value });
         self.insert(record, message);
     }
 
-    /// Stops watching a parked message that continues as another record.
+    /// Stops watching a parked or held message that continues as another record.
     pub(in crate::core) fn forget(&mut self, record: Id, commit: &mut Commit) {
         self.remove(record, commit);
     }
@@ -110,29 +113,45 @@ impl WatchedMessages {
         if self.messages.is_empty() {
             return changes;
         }
-        let mut ended = std::mem::take(&mut self.lost);
-        ended.extend(self.expiring.iter().take_while(|(at, _)| *at <= now_ms).map(|(_, id)| *id));
-        for id in ended {
-            changes.extend(self.remove(id, commit).map(|message| (message.trail, ClaimChange::Undelivered)));
-        }
         for op in batch.ops() {
             let Op::BackOut(_, written) = op else { continue };
             for record in written {
                 self.remove(record.id, &mut Commit::default());
             }
         }
-        let newly_parked = std::mem::take(&mut self.newly_parked);
-        for id in deletions(batch) {
-            if let Some(message) = self.remove(id, commit)
-                && let Some(device) = message.device()
-                && !message.trail.claims.iter().any(|claim| newly_parked.contains(&claim.state_key()))
-            {
-                let change =
-                    if area.has_device(&device) { ClaimChange::Unparked } else { ClaimChange::Undelivered };
-                changes.push((message.trail, change));
-            }
+        let mut lost = std::mem::take(&mut self.lost);
+        lost.extend(self.expiring.iter().take_while(|(at, _)| *at <= now_ms).map(|(_, id)| *id));
+        let ended = lost.into_iter().map(|id| (id, true)).chain(deletions(batch).map(|id| (id, false)));
+        for (id, is_lost) in ended {
+            let Some(message) = self.remove(id, commit) else { continue };
+            let change = match (message.risks.group_slots, message.device()) {
+                (Some(slots), _) => {
+                    (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
+                }
+                _ if is_lost || message.risks.is_held => Some(ClaimChange::Undelivered),
+                (_, Some(device)) if area.has_device(&device) => Some(ClaimChange::Unparked),
+                (_, Some(_)) => Some(ClaimChange::Undelivered),
+                (_, None) => None,
+            };
+            changes.extend(change.map(|change| (message.trail, change)));
         }
         changes
+    }
+
+    /// Notes that other messages have taken the keys of these parked ones.
+    pub(in crate::core) fn supersede(&mut self, claims: &[Claim]) {
+        for key in claims.iter().map(Claim::private_key) {
+            let later = self.parked_claims.range((key.clone(), Id::from_u64(0))..);
+            self.superseded.extend(later.take_while(|(other, _)| *other == key).map(|(_, id)| *id));
+        }
+    }
+
+    /// Makes dead letters of those messages, which would otherwise be delivered once their devices are added.
+    pub(in crate::core) fn return_superseded(&mut self, area: &mut Area, batch: &mut Batch) {
+        self.superseded.retain(|id| {
+            let device = self.messages.get(id).and_then(Watched::device);
+            device.is_some_and(|device| !area.return_parked(device, *id, batch))
+        });
     }
 
     /// Returns the changes for the parked messages whose devices exist now.
@@ -150,6 +169,7 @@ impl WatchedMessages {
     fn insert(&mut self, record: Id, message: Watched) {
         if let Some(device) = message.device() {
             self.parked.entry(device).or_default().insert(record);
+            self.parked_claims.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
         }
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));
         self.messages.insert(record, message);
@@ -158,6 +178,11 @@ impl WatchedMessages {
     fn remove(&mut self, record: Id, commit: &mut Commit) -> Option<Watched> {
         let message = self.messages.remove(&record)?;
         commit.remove(key_of(record));
+        if !self.parked_claims.is_empty() {
+            for claim in &message.trail.claims {
+                self.parked_claims.remove(&(claim.private_key(), record));
+            }
+        }
         if let Some(at) = message.risks.expiry_ms {
             self.expiring.remove(&(at, record));
         }
@@ -174,6 +199,13 @@ impl Watched {
     fn device(&self) -> Option<DeviceName> {
         DeviceName::new(self.risks.parked_for.as_ref()?).ok()
     }
+}
+
+/// Returns whether a device has a group's message, may yet get it, or has a newer version instead.
+fn has_reached_a_member(original: Id, area: &Area) -> bool {
+    use CopyState::{Delivered, InDoubt, Moved, Replaced, Waiting};
+    let Some(counts) = area.copy_counts(original) else { return true };
+    [Waiting, InDoubt, Delivered, Moved, Replaced].into_iter().any(|state| counts[state] > 0)
 }
 
 fn key_of(record: Id) -> Vec<u8> {

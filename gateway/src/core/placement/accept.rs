@@ -1,7 +1,7 @@
 //! Accepts a message for a device or group: stores it, holds it, or routes it to its members.
 
 use mqe::area::{EnqueueError, EnqueueOutcome, Intake, Release, Treatment};
-use mqe::slots::SlotSet;
+use mqe::slots::{SLOTS, SlotSet};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::ReportKind;
 
@@ -36,7 +36,11 @@ impl Placement {
         if outcome == EnqueueOutcome::Expired || is_parked && self.is_gateway_name(&device) {
             self.free_claims(Some(&trail_of(message, None)), unit);
         } else {
-            let stay = if is_parked { Stay::Parked(device) } else { Stay::Destination };
+            let stay = match is_parked {
+                true => Stay::Parked(device),
+                false if device.is_class() => Stay::Group { slots: SLOTS },
+                false => Stay::Destination,
+            };
             self.watch_claims(message, first_op, stay, unit);
         }
 
@@ -121,13 +125,7 @@ impl Placement {
             }
             // A message that is only scheduled arrives when it is released.
             Treatment::Held { .. } => {
-                self.hold(to, message, before_exits, message.not_before_ms(), unit)?;
-                let area = &unit.stores.area;
-                if self.sharding.is_none() && !to.is_class() && !area.has_device(&to) && !area.may_enrol(&to)
-                {
-                    self.watch_claims(message, first_op, Stay::Parked(to), unit);
-                }
-                Ok(None)
+                self.hold(to, message, before_exits, message.not_before_ms(), unit).map(|()| None)
             }
             Treatment::Retained => {
                 let release = Release::retained(unit.stores.area.new_version(&mut unit.turn.batch));
@@ -216,6 +214,7 @@ impl Placement {
         }
 
         let trailer = to_trailer(message, before_exits);
+        let first_op = unit.turn.batch.ops().len();
         unit.stores.area.hold_until(
             unit.turn.mqe_now(),
             (to, message),
@@ -227,6 +226,10 @@ impl Placement {
         if let Some(due_ms) = due_ms {
             self.order.record_hold(due_ms, to, unit.id);
         }
+        let area = &unit.stores.area;
+        let unknown_device =
+            Some(to).filter(|to| !to.is_class() && !area.has_device(to) && !area.may_enrol(to));
+        self.watch_claims(message, first_op, Stay::Held { unknown_device }, unit);
         Ok(())
     }
 

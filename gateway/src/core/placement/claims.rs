@@ -1,14 +1,14 @@
 //! Reports the outcome of a message to the store that holds its claimed keys.
 
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::Trail;
+use mqe_exits::{Stage, Trail};
 use qmgr::RouteOutcome;
 use store::{Commit, Op};
 
 use super::Placement;
 use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::turn::Turn;
-use crate::core::undelivered::trail::trail_of;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 use crate::settings::QueueAddress;
@@ -21,8 +21,16 @@ pub(in crate::core) enum Stay {
     Transit,
     /// The queue to which the embedded queue manager resolves this address.
     Put(QueueAddress),
-    /// The park area or the schedule, for a device that is unknown.
+    /// The park area, for a device that is unknown.
     Parked(DeviceName),
+    /// The schedule or the rollouts.
+    Held {
+        unknown_device: Option<DeviceName>,
+    },
+    /// The queue of a group, from which it is copied for the devices in this number of slots.
+    Group {
+        slots: usize,
+    },
 }
 
 impl Placement {
@@ -41,10 +49,44 @@ impl Placement {
     }
 
     pub(in crate::core) fn change_claims(&self, trail: &Trail, change: ClaimChange, unit: &mut Unit<'_>) {
-        if !trail.claims.is_empty() {
-            let change = self.share_claim_change(trail, change, unit);
-            unit.change_claims(&trail.claims, change);
+        // The keys of a member's copy are those of the whole message, which other members may have.
+        let Some(first) = trail.claims.first().filter(|_| trail.stage != Stage::Copy) else { return };
+        let change = match change {
+            ClaimChange::Missed { slots } if !self.is_remote_member() => {
+                if !unit.stores.exit_state.add_missed(first, slots, unit.id, unit.turn.now.wall_ms) {
+                    return;
+                }
+                ClaimChange::Undelivered
+            }
+            change => change,
+        };
+        let change = self.share_claim_change(trail, change, unit);
+        unit.change_claims(&trail.claims, change);
+    }
+
+    /// Moves the keys of a parked message to the device that `store` gives it to, unless it is a duplicate there.
+    pub(in crate::core::placement) fn redirect_claims<E>(
+        &mut self,
+        mut message: DeviceMessage,
+        from: DeviceName,
+        to: DeviceName,
+        unit: &mut Unit<'_>,
+        store: impl FnOnce(&mut Self, &DeviceMessage, &mut Unit<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let msg_id = message.descriptor.msg_id;
+        let mut old = trail_of(&message, None);
+        let mut new = old.clone();
+        new.redirect_claims(from.as_str(), to.as_str());
+        old.claims.retain(|claim| !new.claims.contains(claim));
+        if !old.claims.is_empty() {
+            set_trail(&mut message, Some(&new));
         }
+        if !unit.discards_as_duplicate(&new, msg_id) {
+            store(self, &message, unit)?;
+            unit.stores.exit_state.reclaim(&new, msg_id, false, unit.id, unit.turn.now.wall_ms);
+        }
+        self.free_claims(Some(&old), unit);
+        Ok(())
     }
 
     /// Watches a message that was written since the batch had `first_op` operations, if it may yet be lost.
@@ -66,6 +108,11 @@ impl Placement {
         let mut risks = Risks { is_non_persistent: !is_persistent, ..Risks::default() };
         match stay {
             Stay::Parked(device) => risks.parked_for = Some(device.to_string()),
+            Stay::Held { unknown_device } => {
+                risks.is_held = true;
+                risks.parked_for = unknown_device.map(|device| device.to_string());
+            }
+            Stay::Group { slots } => risks.group_slots = Some(slots),
             Stay::Transit => risks.expiry_ms = message.expiry_ms,
             Stay::Put(QueueAddress { queue, q_mgr }) if message.expiry_ms.is_some() => {
                 if let RouteOutcome::Remote { .. } =
@@ -90,13 +137,22 @@ impl Placement {
         unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
     }
 
-    /// Applies the outcomes of the watched messages. Call it before each batch is submitted.
+    /// Applies the outcomes of the watched messages. Call it before each batch is submitted, and regularly with `checks_parked`.
     pub(in crate::core) fn settle_claims(
         &mut self,
         checks_parked: bool,
         stores: &mut Stores,
         turn: &mut Turn,
     ) {
+        let taken = std::mem::take(&mut stores.exit_state.taken_claims);
+        if !taken.is_empty() {
+            stores.watched.supersede(&taken);
+            let mut unit = Unit::begin(stores, turn);
+            self.share_taken_claims(taken, &mut unit);
+            unit.commit(self);
+        }
+        stores.watched.return_superseded(&mut stores.area, &mut turn.batch);
+
         let mut commit = Commit::default();
         let mut changes = stores.watched.take_ended(&turn.batch, &stores.area, turn.now.wall_ms, &mut commit);
         if checks_parked {

@@ -6,7 +6,7 @@ use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::Stage;
-use qmgr::{ReportKind, Rights, TransactionalPut, report_message};
+use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
 
 use super::Placement;
 use super::sharding::member::{send_letter, send_report, send_reroute};
@@ -163,12 +163,30 @@ impl Placement {
             return Ok(None);
         }
         let reporter = device.and_then(reporter);
+        let origin = self.remote_recipient(origin, report, unit).unwrap_or(origin);
         let Some(source) = self.source_for(&origin, unit.stores) else {
             return Ok(unit.report(reporter, report));
         };
         let Some(report) = report.build(reporter.unwrap_or(origin), unit.turn) else { return Ok(None) };
         let entry = report_entry(report, device.copied(), origin, unit.turn.now.wall_ms);
         unit.add_outbox_entry(&source, device, &entry).map(|_| None)
+    }
+
+    /// Returns the queue manager of a source, if the report of a local message is for it and has no other way there. Such a
+    /// message is the retry of a letter that had no place at that queue manager.
+    pub(in crate::core) fn remote_recipient(
+        &self,
+        origin: QMgrName,
+        report: &RequestedReport,
+        unit: &Unit<'_>,
+    ) -> Option<QMgrName> {
+        let Mqmd { reply_to_q, reply_to_q_mgr, .. } = report.md;
+        let manager = &unit.stores.queue_manager;
+        let is_remote = self.source_for(&origin, unit.stores).is_none()
+            && self.source_for(&reply_to_q_mgr, unit.stores).is_some()
+            && manager.explain_route(reply_to_q, reply_to_q_mgr).outcome
+                == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR);
+        is_remote.then_some(reply_to_q_mgr)
     }
 
     /// Puts the exception report of a stored message that the undelivered rule discards. Fails if the report has no place.

@@ -8,7 +8,6 @@ use store::Id;
 use super::Placement;
 use super::sharding::member::send_redirect;
 use crate::clock;
-use crate::core::exit_state::ClaimChange;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -38,13 +37,12 @@ impl Placement {
         let mut unit = Unit::begin(stores, turn);
 
         let stored = if self.sharding.is_some() {
-            send_redirect(to, &message, &mut unit);
-            Ok(())
-        } else if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
+            send_redirect(from, to, &message, &mut unit);
             Ok(())
         } else {
-            self.change_claims(&trail, ClaimChange::Unparked, &mut unit);
-            self.store_here(to, &message, Intake::Redirect, &mut unit).map(drop)
+            self.redirect_claims(message, from, to, &mut unit, |placement, message, unit| {
+                placement.store_here(to, message, Intake::Redirect, unit).map(drop)
+            })
         };
         let outcome = stored.map(|()| unit.stores.area.take_parked(&from, id, &mut unit.record));
         if outcome == Ok(true) {

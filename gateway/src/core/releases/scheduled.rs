@@ -12,11 +12,12 @@ use qmgr::ReportKind;
 
 use super::{Content, Obstacle, RETRY_DELAY, Releases};
 use crate::clock;
+use crate::core::exit_state::ClaimChange;
 use crate::core::placement::Placement;
 use crate::core::placement::sharding::Sender;
 use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
 use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
-
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, requested_report};
 use crate::refusal::RefusedBy;
@@ -75,9 +76,13 @@ impl Releases {
     ) -> Result<(), Obstacle> {
         let to = kept.address;
         let origin = content.message.origin_qmgr;
+        let trail = trail_of(&content.message, None);
         if kept.due_ms == Some(Scheduled::RETURNED_MS) {
+            let wall_ms = unit.turn.now.wall_ms;
+            let duplicate = unit.stores.exit_state.find_duplicate(&trail, None, wall_ms);
+            let reason = if duplicate.is_some() { Reason::UNKNOWN_REMOTE_Q_MGR } else { Reason::Q_DELETED };
             let letter =
-                DeadLetter::for_device(content.original(), &to, Reason::Q_DELETED, unit.turn.now.wall_ms);
+                DeadLetter::for_device(content.original(), &to, reason, wall_ms).explained(duplicate);
             placement.dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)?;
             record_end(&letter, letter.copy_state(), kept, content, placement, unit);
             return Ok(());
@@ -104,6 +109,8 @@ impl Releases {
             (question.attempts.saturating_add(1), question.since)
         });
 
+        // Its device may have been added a moment ago.
+        placement.change_claims(&trail, ClaimChange::Unparked, unit);
         let message = placement.mark_if_passing(kept, &content.message, unit.turn);
         let error = match placement.accept(
             to,

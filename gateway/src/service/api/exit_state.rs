@@ -1,5 +1,6 @@
 //! The routes with which an operator inspects and clears the state of exits.
 
+use mqe_exits::ClaimValue;
 use serde_json::json;
 
 use super::backend::Backend;
@@ -59,7 +60,10 @@ async fn show(context: Context, query: StateQuery) -> Result<StatePage, Problem>
         core.update_durably(|_, _| ()).await?;
         let entries = Vec::from_iter(listed.iter().take(limit).map(|listed| StateEntry {
             key: escape(&listed.key),
-            value: escape(&listed.value[..listed.value.len().min(SHOWN_BYTES_MAX)]),
+            value: ClaimValue::decode(&listed.value).map_or_else(
+                || escape(&listed.value[..listed.value.len().min(SHOWN_BYTES_MAX)]),
+                |owner| escape(owner.to_string().as_bytes()),
+            ),
             value_bytes: listed.value.len(),
             expires_ms: listed.expires_ms,
         }));

@@ -11,6 +11,8 @@ use crate::run_tool;
 
 const DEAD_LETTERS: &str = "DEV.DEAD.LETTER.QUEUE";
 const INHIBIT: &str = "ALTER QLOCAL(DEV.QUEUE.1) PUT(DISABLED)";
+const LISTED: &str = "[devices]\nonboarding = 'listed'\nlisted = ['DEV1']\n";
+const IN_AN_HOUR: &str = "--property mqe_not_before=$(($(date +%s) + 3600))000";
 const ENABLE: &str = "ALTER QLOCAL(DEV.QUEUE.1) PUT(ENABLED)";
 
 fn publish_at_qos_0(gateway: &Service, device: &str, key: &str) {
@@ -33,6 +35,28 @@ fn wait_for_depth(queue_manager: &Service, queue: &str, depth: u64) {
 #[track_caller]
 fn wait_for_keys(gateway: &Service, expected: &[&str]) {
     wait::until("the keys", TIMEOUT, || (keys(gateway, "deduplicate") == expected).then_some(()));
+}
+
+/// Adds devices until one belongs to a gateway, and returns that one.
+fn device_of(shards: &Shards, gateway: usize) -> String {
+    let mut names = (1..100).map(|number| format!("DEV{gateway}_{number}"));
+    let belongs = |name: &String| {
+        succeeds(&shards[0], &format!("devices add {name}"), "");
+        shards.owner(name) == gateway
+    };
+    names.find(belongs).unwrap()
+}
+
+/// Runs a test with one gateway in both roles, and with a hub and a member. It gets a device of each.
+fn with_and_without_members(settings: &str, test: impl Fn(&Service, &Service, [&str; 2])) {
+    let config = [settings, REWRITE, DEDUPLICATE, "keep_discarded = 'DEV.QUEUE.2'\n"].concat();
+    let gateway = start(&[&config]);
+    succeeds(&gateway, "devices add DEV1 DEV2", "");
+    test(&gateway, &gateway, ["DEV1", "DEV2"]);
+
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+    shards.add(1);
+    test(&shards[0], &shards[1], [&device_of(&shards, 0), &device_of(&shards, 1)]);
 }
 
 #[test]
@@ -67,23 +91,22 @@ fn retried_puts_are_checked() {
 
 #[test]
 fn message_for_a_misspelt_device_can_be_sent_again() {
-    with_each_source(
-        &["[devices]\nonboarding = 'listed'\nlisted = ['DEV1']\n", REWRITE, DEDUPLICATE],
-        |gateway, queue_manager| {
-            for (device, key) in [("TYPO", 1), ("NEW", 2), ("NEW", 2), ("DEV1", 1), ("DEV1", 1), ("DEV1", 3)]
-            {
-                put(
-                    queue_manager,
-                    &format!("ORDERS%{device}"),
-                    &key.to_string(),
-                    &format!("--property order={key}"),
-                );
-            }
-            assert_eq!(pull(gateway, "DEV1", 2), ["1", "3"]);
-            succeeds(gateway, "devices add NEW", "");
-            assert_eq!(gateway.device("NEW").unwrap()["waiting"], 1);
-        },
-    );
+    with_each_source(&[LISTED, REWRITE, DEDUPLICATE], |gateway, queue_manager| {
+        for (device, key) in [("TYPO", 1), ("NEW", 2), ("NEW", 2), ("DEV1", 1), ("DEV1", 1), ("DEV1", 3)] {
+            put(
+                queue_manager,
+                &format!("ORDERS%{device}"),
+                &key.to_string(),
+                &format!("--property order={key}"),
+            );
+        }
+        assert_eq!(pull(gateway, "DEV1", 2), ["1", "3"]);
+        succeeds(gateway, "devices add NEW", "");
+        assert_eq!(gateway.device("NEW").unwrap()["waiting"], 1);
+        wait_for_depth(queue_manager, DEAD_LETTERS, 1);
+        succeeds(gateway, "devices add TYPO", "");
+        assert_eq!(gateway.device("TYPO").unwrap()["waiting"], 0);
+    });
 }
 
 #[test]
@@ -118,15 +141,103 @@ fn put_that_expires_in_transit_frees_its_key() {
 
 #[test]
 fn scheduled_message_for_a_misspelt_device_can_be_sent_again() {
-    let gateway = start(&["[devices]\nonboarding = 'listed'\nlisted = ['DEV1']\n", REWRITE, DEDUPLICATE]);
-    put(
-        &gateway,
-        "ORDERS%TYPO",
-        "early",
-        "--property order=1 --property mqe_not_before=$(($(date +%s) + 3600))000",
-    );
+    let gateway = start(&[LISTED, REWRITE, DEDUPLICATE]);
+    put(&gateway, "ORDERS%TYPO", "early", &format!("--property order=1 {IN_AN_HOUR}"));
     put(&gateway, "ORDERS%DEV1", "corrected", "--property order=1");
     assert_eq!(pull(&gateway, "DEV1", 1), ["corrected"]);
+    wait_for_depth(&gateway, DEAD_LETTERS, 1);
+    fails(&gateway, "dead-letters redirect --all --to-device DEV1 --yes", "is a duplicate");
+}
+
+#[test]
+fn scheduled_message_keeps_its_key_unless_it_is_cancelled() {
+    with_and_without_members("", |hub, member, [_, device]| {
+        let to = &format!("ORDERS%{device}");
+        put(hub, to, "due", "--property order=due --property mqe_not_before=$(($(date +%s) + 2))000");
+        let id = put(hub, to, "wrong", &format!("--property order=1 {IN_AN_HOUR}"));
+        assert_eq!(pull(member, device, 1), ["due"]);
+        succeeds(hub, &format!("deliveries cancel {id} --yes"), "");
+        wait_for_keys(hub, &["m:due"]);
+        put(hub, to, "repeat", "--property order=due");
+        put(hub, to, "corrected", "--property order=1");
+        assert_eq!(pull(member, device, 1), ["corrected"]);
+    });
+}
+
+#[test]
+fn group_message_keeps_its_key_unless_every_member_refuses_it() {
+    with_and_without_members("[devices]\nmessages_max = 1\n", |hub, member, [first, second]| {
+        succeeds(hub, &format!("groups add north {first} {second}"), "");
+        put(hub, &format!("ORDERS%{first}"), "filler", "");
+        put(hub, "ORDERS%/north", "half", "--property order=half");
+        wait_for_depth(hub, DEAD_LETTERS, 1);
+        put(hub, "ORDERS%/north", "none", "--property order=none");
+        wait_for_depth(hub, DEAD_LETTERS, 3);
+        wait::until("the key to be free", TIMEOUT, || {
+            (!keys(hub, "deduplicate").contains(&"m:none".to_owned())).then_some(())
+        });
+        assert_eq!([pull(hub, first, 1), pull(member, second, 1)], [["filler"], ["half"]]);
+
+        put(hub, "ORDERS%/north", "repeat", "--property order=half");
+        put(hub, "ORDERS%/north", "resent", "--property order=none");
+        assert_eq!([pull(hub, first, 1), pull(member, second, 1)], [["resent"], ["resent"]]);
+        fails(hub, "dead-letters retry --all --yes", "key m:none");
+        assert_eq!(pull(hub, first, 1), ["half"]);
+    });
+}
+
+#[test]
+fn member_returns_a_parked_message_whose_key_is_taken() {
+    let config = ["[devices]\nonboarding = 'listed'\n", REWRITE, DEDUPLICATE].concat();
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+    shards.add(1);
+    let hub = &shards[0];
+    let known = device_of(&shards, 0);
+    // Some of these names belong to each gateway.
+    for key in 0..6 {
+        put(hub, &format!("ORDERS%TYPO{key}"), "first", &format!("--property order={key}"));
+    }
+    let parked =
+        || run_tool(hub, &["exits", "state", "show", "deduplicate"]).matches("unknown device").count();
+    wait::until("the messages to be parked", TIMEOUT, || (parked() == 6).then_some(()));
+    for key in 0..6 {
+        put(hub, &format!("ORDERS%{known}"), "second", &format!("--property order={key}"));
+    }
+    assert_eq!(pull(hub, &known, 6), ["second"; 6]);
+    wait_for_depth(hub, DEAD_LETTERS, 6);
+}
+
+#[test]
+fn redirected_message_needs_the_key_of_its_new_device() {
+    let per_device = DEDUPLICATE.replace("retention", "per=device retention");
+    let long = "x".repeat(60);
+    for (rule, command) in [
+        ("fleet", "park redirect TYPO --to DEV1"),
+        ("dlq", "dead-letters redirect --all --to-device DEV1 --yes || true"),
+    ] {
+        // A letter has a key only if it was refused after its exits' state was committed.
+        let parked = if rule == "dlq" { "--property mqe_not_before=$(($(date +%s) + 2))000" } else { "" };
+        let gateway = start(&[&format!("[gateway]\nundelivered = '{rule}'\n"), LISTED, REWRITE, &per_device]);
+        put(&gateway, "ORDERS%DEV1", "resent first", "--property order=1");
+        put(&gateway, "ORDERS%TYPO", "late", &format!("--property order=1 {parked}"));
+        put(&gateway, "ORDERS%TYPO", "redirected first", &format!("--property order={long} {parked}"));
+        gateway.wait_until_transferred();
+        wait_for_depth(&gateway, DEAD_LETTERS, if rule == "dlq" { 2 } else { 0 });
+        succeeds(&gateway, command, "");
+        put(&gateway, "ORDERS%DEV1", "late", &format!("--property order={long}"));
+        put(&gateway, "ORDERS%DEV1", "end", "");
+        assert_eq!(pull(&gateway, "DEV1", 3), ["resent first", "redirected first", "end"], "{rule}");
+    }
+}
+
+#[test]
+fn hub_keeps_the_duplicate_of_a_members_put() {
+    with_and_without_members("", |hub, member, [first, second]| {
+        assert_eq!(post_order(hub, first, "DEV.QUEUE.1", "1"), 201);
+        assert_eq!(post_order(member, second, "DEV.QUEUE.1", "1"), 201);
+        wait_for_depth(hub, "DEV.QUEUE.2", 1);
+        assert_eq!(hub.depth("DEV.QUEUE.1"), 1);
+    });
 }
 
 #[test]
@@ -180,13 +291,7 @@ fn hub_and_member_free_the_keys_of_each_other() {
     let config = ["[devices]\nmessages_max = 1\n", REWRITE, DEDUPLICATE].concat();
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
     shards.add(1);
-    let mut names = (1..100).map(|number| format!("DEV{number}"));
-    let device = &names
-        .find(|name| {
-            succeeds(&shards[0], &format!("devices add {name}"), "");
-            shards.owner(name) == 1
-        })
-        .unwrap();
+    let device = &device_of(&shards, 1);
     let [hub, member] = [&shards[0], &shards[1]];
     for key in ["1", "2"] {
         put(hub, &format!("ORDERS%{device}"), key, &format!("--property order={key}"));

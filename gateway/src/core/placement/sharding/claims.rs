@@ -2,15 +2,20 @@
 //! devices' puts.
 
 use bytes::Bytes;
+use mq_wire::{MsgId, QMgrName, QName, Reason, ReportOptions};
+use mqe::outbox::OutboxEntry;
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Stage, Trail};
+use mqe_exits::{Claim, Stage, Trail};
+use qmgr::Rights;
 
 use super::member::{lane_of, send_to_hub};
 use super::note::{Routed, Upstream};
 use super::route::to_entry;
 use crate::core::exit_state::ClaimChange;
+use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
+use crate::core::undelivered::trail::set_trail;
 use crate::core::unit::Unit;
 use crate::core::unit::redrive_queue::redrive_queue;
 
@@ -23,8 +28,7 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> ClaimChange {
         let Some(sharding) = &self.sharding else { return change };
-        // Only the note is read, but an entry needs a queue.
-        let entry = to_entry(None, &DeviceMessage::new(redrive_queue(), Bytes::new()));
+        let entry = empty_entry();
         if self.is_remote_member() {
             send_to_hub(
                 lane_of(None),
@@ -51,4 +55,37 @@ impl Placement {
         }
         change
     }
+
+    /// Puts a member's put that only the hub has found to be a duplicate to the queue that keeps those, if there is one.
+    pub(super) fn keep_duplicate_put(
+        &mut self,
+        device: DeviceName,
+        message: &DeviceMessage,
+        mut trail: Trail,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
+        let kept_on = trail.claims.drain(..).find_map(|claim| QName::new(&claim.keep_on?).ok());
+        let Some(queue) = kept_on else { return Ok(()) };
+        let mut message = DeviceMessage { queue, ..message.clone() };
+        // Its sender must not take it for delivered.
+        message.descriptor.report = ReportOptions::default();
+        set_trail(&mut message, Some(&trail));
+        let body = DevicePutBody { queue, q_mgr: QMgrName::BLANK, token: None, may_emit: None, message };
+        self.forward_device_message(device, Rights::Device, &body, false, &mut MsgId::default(), unit)
+            .map(drop)
+    }
+
+    /// Tells the members, of which one has each message, that the keys of parked messages have been taken.
+    pub(in crate::core::placement) fn share_taken_claims(&self, claims: Vec<Claim>, unit: &mut Unit<'_>) {
+        let Some(sharding) = self.sharding.as_ref().filter(|_| !self.is_remote_member()) else { return };
+        let note = Routed::TakenClaims { claims };
+        for member in sharding.topology.serving().filter(|member| *member != sharding.name) {
+            self.add_routed((member, false), &empty_entry(), &note, unit);
+        }
+    }
+}
+
+/// Returns the entry for a note. Only the note is read, but an entry needs a queue.
+fn empty_entry() -> OutboxEntry {
+    to_entry(None, &DeviceMessage::new(redrive_queue(), Bytes::new()))
 }

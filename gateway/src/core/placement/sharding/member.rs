@@ -25,9 +25,11 @@ use crate::core::placement::Placement;
 use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
 use crate::refusal::RefusedBy;
 
+use crate::core::placement::claims::Stay;
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::{DeadLetter, dead_letter, share_data};
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
@@ -165,6 +167,7 @@ impl Placement {
                 unit.stores.area.record_refused(to, message, state, &mut unit.record, &mut unit.turn.batch)
             })
         };
+        let first_op = unit.turn.batch.ops().len();
         let (disposition, is_stored) = match (&transfer.delivery, note) {
             (Delivery::Queue { message }, &Routed::Cancel { subject, is_operators, stub }) => {
                 apply_cancellation(subject.0, is_operators, message, stub, unit);
@@ -182,6 +185,12 @@ impl Placement {
                 );
                 let empty =
                     (!stored.map_err(refusal)?).then(|| unknown_group(transfer, *device, *origin, unit.turn));
+                let slots = scope.len();
+                if empty.is_none() {
+                    self.watch_claims(message, first_op, Stay::Group { slots }, unit);
+                } else if slots > 0 {
+                    self.change_claims(&trail_of(message, None), ClaimChange::Missed { slots }, unit);
+                }
                 send_receipt(stub, empty.is_none(), empty, unit);
                 return Ok(Disposition::Moved);
             }
@@ -208,6 +217,7 @@ impl Placement {
                         &mut unit.turn.batch,
                     )
                     .map_err(refusal)?;
+                self.watch_claims(message, first_op, Stay::Held { unknown_device: None }, unit);
                 (Disposition::Moved, true)
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
@@ -231,6 +241,10 @@ impl Placement {
                 unit.change_claims(claims, ClaimChange::Undelivered);
                 return Ok(Disposition::Moved);
             }
+            (_, Routed::TakenClaims { claims }) => {
+                unit.stores.watched.supersede(claims);
+                return Ok(Disposition::Moved);
+            }
             (Delivery::Queue { message }, Routed::LetterRecords) => {
                 if !unit.stores.area.import_letters(&message.payload, &mut unit.record, &mut unit.turn.batch)
                 {
@@ -243,6 +257,7 @@ impl Placement {
                     .area
                     .accept_parked(unit.turn.mqe_now(), *device, message, unit.id, &mut unit.turn.batch)
                     .map_err(refusal)?;
+                self.watch_claims(message, first_op, Stay::Parked(*device), unit);
                 (Disposition::Parked, true)
             }
             (Delivery::Device { device, message } | Delivery::Overflow { device, message }, _)
@@ -483,11 +498,13 @@ fn send_letter_records(slots: &SlotSet, unit: &mut Unit<'_>) {
 /// Sends a parked message for another device. It precedes this member's part of the summary, so that the hub waits for
 /// the new copy too.
 pub(in crate::core::placement) fn send_redirect(
+    from: DeviceName,
     to: DeviceName,
     message: &DeviceMessage,
     unit: &mut Unit<'_>,
 ) {
-    send_to_hub(ANSWERS_LANE, &to_entry(Some(to), message), &Upstream::Redirect, unit);
+    let entry = OutboxEntry { q_mgr: from.queue_manager(), ..to_entry(Some(to), message) };
+    send_to_hub(ANSWERS_LANE, &entry, &Upstream::Redirect, unit);
 }
 
 /// Sends a dead letter for the queue manager `origin`, or for the hub's own if that is blank.

@@ -50,6 +50,8 @@ pub(crate) enum Routed {
     LetterRecords,
     /// The keys of a put that has not reached its queue.
     FreeClaims { claims: Vec<Claim> },
+    /// The keys of parked messages that other messages have taken.
+    TakenClaims { claims: Vec<Claim> },
     /// A message for those members of the entry's group that are in `scope`.
     Group {
         #[serde(with = "slot_set")]
@@ -107,7 +109,7 @@ pub(crate) enum Upstream {
     LetterRecords,
     /// The outcome of a message that owns keys.
     Claims { trail: Box<Trail>, change: ClaimChange },
-    /// A parked message that an operator has given to the entry's device.
+    /// A parked message that an operator has given to the entry's device. The entry's queue manager is its old address.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
     Receipt { stub: Stub, is_stored: bool, refusal: Option<i32> },
@@ -147,7 +149,11 @@ impl Routed {
             | Self::Hold { stub, .. }
             | Self::Request { stub, .. } => Some(*stub),
             Self::Changed { note, .. } => note.stub(),
-            Self::Plain | Self::Parked | Self::LetterRecords | Self::FreeClaims { .. } => None,
+            Self::Plain
+            | Self::Parked
+            | Self::LetterRecords
+            | Self::FreeClaims { .. }
+            | Self::TakenClaims { .. } => None,
         }
     }
 }

@@ -14,9 +14,8 @@ use super::member::send_to_hub;
 use super::merge::Answer;
 use super::note::{Routed, Upstream};
 use super::queues::{HUB_QUEUE, Refused};
-use super::route::Sender;
+use super::route::{Sender, to_entry};
 use super::topology::{MemberName, StoreTag};
-use crate::core::exit_state::ClaimChange;
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
 use crate::core::presence::Presence;
@@ -278,7 +277,7 @@ impl Placement {
                 // The member has freed the keys of a refused put, and does not know of the retry of its dead letter.
                 let trail = trail_of(message, None);
                 if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
-                    return Ok(());
+                    return self.keep_duplicate_put(device, message, trail, unit);
                 }
 
                 let body = DevicePutBody {
@@ -358,16 +357,14 @@ impl Placement {
             }
             Upstream::Redirect => {
                 let to = device.ok_or(Reason::UNEXPECTED_ERROR)?;
-                let trail = trail_of(message, None);
-                if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
-                    return Ok(());
-                }
-                let answer =
-                    unit.stores.area.check_routing(to, message).unwrap_or(false).then_some(Answer::Summary);
-                self.route_direct(to, &upstream.entry, None, Sender::DeadLetterQueue, answer, unit)
-                    .map_err(|error| error.reason())?;
-                self.change_claims(&trail, ClaimChange::Unparked, unit);
-                Ok(())
+                let from = DeviceName::try_from(q_mgr).unwrap_or(to);
+                self.redirect_claims(message.clone(), from, to, unit, |placement, message, unit| {
+                    let wants_summary = unit.stores.area.check_routing(to, message).unwrap_or(false);
+                    let answer = wants_summary.then_some(Answer::Summary);
+                    let entry = to_entry(Some(to), message);
+                    placement.route_direct(to, &entry, None, Sender::DeadLetterQueue, answer, unit)
+                })
+                .map_err(|error| error.reason())
             }
             Upstream::Receipt { stub, is_stored, refusal } => {
                 let refusal = refusal.map(Reason);

@@ -15,7 +15,7 @@ use store::{Id, Record};
 use super::selection::{Destination, Selection};
 use crate::clock;
 use crate::core::{
-    ExitAttempt, LetterRecord, RetryRoute, Submission, SubmitError, Submitted, application_data,
+    Core, ExitAttempt, LetterRecord, RetryRoute, Submission, SubmitError, Submitted, application_data,
     write_body_file,
 };
 use crate::dead_letters::ParsedDeadLetter;
@@ -65,6 +65,7 @@ struct Batch<'a> {
     through: Option<Id>,
     to_device: Option<DeviceName>,
     to_queue: Option<QName>,
+    has_segments: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -120,8 +121,10 @@ impl<'a> Batch<'a> {
             backend,
             request,
             selection,
+            has_segments: false,
             submitter: Submitter {
-                exits: Exits::new(&config, Arc::clone(&backend.chain), false),
+                exits: Exits::new(&config, Arc::clone(&backend.chain), false)
+                    .with_budget(&backend.mq_server.incoming),
                 origin: backend
                     .routing
                     .origin(Some(LOCAL_SOURCE), if dry_run { Origin::dry_run } else { Origin::new })?,
@@ -150,7 +153,11 @@ impl<'a> Batch<'a> {
                 break;
             }
         }
-        wait_until_durable(&self.selection.cursor.core).await?;
+        let core = &self.selection.cursor.core;
+        if self.has_segments && !self.request.dry_run {
+            outcome.incomplete_messages = Some(core.query(Core::incomplete_message_count).await?);
+        }
+        wait_until_durable(core).await?;
         Ok(outcome)
     }
 
@@ -274,6 +281,7 @@ impl<'a> Batch<'a> {
                     .run_exits(core, put, message.stored.locked.expiry_ms, stored, attempt)
                     .await?;
                 check_scope(self.backend, &self.selection.scope, &transfers).await?;
+                self.has_segments |= transfers.iter().any(|transfer| transfer.segments.is_some());
                 Ok(Submission::Transfers(transfers))
             }
         }
@@ -314,6 +322,9 @@ impl<'a> Batch<'a> {
                 destination.queue = queue;
             }
             let device = self.selection.device_address(destination);
+            if let (Some((_, from)), Some((_, to))) = (routed, device) {
+                trail.redirect_claims(from.as_str(), to.as_str());
+            }
             let (queue, q_mgr) = device.map_or((destination.queue, destination.q_mgr), |(queue, device)| {
                 (queue, device.queue_manager())
             });

@@ -1,9 +1,15 @@
 //! Checks the pairs of messages that have the same key for `deduplicate`.
 
-use super::timeline::SYNC_TIME_MAX;
+use mq_wire::Reason;
+
+use super::timeline::{Period, SYNC_TIME_MAX};
 use super::{Model, Violation};
 use crate::tests::simulation::history::{Event, Location};
-use crate::tests::simulation::workload::Message;
+use crate::tests::simulation::scenario::UNKNOWN_DEVICE;
+use crate::tests::simulation::workload::{Message, Route};
+
+/// The reasons that only a message outside its device's queue can get.
+const REFUSALS: [Reason; 3] = [Reason::Q_FULL, Reason::MSG_TOO_BIG_FOR_Q, Reason::UNKNOWN_REMOTE_Q_MGR];
 
 impl<'a> Model<'a> {
     pub(super) fn check_duplicates(&mut self) {
@@ -22,16 +28,35 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Returns whether the other message with its key has reached a device store, or was on its way from a hub at the time.
+    /// Returns whether the other message with its key had reached a device's queue, or was on its way at the time.
     pub(super) fn may_be_discarded_as_duplicate(&self, message: &Message) -> bool {
         let Some(other) = self.other_with_key(message) else { return false };
         let life = self.timeline(message).life.widened(SYNC_TIME_MAX);
         let holds_key = self.timeline(other).stays.iter().any(|stay| match stay.location {
-            Location::DeviceStore => stay.period.start <= life.end,
-            Location::Outbox => stay.period.overlaps(life),
             Location::Queue => false,
+            _ if stay.period.overlaps(life) => true,
+            Location::DeviceStore => {
+                stay.period.start <= life.end && self.is_in_device_queue(other, stay.period)
+            }
+            Location::Outbox => false,
         });
         !self.was_read(message) && (holds_key || self.was_read(other))
+    }
+
+    /// Returns whether a stay in the device store can have been in a device's queue, and not only in the schedule, the park area
+    /// or the queue of a group whose members have all refused it.
+    fn is_in_device_queue(&self, message: &Message, stay: Period) -> bool {
+        let end = Period { start: stay.end, end: stay.end }.widened(SYNC_TIME_MAX);
+        let is_purged_from_park = message.route == Route::ToDevice(UNKNOWN_DEVICE)
+            && self.occurred_in(end, |event| *event == Event::Purge { device: None });
+        let is_refused_for = |recipient: usize| {
+            self.has_event(message, |event| {
+                matches!(event, Event::DeadLetter { device, reason } if *device == Some(recipient) && REFUSALS.contains(reason))
+            })
+        };
+        let is_refused = message.recipients().all(is_refused_for)
+            && !self.has_event(message, |event| matches!(event, Event::RetryStarted { .. }));
+        message.not_before.is_none_or(|due| due <= end.end) && !is_purged_from_park && !is_refused
     }
 
     fn other_with_key(&self, message: &Message) -> Option<&'a Message> {

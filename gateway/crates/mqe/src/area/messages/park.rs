@@ -106,14 +106,7 @@ impl Messages {
         let overdue = Vec::from_iter(overdue.take(STEP_MAX).copied());
         let mut tx = Transaction::default();
         for &(_, number, id) in &overdue {
-            // A salvaged store may lack the message.
-            self.parked.remove(number, id, &mut tx);
-            self.finish_id(
-                &registry[number],
-                id,
-                Outcome::Undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR),
-                &mut tx,
-            );
+            self.return_parked(&registry[number], id, &mut tx);
         }
         self.commit(tx, batch);
         let is_complete = overdue.len() < STEP_MAX;
@@ -121,6 +114,13 @@ impl Messages {
             self.parked.next_check = now.instant + CHECK_INTERVAL;
         }
         is_complete
+    }
+
+    /// Makes a parked message a dead letter.
+    pub(crate) fn return_parked(&mut self, owner: &Recipient, id: Id, tx: &mut Transaction) {
+        // A salvaged store may lack the message.
+        self.parked.remove(owner.number, id, tx);
+        self.finish_id(owner, id, Outcome::Undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR), tx);
     }
 
     /// Returns when parked messages are checked next. They do not time out while the sweep is paused.

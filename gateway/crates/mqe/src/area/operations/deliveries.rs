@@ -7,7 +7,7 @@ use store::{Batch, Commit, Id, UnitId};
 use crate::area::Area;
 use crate::area::common::TrackingError;
 use crate::area::messages::{
-    CopyRef, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats, Transaction,
+    CopyCounts, CopyRef, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats, Transaction,
 };
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -35,6 +35,12 @@ impl Area {
     #[doc(hidden)]
     pub fn original_of(&self, id: Id) -> Option<Id> {
         Some(self.messages.rank(id)).filter(|rank| *rank != id)
+    }
+
+    /// Counts the copies of a group's message in each state, if it has a record.
+    #[doc(hidden)]
+    pub fn copy_counts(&self, original: Id) -> Option<CopyCounts> {
+        self.messages.tracking().copy_counts(original)
     }
 
     /// Describes the delivery of a message.

@@ -6,7 +6,7 @@ use store::{Batch, Commit, Id};
 
 use crate::area::Area;
 use crate::area::common::{DeviceNumber, OnboardError, PendingReport};
-use crate::area::messages::{Outcome, PurgeSummary, Transaction};
+use crate::area::messages::{Outcome, PurgeSummary, Scheduled, Transaction};
 use crate::{DeviceName, Now, Uid};
 
 /// The maximum number of parked messages removed in one call.
@@ -106,6 +106,23 @@ impl Area {
         self.messages.finish(message, Outcome::Redirected, &mut tx);
         self.messages.uncount_copy(id);
         *commit = self.messages.save(tx, None);
+        true
+    }
+
+    /// Makes a dead letter of a message that is parked or scheduled for an unknown device. Returns `false` if this must be
+    /// repeated, because its queue is being loaded.
+    #[doc(hidden)]
+    pub fn return_parked(&mut self, address: DeviceName, id: Id, batch: &mut Batch) -> bool {
+        if let Some(due_ms) = self.kept_message(id).and_then(|kept| kept.due_ms) {
+            self.return_scheduled(Scheduled { due_ms, id, address }, batch);
+        } else if let Ok(number) = self.parked_number(&address) {
+            if !self.load(number) {
+                return false;
+            }
+            let mut tx = Transaction::default();
+            self.messages.return_parked(&self.registry[number], id, &mut tx);
+            self.messages.commit(tx, batch);
+        }
         true
     }
 

@@ -146,7 +146,7 @@ impl Area {
     }
 
     /// Requests a load, and returns whether none is needed.
-    fn load(&mut self, number: DeviceNumber) -> bool {
+    pub(super) fn load(&mut self, number: DeviceNumber) -> bool {
         self.messages.request_load(number);
         !self.messages.offloaded().contains(number)
     }

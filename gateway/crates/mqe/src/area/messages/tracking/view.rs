@@ -117,6 +117,10 @@ impl Tracking {
         self.rules.is_some() && !self.is_suspended
     }
 
+    pub(crate) fn copy_counts(&self, id: Id) -> Option<CopyCounts> {
+        Some(self.records.get(id)?.totals.counts)
+    }
+
     pub(crate) fn has_record(&self, id: Id) -> bool {
         self.records.get(id).is_some()
     }
