@@ -100,14 +100,21 @@ fn explain(run: &Run, violation: &Violation) -> String {
         writeln!(text, "{}: {device:?}", scenario::device_name(index)).unwrap();
     }
     writeln!(text, "\n{}", scenario.gateway_config(false, Path::new("data"), Some(0))).unwrap();
-    for number in &violation.messages {
+    let mut messages = violation.messages.clone();
+    for message in &scenario.messages {
+        let pair = message.duplicates.map(|first| [first, message.number]);
+        messages.extend(
+            pair.into_iter().filter(|pair| pair.iter().any(|it| violation.messages.contains(it))).flatten(),
+        );
+    }
+    messages.sort_unstable();
+    messages.dedup();
+    for number in &messages {
         writeln!(text, "{:?}", scenario.messages[*number]).unwrap();
     }
     let history = run.history();
-    let entries = history
-        .entries
-        .iter()
-        .filter(|entry| entry.message.is_none_or(|one| violation.messages.contains(&one)));
+    let entries =
+        history.entries.iter().filter(|entry| entry.message.is_none_or(|one| messages.contains(&one)));
     let entries = entries.filter(|entry| !matches!(entry.event, Event::Recounted | Event::OperationEnded));
     for entry in entries.take(LINES_MAX) {
         let subject = entry.message.map_or_else(String::new, |number| format!("message {number}: "));

@@ -32,14 +32,16 @@ impl<'a> Model<'a> {
     pub(super) fn may_be_discarded_as_duplicate(&self, message: &Message) -> bool {
         let Some(other) = self.other_with_key(message) else { return false };
         let life = self.timeline(message).life.widened(SYNC_TIME_MAX);
-        let holds_key = self.timeline(other).stays.iter().any(|stay| match stay.location {
-            Location::Queue => false,
-            _ if stay.period.overlaps(life) => true,
-            Location::DeviceStore => {
-                stay.period.start <= life.end && self.is_in_device_queue(other, stay.period)
-            }
-            Location::Outbox => false,
-        });
+        let timeline = self.timeline(other);
+        // The records of a remote source's batch appear only when its outcome is known.
+        let has_begun = timeline.admitted.min(timeline.taken) <= life.end;
+        let holds_key = has_begun
+            && timeline.stays.iter().any(|stay| match stay.location {
+                Location::Queue => false,
+                _ if life.start <= stay.period.end => true,
+                Location::DeviceStore => self.is_in_device_queue(other, stay.period),
+                Location::Outbox => false,
+            });
         !self.was_read(message) && (holds_key || self.was_read(other))
     }
 
