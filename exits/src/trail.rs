@@ -74,6 +74,9 @@ pub struct Trail {
     /// Whether it is an unchecked put that the exits had accepted, before its refusal undid their work.
     #[serde(skip_serializing_if = "is_default")]
     pub was_accepted: bool,
+    /// Whether it is the retry of one member's copy.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_retried_copy: bool,
     /// The keys that it owns.
     #[serde(skip_serializing_if = "is_default")]
     pub claims: Vec<Claim>,
@@ -173,7 +176,8 @@ impl ExitMessage {
     }
 
     /// Marks the message as the retry of a dead letter with this trail and reason.
-    pub fn set_retry(&mut self, trail: Trail, reason: Reason) {
+    pub fn set_retry(&mut self, mut trail: Trail, reason: Reason) {
+        trail.is_retried_copy = trail.stage == Stage::Copy && !trail.claims.is_empty();
         let msg_id = self.xqh().map(|header| header.msg_desc.msg_id).unwrap_or_default();
         let stable_id = trail.first_id.as_deref().and_then(StableId::from_hex);
         if let (Stage::FromMq | Stage::Copy, Some(source)) = (trail.stage, &trail.origin) {

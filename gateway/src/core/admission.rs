@@ -41,7 +41,6 @@ pub(super) fn deliver(
     placement: &mut Placement,
     unit: &mut Unit<'_>,
 ) -> Result<Disposition, Refusal> {
-    let now_ms = unit.turn.now.wall_ms;
     let trail = transfer.original.trail();
     if trail.is_some_and(|trail| unit.discards_as_duplicate(trail, transfer.msg_id())) {
         return Ok(Disposition::Discarded);
@@ -59,12 +58,12 @@ pub(super) fn deliver(
         _ => false,
     };
     if is_undelivered {
-        placement.free_claims(trail, unit);
+        placement.free_claims(trail.filter(|trail| !trail.is_retried_copy), unit);
         unit.stage_state(None);
         return Ok(disposition);
     }
     if let Some(trail) = trail {
-        unit.stores.exit_state.reclaim(trail, transfer.msg_id(), false, unit.id, now_ms);
+        placement.reclaim(trail, transfer.msg_id(), unit);
     }
     unit.stage_state(transfer.state.as_deref());
     Ok(disposition)

@@ -409,7 +409,7 @@ impl Releases {
             }
         };
         // From here on, its keys depend on where it has gone.
-        if step.is_none_or(|step| matches!(step, RolloutStep::Release(release) if !release.is_early_end())) {
+        if step.is_none() {
             unit.stores.watched.forget(kept.id, &mut unit.record);
         }
         unit.stores.area.complete_step(kept.id, step, &mut unit.record);

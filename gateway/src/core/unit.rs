@@ -96,6 +96,13 @@ impl<'a> Unit<'a> {
         why.inspect(|why| self.stores.area.note_discarded_by_exit(None, &msg_id, why)).is_some()
     }
 
+    /// Counts a further attempt to get a message with these keys to its devices.
+    pub(super) fn add_attempt(&mut self, trail: &Trail) {
+        if let Some(first) = trail.claims.first() {
+            self.stores.exit_state.add_attempt(first, self.id, self.turn.now.wall_ms);
+        }
+    }
+
     pub(super) fn change_claims(&mut self, claims: &[Claim], change: ClaimChange) {
         self.claim_changes.extend(claims.iter().map(|claim| (claim.clone(), change)));
     }

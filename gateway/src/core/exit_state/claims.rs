@@ -17,7 +17,7 @@ pub(crate) enum ClaimChange {
     Undelivered,
     /// The same, at a hub for a member's put. The hub remembers the key, to compare a repeat with the retry of the dead letter.
     UndeliveredForMember,
-    /// It is for a group, and no device in this number of slots has a copy.
+    /// No device in this number of slots has got it. The key is free once that holds for all slots in all attempts.
     Missed { slots: usize },
     /// It is parked for an unknown device.
     Parked,
@@ -91,7 +91,15 @@ impl ExitState {
         }
     }
 
-    /// Counts slots whose devices have all missed a group's message. Returns whether every slot has now.
+    /// Counts a further attempt to reach the devices, such as a wave, if the message has its key.
+    pub(in crate::core) fn add_attempt(&mut self, claim: &Claim, unit: UnitId, now_ms: u64) {
+        let stored = self.latest(&claim.state_key(), Some(unit), now_ms);
+        if stored.is_some_and(|stored| claim.own_value(&stored).is_some()) {
+            self.change_open_slots(claim, |open| open + SLOTS, unit, now_ms);
+        }
+    }
+
+    /// Counts slots whose devices have all missed an attempt. Returns whether no attempt has reached a device, or still can.
     pub(in crate::core) fn add_missed(
         &mut self,
         claim: &Claim,
@@ -99,15 +107,26 @@ impl ExitState {
         unit: UnitId,
         now_ms: u64,
     ) -> bool {
+        self.change_open_slots(claim, |open| open.saturating_sub(slots), unit, now_ms) == 0
+    }
+
+    /// Changes the number of slots, summed over a message's attempts, that are not known to have missed it.
+    fn change_open_slots(
+        &mut self,
+        claim: &Claim,
+        change: impl FnOnce(usize) -> usize,
+        unit: UnitId,
+        now_ms: u64,
+    ) -> usize {
         let key = claim.private_key();
         let stored = self.latest(&key, Some(unit), now_ms);
         let earlier = stored.and_then(|count| str::from_utf8(&count).ok()?.parse().ok());
-        let missed = slots + earlier.unwrap_or(0);
-        let count = (missed < SLOTS).then(|| missed.to_string().into());
+        let open = change(earlier.unwrap_or(SLOTS));
+        let count = (open != 0 && open != SLOTS).then(|| open.to_string().into());
         if earlier.is_some() || count.is_some() {
             self.stage_value(key, count, claim.ttl_s, unit, now_ms);
         }
-        missed >= SLOTS
+        open
     }
 
     /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mqe::DeviceName;
 use mqe::area::{Area, CopyState};
+use mqe::slots::SLOTS;
 use mqe_exits::{Claim, StateKey, Trail};
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Op, Recovered, UnitId};
@@ -25,8 +26,10 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) parked_for: Option<String>,
     /// Its expiry, if it is in an outbox or on a transmission queue.
     pub(in crate::core) expiry_ms: Option<u64>,
-    /// Whether it waits for its time or its first wave.
+    /// Whether it waits for its time or its waves.
     pub(in crate::core) is_held: bool,
+    /// Whether the hub holds it until `expiry_ms`, and this member only watches for its device.
+    pub(in crate::core) is_at_hub: bool,
     /// The number of slots for which it is copied, if it is for a group.
     pub(in crate::core) group_slots: Option<usize>,
 }
@@ -43,10 +46,12 @@ pub(in crate::core) struct WatchedMessages {
     messages: BTreeMap<Id, Watched>,
     parked: BTreeMap<DeviceName, BTreeSet<Id>>,
     expiring: BTreeSet<(u64, Id)>,
-    /// The private keys of the parked messages' claims.
+    /// The private keys of the parked and held messages' claims.
     parked_claims: BTreeSet<(StateKey, Id)>,
     /// The parked messages whose keys others have taken.
     superseded: BTreeSet<Id>,
+    /// The number of devices when the parked messages were last checked.
+    devices_checked: usize,
     /// The messages that the restart has deleted.
     lost: Vec<Id>,
 }
@@ -128,7 +133,9 @@ impl WatchedMessages {
                 (Some(slots), _) => {
                     (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
                 }
-                _ if is_lost || message.risks.is_held => Some(ClaimChange::Undelivered),
+                _ if message.risks.is_at_hub => None,
+                _ if message.risks.is_held => Some(ClaimChange::Missed { slots: SLOTS }),
+                _ if is_lost => Some(ClaimChange::Undelivered),
                 (_, Some(device)) if area.has_device(&device) => Some(ClaimChange::Unparked),
                 (_, Some(_)) => Some(ClaimChange::Undelivered),
                 (_, None) => None,
@@ -149,26 +156,33 @@ impl WatchedMessages {
     /// Makes dead letters of those messages, which would otherwise be delivered once their devices are added.
     pub(in crate::core) fn return_superseded(&mut self, area: &mut Area, batch: &mut Batch) {
         self.superseded.retain(|id| {
-            let device = self.messages.get(id).and_then(Watched::device);
-            device.is_some_and(|device| !area.return_parked(device, *id, batch))
+            self.messages.get(id).is_some_and(|message| !area.return_parked(message.device(), *id, batch))
         });
     }
 
-    /// Returns the changes for the parked messages whose devices exist now.
-    pub(in crate::core) fn take_unparked(&mut self, area: &Area) -> Vec<(Trail, ClaimChange)> {
-        let mut changes = Vec::new();
-        for id in self.parked.extract_if(.., |device, _| area.has_device(device)).flat_map(|(_, ids)| ids) {
-            if let Some(message) = self.messages.get_mut(&id) {
-                message.risks.parked_for = None;
-                changes.push((message.trail.clone(), ClaimChange::Unparked));
-            }
+    /// Returns the changes for the parked messages whose devices exist now. Unless `is_forced`, it looks only after the number of
+    /// devices has changed.
+    pub(in crate::core) fn take_unparked(
+        &mut self,
+        area: &Area,
+        is_forced: bool,
+    ) -> Vec<(Trail, ClaimChange)> {
+        let checked = std::mem::replace(&mut self.devices_checked, area.device_count());
+        if checked == self.devices_checked && !is_forced {
+            return Vec::new();
         }
-        changes
+        let unparked =
+            self.parked.extract_if(.., |device, _| area.has_device(device)).flat_map(|(_, ids)| ids);
+        unparked
+            .filter_map(|id| Some((self.messages.get(&id)?.trail.clone(), ClaimChange::Unparked)))
+            .collect()
     }
 
     fn insert(&mut self, record: Id, message: Watched) {
         if let Some(device) = message.device() {
             self.parked.entry(device).or_default().insert(record);
+        }
+        if message.risks.parked_for.is_some() || message.risks.is_held {
             self.parked_claims.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
         }
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));

@@ -8,7 +8,7 @@ use qmgr::ReportKind;
 use super::Placement;
 use super::sharding::route::check_route;
 use super::sharding::{Sender, to_trailer};
-use crate::core::placement::claims::Stay;
+use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -242,18 +242,25 @@ impl Placement {
         sender: Sender,
         unit: &mut Unit<'_>,
     ) -> Result<(), EnqueueError> {
+        if release.wave.is_some() && !release.is_early_end() {
+            unit.add_attempt(&trail_of(message, None));
+        } else if release.is_retained && message.to_mq(unit.turn.now.wall_ms).is_none() {
+            self.free_claims(Some(&trail_of(message, None)), unit);
+        }
         if self.sharding.is_some() {
             return self.route_release(to, message, before_exits, release, sender, unit);
         }
-        unit.stores
-            .area
-            .accept_release(
-                unit.turn.mqe_now(),
-                (to, SlotSet::ALL),
-                (message, &release),
-                unit.id,
-                &mut unit.turn.batch,
-            )
-            .map(drop)
+        let first_op = unit.turn.batch.ops().len();
+        unit.stores.area.accept_release(
+            unit.turn.mqe_now(),
+            (to, SlotSet::ALL),
+            (message, &release),
+            unit.id,
+            &mut unit.turn.batch,
+        )?;
+        if may_miss_everyone(&release) {
+            self.watch_copying(message, first_op, SLOTS, unit);
+        }
+        Ok(())
     }
 }

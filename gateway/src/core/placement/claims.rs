@@ -1,5 +1,8 @@
 //! Reports the outcome of a message to the store that holds its claimed keys.
 
+use mq_wire::MsgId;
+use mqe::area::Release;
+use mqe::slots::SLOTS;
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Stage, Trail};
 use qmgr::RouteOutcome;
@@ -12,6 +15,11 @@ use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 use crate::settings::QueueAddress;
+
+/// Returns whether a release is a wave that may reach nobody. A current message also counts for later members.
+pub(super) fn may_miss_everyone(release: &Release) -> bool {
+    release.wave.is_some() && !release.is_early_end() && !release.is_retained
+}
 
 /// Where a message has been written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,8 +57,16 @@ impl Placement {
     }
 
     pub(in crate::core) fn change_claims(&self, trail: &Trail, change: ClaimChange, unit: &mut Unit<'_>) {
+        let Some(first) = trail.claims.first() else { return };
         // The keys of a member's copy are those of the whole message, which other members may have.
-        let Some(first) = trail.claims.first().filter(|_| trail.stage != Stage::Copy) else { return };
+        let change = match change {
+            ClaimChange::Undelivered if trail.is_retried_copy && self.sharding.is_some() => {
+                ClaimChange::Missed { slots: SLOTS }
+            }
+            ClaimChange::Missed { .. } => change,
+            _ if trail.stage == Stage::Copy => return,
+            change => change,
+        };
         let change = match change {
             ClaimChange::Missed { slots } if !self.is_remote_member() => {
                 if !unit.stores.exit_state.add_missed(first, slots, unit.id, unit.turn.now.wall_ms) {
@@ -62,6 +78,30 @@ impl Placement {
         };
         let change = self.share_claim_change(trail, change, unit);
         unit.change_claims(&trail.claims, change);
+    }
+
+    /// Gives a retried message that has been accepted its keys again.
+    pub(in crate::core) fn reclaim(&self, trail: &Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
+        // Its member can still refuse it.
+        if trail.is_retried_copy && self.sharding.is_some() {
+            unit.add_attempt(trail);
+        }
+        unit.stores.exit_state.reclaim(trail, msg_id, false, unit.id, unit.turn.now.wall_ms);
+    }
+
+    /// Watches the copying of a group's message for some slots, which may have no member at all.
+    pub(in crate::core::placement) fn watch_copying(
+        &self,
+        message: &DeviceMessage,
+        first_op: usize,
+        slots: usize,
+        unit: &mut Unit<'_>,
+    ) {
+        if unit.turn.batch.ops()[first_op..].iter().any(|op| matches!(op, Op::Message(..))) {
+            self.watch_claims(message, first_op, Stay::Group { slots }, unit);
+        } else if slots > 0 {
+            self.change_claims(&trail_of(message, None), ClaimChange::Missed { slots }, unit);
+        }
     }
 
     /// Moves the keys of a parked message to the device that `store` gives it to, unless it is a duplicate there.
@@ -83,7 +123,7 @@ impl Placement {
         }
         if !unit.discards_as_duplicate(&new, msg_id) {
             store(self, &message, unit)?;
-            unit.stores.exit_state.reclaim(&new, msg_id, false, unit.id, unit.turn.now.wall_ms);
+            self.reclaim(&new, msg_id, unit);
         }
         self.free_claims(Some(&old), unit);
         Ok(())
@@ -128,7 +168,7 @@ impl Placement {
         }
 
         let trail = trail_of(message, None);
-        if trail.claims.is_empty() {
+        if trail.claims.is_empty() || trail.stage == Stage::Copy {
             return;
         }
         if risks.parked_for.is_some() {
@@ -155,9 +195,7 @@ impl Placement {
 
         let mut commit = Commit::default();
         let mut changes = stores.watched.take_ended(&turn.batch, &stores.area, turn.now.wall_ms, &mut commit);
-        if checks_parked {
-            changes.extend(stores.watched.take_unparked(&stores.area));
-        }
+        changes.extend(stores.watched.take_unparked(&stores.area, checks_parked));
         if changes.is_empty() {
             return turn.batch.commit(commit);
         }

@@ -129,7 +129,7 @@ async fn joined_message_takes_its_turn_ahead_of_waiting_uploads() {
     let started = tokio::time::Instant::now();
     let loaded = budget.reserve(4 * MIB);
     let upload = async {
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        clock::sleep_until(Some(clock::instant() + Duration::from_secs(3))).await;
         drop(loaded);
         assert!(!begin_upload(&budget, SenderKind::Server, 4 * MIB, 4 * MIB).1);
     };

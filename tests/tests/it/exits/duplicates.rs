@@ -37,6 +37,20 @@ fn wait_for_keys(gateway: &Service, expected: &[&str]) {
     wait::until("the keys", TIMEOUT, || (keys(gateway, "deduplicate") == expected).then_some(()));
 }
 
+#[track_caller]
+fn wait_until_free(gateway: &Service, key: &str) {
+    wait::until(key, TIMEOUT, || keys(gateway, "deduplicate").iter().all(|held| held != key).then_some(()));
+}
+
+/// Waits until this number of keys belong to messages for unknown devices.
+#[track_caller]
+fn wait_for_unknown_devices(gateway: &Service, count: usize) {
+    let state = || run_tool(gateway, &["exits", "state", "show", "deduplicate"]);
+    wait::until("the parked keys", TIMEOUT, || {
+        (state().matches("unknown device").count() == count).then_some(())
+    });
+}
+
 /// Adds devices until one belongs to a gateway, and returns that one.
 fn device_of(shards: &Shards, gateway: usize) -> String {
     let mut names = (1..100).map(|number| format!("DEV{gateway}_{number}"));
@@ -51,8 +65,8 @@ fn device_of(shards: &Shards, gateway: usize) -> String {
 fn with_and_without_members(settings: &str, test: impl Fn(&Service, &Service, [&str; 2])) {
     let config = [settings, REWRITE, DEDUPLICATE, "keep_discarded = 'DEV.QUEUE.2'\n"].concat();
     let gateway = start(&[&config]);
-    succeeds(&gateway, "devices add DEV1 DEV2", "");
-    test(&gateway, &gateway, ["DEV1", "DEV2"]);
+    succeeds(&gateway, "devices add DEV2 DEV3", "");
+    test(&gateway, &gateway, ["DEV2", "DEV3"]);
 
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
     shards.add(1);
@@ -141,12 +155,51 @@ fn put_that_expires_in_transit_frees_its_key() {
 
 #[test]
 fn scheduled_message_for_a_misspelt_device_can_be_sent_again() {
+    with_and_without_members(LISTED, |hub, member, [_, device]| {
+        put(hub, "ORDERS%TYPO", "early", &format!("--property order=1 {IN_AN_HOUR}"));
+        wait_for_unknown_devices(hub, 1);
+        put(hub, &format!("ORDERS%{device}"), "corrected", "--property order=1");
+        assert_eq!(pull(member, device, 1), ["corrected"]);
+        wait_for_depth(hub, DEAD_LETTERS, 1);
+        fails(hub, &format!("dead-letters redirect --all --to-device {device} --yes"), "is a duplicate");
+
+        put(hub, "ORDERS%LATE", "early", &format!("--property order=2 {IN_AN_HOUR}"));
+        wait_for_unknown_devices(hub, 1);
+        succeeds(hub, "devices add LATE", "");
+        wait_for_unknown_devices(hub, 0);
+    });
+}
+
+#[test]
+fn adding_a_device_makes_the_key_of_its_parked_message_final() {
     let gateway = start(&[LISTED, REWRITE, DEDUPLICATE]);
-    put(&gateway, "ORDERS%TYPO", "early", &format!("--property order=1 {IN_AN_HOUR}"));
-    put(&gateway, "ORDERS%DEV1", "corrected", "--property order=1");
-    assert_eq!(pull(&gateway, "DEV1", 1), ["corrected"]);
-    wait_for_depth(&gateway, DEAD_LETTERS, 1);
-    fails(&gateway, "dead-letters redirect --all --to-device DEV1 --yes", "is a duplicate");
+    put(&gateway, "ORDERS%NEW", "first", "--property order=1");
+    wait_for_unknown_devices(&gateway, 1);
+    succeeds(&gateway, "park release NEW", "");
+    assert!(!run_tool(&gateway, &["exits", "state", "show", "deduplicate"]).contains("unknown device"));
+}
+
+#[test]
+fn rollout_keeps_its_key_unless_no_wave_has_made_a_copy() {
+    with_and_without_members("", |hub, member, [first, second]| {
+        succeeds(hub, "devices add OTHER", "");
+        for (group, members) in
+            [("north", &*format!("{first} {second}")), ("pilot", second), ("nobody", "OTHER")]
+        {
+            succeeds(hub, &format!("groups add {group} {members}"), "");
+        }
+        for wave in ["pilot", "nobody"] {
+            let properties = format!("--property order={wave} --property mqe_waves={wave},100%");
+            let id = put(hub, "ORDERS%/north", wave, &properties);
+            match wave {
+                "pilot" => assert_eq!(pull(member, second, 1), ["pilot"]),
+                _ => hub.wait_until_problem("has no devices"),
+            }
+            succeeds(hub, &format!("deliveries cancel {id} --yes || true"), "");
+        }
+        wait_until_free(hub, "m:nobody");
+        assert!(keys(hub, "deduplicate").contains(&"m:pilot".to_owned()));
+    });
 }
 
 #[test]
@@ -173,9 +226,11 @@ fn group_message_keeps_its_key_unless_every_member_refuses_it() {
         wait_for_depth(hub, DEAD_LETTERS, 1);
         put(hub, "ORDERS%/north", "none", "--property order=none");
         wait_for_depth(hub, DEAD_LETTERS, 3);
-        wait::until("the key to be free", TIMEOUT, || {
-            (!keys(hub, "deduplicate").contains(&"m:none".to_owned())).then_some(())
-        });
+        wait_until_free(hub, "m:none");
+        // A single gateway refuses the retries at once, and a hub passes them on first.
+        succeeds(hub, "dead-letters retry --all --yes || true", "");
+        wait_for_depth(hub, DEAD_LETTERS, 3);
+        wait_until_free(hub, "m:none");
         assert_eq!([pull(hub, first, 1), pull(member, second, 1)], [["filler"], ["half"]]);
 
         put(hub, "ORDERS%/north", "repeat", "--property order=half");
@@ -197,9 +252,7 @@ fn member_returns_a_parked_message_whose_key_is_taken() {
     for key in 0..6 {
         put(hub, &format!("ORDERS%TYPO{key}"), "first", &format!("--property order={key}"));
     }
-    let parked =
-        || run_tool(hub, &["exits", "state", "show", "deduplicate"]).matches("unknown device").count();
-    wait::until("the messages to be parked", TIMEOUT, || (parked() == 6).then_some(()));
+    wait_for_unknown_devices(hub, 6);
     for key in 0..6 {
         put(hub, &format!("ORDERS%{known}"), "second", &format!("--property order={key}"));
     }

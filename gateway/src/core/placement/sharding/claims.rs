@@ -8,14 +8,15 @@ use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Claim, Stage, Trail};
 use qmgr::Rights;
+use store::Id;
 
 use super::member::{lane_of, send_to_hub};
 use super::note::{Routed, Upstream};
 use super::route::to_entry;
-use crate::core::exit_state::ClaimChange;
+use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
-use crate::core::undelivered::trail::set_trail;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::redrive_queue::redrive_queue;
 
@@ -73,6 +74,44 @@ impl Placement {
         let body = DevicePutBody { queue, q_mgr: QMgrName::BLANK, token: None, may_emit: None, message };
         self.forward_device_message(device, Rights::Device, &body, false, &mut MsgId::default(), unit)
             .map(drop)
+    }
+
+    /// Lets the member of a held message's device free its keys for other addresses, if that device is unknown.
+    pub(super) fn ask_about_device(
+        &self,
+        device: DeviceName,
+        due_ms: Option<u64>,
+        message: &DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) {
+        let trail = Box::new(trail_of(message, None));
+        if !trail.claims.is_empty()
+            && !device.is_class()
+            && let Some(due_ms) = due_ms
+            && let Some(destination) = self.topology().destination(Slot::of(&device))
+        {
+            let note = Routed::Scheduled { device: device.to_string(), due_ms, trail };
+            self.add_routed(destination, &empty_entry(), &note, unit);
+        }
+    }
+
+    /// Does that at the member, and makes the keys final again if the device is added before the message is due.
+    pub(super) fn watch_if_unknown(&self, device: &str, due_ms: u64, trail: &Trail, unit: &mut Unit<'_>) {
+        let area = &unit.stores.area;
+        let is_unknown = |name| area.owns(&name) && !area.has_device(&name) && !area.may_enrol(&name);
+        if !DeviceName::new(device).is_ok_and(is_unknown) {
+            return;
+        }
+        self.change_claims(trail, ClaimChange::Parked, unit);
+        let risks = Risks {
+            parked_for: Some(device.to_owned()),
+            expiry_ms: Some(due_ms),
+            is_at_hub: true,
+            ..Risks::default()
+        };
+        // The message has no record here, so this is an id that no record can have.
+        let id = Id::from_u64(!unit.turn.batch.new_unit().0.as_u64());
+        unit.stores.watched.add(id, trail.clone(), risks, unit.id, &mut unit.turn.batch);
     }
 
     /// Tells the members, of which one has each message, that the keys of parked messages have been taken.

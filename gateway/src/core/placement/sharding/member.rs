@@ -25,11 +25,10 @@ use crate::core::placement::Placement;
 use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
 use crate::refusal::RefusedBy;
 
-use crate::core::placement::claims::Stay;
+use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::{DeadLetter, dead_letter, share_data};
-use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
@@ -185,12 +184,7 @@ impl Placement {
                 );
                 let empty =
                     (!stored.map_err(refusal)?).then(|| unknown_group(transfer, *device, *origin, unit.turn));
-                let slots = scope.len();
-                if empty.is_none() {
-                    self.watch_claims(message, first_op, Stay::Group { slots }, unit);
-                } else if slots > 0 {
-                    self.change_claims(&trail_of(message, None), ClaimChange::Missed { slots }, unit);
-                }
+                self.watch_copying(message, first_op, scope.len(), unit);
                 send_receipt(stub, empty.is_none(), empty, unit);
                 return Ok(Disposition::Moved);
             }
@@ -218,6 +212,7 @@ impl Placement {
                     )
                     .map_err(refusal)?;
                 self.watch_claims(message, first_op, Stay::Held { unknown_device: None }, unit);
+                self.ask_about_device(*device, *due_ms, message, unit);
                 (Disposition::Moved, true)
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
@@ -230,6 +225,9 @@ impl Placement {
                     &mut unit.turn.batch,
                 );
                 let is_stored = stored.map_err(refusal)?;
+                if may_miss_everyone(release) {
+                    self.watch_copying(message, first_op, scope.len(), unit);
+                }
                 // Only a new message can be refused, and only if no member has its group.
                 let is_unknown =
                     release.is_summarized && release.wave.is_none() && !unit.stores.area.may_keep_for(device);
@@ -239,6 +237,10 @@ impl Placement {
             }
             (_, Routed::FreeClaims { claims }) => {
                 unit.change_claims(claims, ClaimChange::Undelivered);
+                return Ok(Disposition::Moved);
+            }
+            (_, Routed::Scheduled { device, due_ms, trail }) => {
+                self.watch_if_unknown(device, *due_ms, trail, unit);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::TakenClaims { claims }) => {

@@ -50,6 +50,8 @@ pub(crate) enum Routed {
     LetterRecords,
     /// The keys of a put that has not reached its queue.
     FreeClaims { claims: Vec<Claim> },
+    /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
+    Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
     /// The keys of parked messages that other messages have taken.
     TakenClaims { claims: Vec<Claim> },
     /// A message for those members of the entry's group that are in `scope`.
@@ -153,6 +155,7 @@ impl Routed {
             | Self::Parked
             | Self::LetterRecords
             | Self::FreeClaims { .. }
+            | Self::Scheduled { .. }
             | Self::TakenClaims { .. } => None,
         }
     }

@@ -70,6 +70,7 @@ impl Placement {
 
         if message.to_mq(unit.turn.now.wall_ms).is_none() {
             unit.stores.area.note_undelivered(&msg_id, TraceEventKind::Ended(Counter::Expired, None));
+            self.free_claims(Some(&trail_of(message, None)), unit);
             return Ok(requested_report(ReportKind::Expiration, message, unit.turn));
         }
         let mut ticket = ticket_for(to, message, true, false, unit.stores);

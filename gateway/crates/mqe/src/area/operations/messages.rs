@@ -6,7 +6,7 @@ use store::{Batch, Commit, Id};
 
 use crate::area::Area;
 use crate::area::common::{DeviceNumber, OnboardError, PendingReport};
-use crate::area::messages::{Outcome, PurgeSummary, Scheduled, Transaction};
+use crate::area::messages::{KeptMessage, Outcome, PurgeSummary, Scheduled, Transaction};
 use crate::{DeviceName, Now, Uid};
 
 /// The maximum number of parked messages removed in one call.
@@ -109,18 +109,24 @@ impl Area {
         true
     }
 
-    /// Makes a dead letter of a message that is parked or scheduled for an unknown device. Returns `false` if this must be
-    /// repeated, because its queue is being loaded.
+    /// Makes a dead letter of a message that was parked or scheduled for an unknown device, unless that device may have it by now.
+    /// Returns `false` if this must be repeated, because its queue is being loaded.
     #[doc(hidden)]
-    pub fn return_parked(&mut self, address: DeviceName, id: Id, batch: &mut Batch) -> bool {
-        if let Some(due_ms) = self.kept_message(id).and_then(|kept| kept.due_ms) {
+    pub fn return_parked(&mut self, device: Option<DeviceName>, id: Id, batch: &mut Batch) -> bool {
+        if let Some(KeptMessage { due_ms: Some(due_ms), address, .. }) = self.kept_message(id) {
             self.return_scheduled(Scheduled { due_ms, id, address }, batch);
-        } else if let Ok(number) = self.parked_number(&address) {
-            if !self.load(number) {
-                return false;
-            }
+            return true;
+        }
+        let Some(number) = device.and_then(|name| Some(self.registry.find(&name)?.number)) else {
+            return true;
+        };
+        if !self.load(number) {
+            return false;
+        }
+        let owner = &self.registry[number];
+        if self.messages.can_withdraw(owner, id) {
             let mut tx = Transaction::default();
-            self.messages.return_parked(&self.registry[number], id, &mut tx);
+            self.messages.return_parked(owner, id, &mut tx);
             self.messages.commit(tx, batch);
         }
         true

@@ -82,7 +82,7 @@ impl Messages {
     }
 
     /// Returns whether the device certainly lacks a pending message, and neither a move nor a purge has claimed it.
-    pub(super) fn can_withdraw(&self, to: &Recipient, id: Id) -> bool {
+    pub(crate) fn can_withdraw(&self, to: &Recipient, id: Id) -> bool {
         let mailbox = &self.mailboxes[to.number];
         let is_rejected = mailbox.doubt(id).is_some_and(|doubt| doubt.reject_reason.is_some());
         let is_incomplete = self.downloads.is_incomplete(to.number, id) && !is_rejected;
