@@ -128,8 +128,9 @@ impl WatchedMessages {
         lost.extend(self.expiring.iter().take_while(|(at, _)| *at <= now_ms).map(|(_, id)| *id));
         let ended = lost.into_iter().map(|id| (id, true)).chain(deletions(batch).map(|id| (id, false)));
         for (id, is_lost) in ended {
+            let parked_for = self.parked_for(id);
             let Some(message) = self.remove(id, commit) else { continue };
-            let change = match (message.risks.group_slots, message.device()) {
+            let change = match (message.risks.group_slots, parked_for) {
                 (Some(slots), _) => {
                     (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
                 }
@@ -176,6 +177,12 @@ impl WatchedMessages {
         unparked
             .filter_map(|id| Some((self.messages.get(&id)?.trail.clone(), ClaimChange::Unparked)))
             .collect()
+    }
+
+    /// Returns the device that a message waits for, unless that has been added since.
+    fn parked_for(&self, record: Id) -> Option<DeviceName> {
+        let device = self.messages.get(&record)?.device()?;
+        self.parked.get(&device)?.contains(&record).then_some(device)
     }
 
     fn insert(&mut self, record: Id, message: Watched) {
