@@ -183,6 +183,8 @@ impl Copies {
             &mut turn.area_effects,
         );
 
+        stores.watched.check_copies(id, &stores.area, &mut turn.batch);
+
         let has_more = stores.area.pending_report(id) == Some(PendingReport::Copies);
         if has_more {
             self.cached_original = Some((id, turn.batch.with_offered_place(record)));

@@ -106,6 +106,15 @@ impl WatchedMessages {
         self.remove(record, commit);
     }
 
+    /// Stops watching a group's message if a copy is in a device's queue. Call it after each step, before a device can reject that.
+    pub(in crate::core) fn check_copies(&mut self, original: Id, area: &Area, batch: &mut Batch) {
+        if self.messages.contains_key(&original) && has_reached_a_member(original, area) {
+            let mut commit = Commit::default();
+            self.remove(original, &mut commit);
+            batch.commit(commit);
+        }
+    }
+
     /// Stops watching the messages that have expired or been deleted, and returns the changes to their keys.
     pub(in crate::core) fn take_ended(
         &mut self,
