@@ -170,8 +170,13 @@ impl Copies {
             let ahead = stores.area.ahead_of_copies(id, address, &message, due_ms);
             decide_on_followers(&ahead, due_ms, stores.area.has_room_for_follower(&message), placement)
         });
+        let mut has_held = false;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| match prepare(member, copy) {
-            CopyDecision::Store => followers.get(member).copied().unwrap_or(CopyDecision::Store),
+            CopyDecision::Store => {
+                let decision = followers.get(member).copied().unwrap_or(CopyDecision::Store);
+                has_held |= matches!(decision, CopyDecision::Hold { .. });
+                decision
+            }
             decision => decision,
         };
         stores.area.fan_out_with(
@@ -183,7 +188,7 @@ impl Copies {
             &mut turn.area_effects,
         );
 
-        stores.watched.check_copies(id, &stores.area, &mut turn.batch);
+        stores.watched.check_copies(id, has_held, &stores.area, &mut turn.batch);
 
         let has_more = stores.area.pending_report(id) == Some(PendingReport::Copies);
         if has_more {

@@ -46,7 +46,15 @@ impl ExitState {
         })
     }
 
-    /// Gives such a message its keys again. With `known_only`, only those of which this store has a record.
+    /// Returns whether another message has one of a message's keys, even if only for now.
+    pub(in crate::core) fn has_lost_key(&self, trail: &Trail, now_ms: u64) -> bool {
+        trail.claims.iter().any(|claim| {
+            let stored = self.latest(&claim.state_key(), None, now_ms);
+            stored.is_some_and(|stored| claim.own_value(&stored).is_none())
+        })
+    }
+
+    /// Gives a message that has passed the exits earlier its keys again. With `known_only`, only those of which this store has a record.
     pub(in crate::core) fn reclaim(
         &mut self,
         trail: &Trail,

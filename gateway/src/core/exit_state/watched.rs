@@ -106,9 +106,16 @@ impl WatchedMessages {
         self.remove(record, commit);
     }
 
-    /// Stops watching a group's message if a copy is in a device's queue. Call it after each step, before a device can reject that.
-    pub(in crate::core) fn check_copies(&mut self, original: Id, area: &Area, batch: &mut Batch) {
-        if self.messages.contains_key(&original) && has_reached_a_member(original, area) {
+    /// Stops watching a group's message if a copy is in a device's queue, or held for one. Call it after each step, before a
+    /// device can reject that.
+    pub(in crate::core) fn check_copies(
+        &mut self,
+        original: Id,
+        has_held: bool,
+        area: &Area,
+        batch: &mut Batch,
+    ) {
+        if self.messages.contains_key(&original) && (has_held || has_reached_a_member(original, area)) {
             let mut commit = Commit::default();
             self.remove(original, &mut commit);
             batch.commit(commit);
