@@ -95,6 +95,14 @@ impl Trail {
         }
     }
 
+    /// Returns the device that has put the message.
+    pub fn sender(&self) -> Option<&str> {
+        match self.stage {
+            Stage::UncheckedPut | Stage::CheckedPut => self.origin.as_deref(),
+            Stage::FromMq | Stage::Copy => None,
+        }
+    }
+
     /// Returns whether any exit must not see the message again.
     pub fn is_changed(&self) -> bool {
         !self.changed_by.is_empty() || !self.copy_changed_by.is_empty()
@@ -178,6 +186,11 @@ impl ExitMessage {
     /// Marks the message as the retry of a dead letter with this trail and reason.
     pub fn set_retry(&mut self, mut trail: Trail, reason: Reason) {
         trail.is_retried_copy = trail.stage == Stage::Copy && !trail.claims.is_empty();
+        // The member has freed these keys, and does not learn of the retry.
+        for claim in &mut trail.claims {
+            claim.checked_by = None;
+        }
+
         let msg_id = self.xqh().map(|header| header.msg_desc.msg_id).unwrap_or_default();
         let stable_id = trail.first_id.as_deref().and_then(StableId::from_hex);
         if let (Stage::FromMq | Stage::Copy, Some(source)) = (trail.stage, &trail.origin) {

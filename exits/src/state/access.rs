@@ -27,9 +27,8 @@ impl StateKey {
     }
 
     pub(super) fn size_with(&self, value: Option<&Bytes>) -> usize {
-        ENTRY_OVERHEAD_BYTES
-            + self.key.len()
-            + value.map_or(0, |value| value.len() - super::ClaimValue::uncounted_bytes(value))
+        let value = value.map_or(&[][..], |value| value);
+        super::ClaimValue::counted_bytes(ENTRY_OVERHEAD_BYTES + self.key.len() + value.len(), value)
     }
 }
 

@@ -4,7 +4,6 @@
 //! the message is refused or lost, and check it again when a dead letter returns.
 
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use blake2::{Blake2b256, Digest};
@@ -19,6 +18,11 @@ use crate::{Direction, ExitContext, ExitMessage, ExitResult};
 const PLAIN_KEY_BYTES_MAX: usize = 38;
 /// The longest text that a message's trail gets, to form its key for another device.
 const DEVICE_KEY_BYTES_MAX: usize = 1_024;
+/// Starts the value of a key that another gateway has checked first. That gateway's number follows.
+const FOREIGN_MARK: &[u8] = b"\xF7gw:";
+/// Starts an owner's name that has both a MsgId and a device.
+const BOTH_NAMES: u8 = 0;
+const NAME_BYTES_MAX: usize = 1 + 24 + 48;
 
 /// The earlier message that has a key. See [`ExitContext::claim`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,13 +32,13 @@ pub struct KeyOwner {
     pub key: String,
     /// The message's MsgId, if it had one.
     pub msg_id: Option<MsgId>,
-    /// Otherwise the device that put it, if any.
+    /// The device that put it, if any.
     pub device: Option<String>,
 }
 
 /// A key that a message owns, in the message's trail.
 #[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Claim {
     pub exit: String,
@@ -48,6 +52,9 @@ pub struct Claim {
     /// The queue for duplicates, if the message is a device's put and the exit's section has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_on: Option<String>,
+    /// The number of the member's store that has the key too, if the message is a put on its way through the hub.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked_by: Option<u32>,
 }
 
 /// The first byte of a claimed key's value. No UTF-8 text starts with one.
@@ -58,16 +65,16 @@ pub enum ClaimState {
     Held = 0xF5,
     /// The message is parked for a name that may be misspelt, so the key is free for another address.
     Parked = 0xF6,
-    /// The message has not arrived. A hub keeps this for the key of a member.
-    Free = 0xF7,
 }
 
-/// The value of a claimed key: the state, the claim's id, and the MsgId or a device's name.
+/// The value of a claimed key: the state, the claim's id, and the MsgId, the sending device or both.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClaimValue {
     pub state: ClaimState,
+    /// The other gateway whose exits have claimed the key, if any.
+    pub checked_by: Option<u32>,
     id: u64,
     name: Vec<u8>,
 }
@@ -95,8 +102,7 @@ impl ExitContext {
             key: format!("{key}#{scope:06x}"),
             id,
             ttl_s: time_to_live.as_secs().max(1),
-            device_key: None,
-            keep_on: None,
+            ..Claim::default()
         };
 
         // The first scope to use a key gets it as it is.
@@ -153,9 +159,7 @@ impl Claim {
             exit: key.exit.to_string(),
             key: String::from_utf8(key.key.to_vec()).ok()?,
             id: old.id,
-            ttl_s: 0,
-            device_key: None,
-            keep_on: None,
+            ..Self::default()
         })
     }
 
@@ -184,12 +188,13 @@ impl Claim {
     /// Returns the value with which its message holds the key.
     pub fn value(&self, msg_id: MsgId, sender: Option<&str>) -> ClaimValue {
         let name = match sender {
-            _ if !msg_id.is_none() => msg_id.0.to_vec(),
+            Some(device) if !msg_id.is_none() => [&[BOTH_NAMES][..], &msg_id.0, device.as_bytes()].concat(),
+            None if !msg_id.is_none() => msg_id.0.to_vec(),
             // The blank keeps a name of this length from being read as a MsgId.
             Some(device) if device.len() == msg_id.0.len() => format!("{device} ").into_bytes(),
             device => device.unwrap_or_default().into(),
         };
-        ClaimValue { state: ClaimState::Held, id: self.id, name }
+        ClaimValue { state: ClaimState::Held, checked_by: self.checked_by, id: self.id, name }
     }
 
     /// Decodes the key's value, if this claim has written it.
@@ -204,9 +209,10 @@ impl Claim {
             return Some(KeyOwner { key, msg_id: None, device: None });
         };
         let is_free = match value.state {
+            // The key has expired at that member, or an operator has removed it there.
+            _ if self.checked_by.is_some() && self.checked_by == value.checked_by => true,
             ClaimState::Held => value.id >> 40 != self.id >> 40,
             ClaimState::Parked => value.id >> 24 != self.id >> 24,
-            ClaimState::Free => true,
         };
         let (msg_id, device) = value.owner();
         (!is_free).then_some(KeyOwner { key, msg_id, device })
@@ -214,39 +220,53 @@ impl Claim {
 }
 
 impl ClaimValue {
-    /// Returns how many bytes of a value do not count towards `state_bytes_max`. A limit that was chosen for the 6-byte and empty
-    /// values of `deduplicate` in 0.1.14 must still hold as many keys.
-    pub fn uncounted_bytes(stored: &[u8]) -> usize {
-        const HEAD_BYTES: usize = 9;
-        const STATES: RangeInclusive<u8> = ClaimState::Held as u8..=ClaimState::Free as u8;
-        match stored.len().checked_sub(HEAD_BYTES) {
-            Some(24) if STATES.contains(&stored[0]) => stored.len() - 6,
-            Some(..=48) if STATES.contains(&stored[0]) => stored.len(),
-            _ => 0,
+    /// Returns how many of an entry's bytes count towards `state_bytes_max`. A limit that was chosen for 0.1.14 must still hold as
+    /// many keys. There `deduplicate` had values of 6 bytes or none, and no keys of other gateways.
+    pub fn counted_bytes(entry_bytes: usize, value: &[u8]) -> usize {
+        match Self::split(value) {
+            None => entry_bytes,
+            Some((Self { checked_by: Some(_), .. }, _)) => 0,
+            Some((_, name)) => entry_bytes - value.len() + if split_name(name).0.is_some() { 6 } else { 0 },
         }
     }
 
     pub fn encode(&self) -> Bytes {
-        [&[self.state as u8][..], &self.id.to_be_bytes(), &self.name].concat().into()
+        let foreign = self.checked_by.map(|gateway| [FOREIGN_MARK, &gateway.to_be_bytes()].concat());
+        [&foreign.unwrap_or_default()[..], &[self.state as u8], &self.id.to_be_bytes(), &self.name]
+            .concat()
+            .into()
     }
 
     /// Returns `None` for a value that was set, and not claimed.
     pub fn decode(stored: &[u8]) -> Option<Self> {
-        let (state, rest) = stored.split_first()?;
-        let state = [ClaimState::Held, ClaimState::Parked, ClaimState::Free]
-            .into_iter()
-            .find(|known| *known as u8 == *state)?;
-        let (id, name) = rest.split_first_chunk()?;
-        Some(Self { state, id: u64::from_be_bytes(*id), name: name.to_vec() })
+        let (head, name) = Self::split(stored)?;
+        Some(Self { name: name.to_vec(), ..head })
     }
 
-    /// Returns the MsgId of the message, or else the device that put it.
-    fn owner(&self) -> (Option<MsgId>, Option<String>) {
-        match self.name[..].try_into() {
-            Ok(msg_id) => (Some(MsgId(msg_id)), None),
-            Err(_) if self.name.is_empty() => (None, None),
-            Err(_) => (None, Some(String::from_utf8_lossy(&self.name).trim_end().to_owned())),
+    /// Returns the device whose put has claimed a value.
+    pub fn sender_in(stored: &[u8]) -> Option<&str> {
+        split_name(Self::split(stored)?.1).1
+    }
+
+    /// Decodes a value up to its name, without an allocation.
+    fn split(mut stored: &[u8]) -> Option<(Self, &[u8])> {
+        let mut checked_by = None;
+        if let Some((gateway, rest)) = stored.strip_prefix(FOREIGN_MARK).and_then(<[u8]>::split_first_chunk) {
+            checked_by = Some(u32::from_be_bytes(*gateway));
+            stored = rest;
         }
+
+        let (state, rest) = stored.split_first()?;
+        let state =
+            [ClaimState::Held, ClaimState::Parked].into_iter().find(|known| *known as u8 == *state)?;
+        let (id, name) = rest.split_first_chunk()?;
+        let head = Self { state, checked_by, id: u64::from_be_bytes(*id), name: Vec::new() };
+        (name.len() <= NAME_BYTES_MAX).then_some((head, name))
+    }
+
+    fn owner(&self) -> (Option<MsgId>, Option<String>) {
+        let (msg_id, device) = split_name(&self.name);
+        (msg_id, device.map(str::to_owned))
     }
 }
 
@@ -258,9 +278,9 @@ impl fmt::Display for ClaimValue {
             (None, None) => f.write_str("a message")?,
         }
         f.write_str(match self.state {
+            ClaimState::Held if self.checked_by.is_some() => ", at another gateway",
             ClaimState::Held => "",
             ClaimState::Parked => ", which waits for an unknown device",
-            ClaimState::Free => ", which has not arrived",
         })
     }
 }
@@ -274,6 +294,16 @@ impl fmt::Display for KeyOwner {
             (None, None) => Ok(()),
         }
     }
+}
+
+/// Returns the MsgId and the device in an owner's name.
+fn split_name(name: &[u8]) -> (Option<MsgId>, Option<&str>) {
+    if let Ok(msg_id) = name.try_into() {
+        return (Some(MsgId(msg_id)), None);
+    }
+    let both = name.strip_prefix(&[BOTH_NAMES]).and_then(<[u8]>::split_first_chunk);
+    let device = str::from_utf8(both.map_or(name, |(_, device)| device)).unwrap_or_default().trim_end();
+    (both.map(|(msg_id, _)| MsgId(*msg_id)), (!device.is_empty()).then_some(device))
 }
 
 fn digest(data: &[u8], bytes: usize) -> u64 {

@@ -98,8 +98,8 @@ impl<'a> Unit<'a> {
 
     /// Counts a further attempt to get a message with these keys to its devices.
     pub(super) fn add_attempt(&mut self, trail: &Trail) {
-        if let Some(first) = trail.claims.first() {
-            self.stores.exit_state.add_attempt(first, self.id, self.turn.now.wall_ms);
+        for claim in &trail.claims {
+            self.stores.exit_state.add_attempt(claim, self.id, self.turn.now.wall_ms);
         }
     }
 

@@ -15,8 +15,6 @@ use super::{ExitState, Write};
 pub(crate) enum ClaimChange {
     /// It was refused or lost before it reached its destination's queue.
     Undelivered,
-    /// The same, at a hub for a member's put. The hub remembers the key, to compare a repeat with the retry of the dead letter.
-    UndeliveredForMember,
     /// No device in this number of slots has got it. The key is free once that holds for all slots in all attempts.
     Missed { slots: usize },
     /// It is parked for an unknown device.
@@ -54,22 +52,11 @@ impl ExitState {
         })
     }
 
-    /// Gives a message that has passed the exits earlier its keys again. With `known_only`, only those of which this store has a record.
-    pub(in crate::core) fn reclaim(
-        &mut self,
-        trail: &Trail,
-        msg_id: MsgId,
-        known_only: bool,
-        unit: UnitId,
-        now_ms: u64,
-    ) {
+    /// Gives a message that has passed the exits earlier its keys, unless it has them here.
+    pub(in crate::core) fn reclaim(&mut self, trail: &Trail, msg_id: MsgId, unit: UnitId, now_ms: u64) {
         for claim in &trail.claims {
-            let is_needed = match self.latest(&claim.state_key(), Some(unit), now_ms) {
-                Some(stored) => claim.own_value(&stored).is_none_or(|own| own.state != ClaimState::Held),
-                None => !known_only,
-            };
-            if is_needed {
-                self.stage_claim(claim, Some(claim.value(msg_id, trail.origin.as_deref())), unit, now_ms);
+            if self.own_value(claim, unit, now_ms).is_none_or(|own| own.state != ClaimState::Held) {
+                self.stage_claim(claim, Some(claim.value(msg_id, trail.sender())), unit, now_ms);
             }
         }
     }
@@ -82,15 +69,12 @@ impl ExitState {
         unit: UnitId,
         now_ms: u64,
     ) {
-        let own = match self.latest(&claim.state_key(), Some(unit), now_ms) {
-            Some(stored) => claim.own_value(&stored),
-            None => (change == ClaimChange::UndeliveredForMember).then(|| claim.value(MsgId::NONE, None)),
-        };
-        let Some(mut value) = own else { return };
+        let Some(mut value) = self.own_value(claim, unit, now_ms) else { return };
         let state = match change {
-            ClaimChange::Undelivered => return self.stage_claim(claim, None, unit, now_ms),
-            ClaimChange::Missed { .. } => return,
-            ClaimChange::UndeliveredForMember => ClaimState::Free,
+            ClaimChange::Missed { slots } if !self.add_missed(claim, slots, unit, now_ms) => return,
+            ClaimChange::Undelivered | ClaimChange::Missed { .. } => {
+                return self.stage_claim(claim, None, unit, now_ms);
+            }
             ClaimChange::Parked => ClaimState::Parked,
             ClaimChange::Unparked => ClaimState::Held,
         };
@@ -101,20 +85,13 @@ impl ExitState {
 
     /// Counts a further attempt to reach the devices, such as a wave, if the message has its key.
     pub(in crate::core) fn add_attempt(&mut self, claim: &Claim, unit: UnitId, now_ms: u64) {
-        let stored = self.latest(&claim.state_key(), Some(unit), now_ms);
-        if stored.is_some_and(|stored| claim.own_value(&stored).is_some()) {
+        if self.own_value(claim, unit, now_ms).is_some() {
             self.change_open_slots(claim, |open| open + SLOTS, unit, now_ms);
         }
     }
 
     /// Counts slots whose devices have all missed an attempt. Returns whether no attempt has reached a device, or still can.
-    pub(in crate::core) fn add_missed(
-        &mut self,
-        claim: &Claim,
-        slots: usize,
-        unit: UnitId,
-        now_ms: u64,
-    ) -> bool {
+    fn add_missed(&mut self, claim: &Claim, slots: usize, unit: UnitId, now_ms: u64) -> bool {
         self.change_open_slots(claim, |open| open.saturating_sub(slots), unit, now_ms) == 0
     }
 
@@ -135,6 +112,10 @@ impl ExitState {
             self.stage_value(key, count, claim.ttl_s, unit, now_ms);
         }
         open
+    }
+
+    fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
+        claim.own_value(&self.latest(&claim.state_key(), Some(unit), now_ms)?)
     }
 
     /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.

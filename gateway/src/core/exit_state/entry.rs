@@ -50,7 +50,7 @@ impl<'a> Entry<'a> {
 
     pub(super) fn size(&self) -> Size {
         let stored = self.encoded_length();
-        Size { stored: stored as u64, counted: (stored - ClaimValue::uncounted_bytes(self.value)) as u64 }
+        Size { stored: stored as u64, counted: ClaimValue::counted_bytes(stored, self.value) as u64 }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

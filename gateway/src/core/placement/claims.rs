@@ -57,7 +57,9 @@ impl Placement {
     }
 
     pub(in crate::core) fn change_claims(&self, trail: &Trail, change: ClaimChange, unit: &mut Unit<'_>) {
-        let Some(first) = trail.claims.first() else { return };
+        if trail.claims.is_empty() {
+            return;
+        }
         // The keys of a member's copy are those of the whole message, which other members may have.
         let change = match change {
             ClaimChange::Undelivered if trail.is_retried_copy && self.sharding.is_some() => {
@@ -67,16 +69,7 @@ impl Placement {
             _ if trail.stage == Stage::Copy => return,
             change => change,
         };
-        let change = match change {
-            ClaimChange::Missed { slots } if !self.is_remote_member() => {
-                if !unit.stores.exit_state.add_missed(first, slots, unit.id, unit.turn.now.wall_ms) {
-                    return;
-                }
-                ClaimChange::Undelivered
-            }
-            change => change,
-        };
-        let change = self.share_claim_change(trail, change, unit);
+        self.share_claim_change(trail, change, unit);
         unit.change_claims(&trail.claims, change);
     }
 
@@ -86,7 +79,7 @@ impl Placement {
         if trail.is_retried_copy && self.sharding.is_some() {
             unit.add_attempt(trail);
         }
-        unit.stores.exit_state.reclaim(trail, msg_id, false, unit.id, unit.turn.now.wall_ms);
+        unit.stores.exit_state.reclaim(trail, msg_id, unit.id, unit.turn.now.wall_ms);
     }
 
     /// Watches the copying of a group's message for some slots, which may have no member at all.

@@ -1,5 +1,7 @@
 //! `deduplicate` leaves exactly one copy of each order, whatever becomes of the first.
 
+mod gateways;
+
 use integration_tests::mq;
 use integration_tests::mqtt::{Packet, connect};
 use integration_tests::shards::{Layout, Shards};

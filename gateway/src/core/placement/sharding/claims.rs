@@ -1,18 +1,19 @@
-//! Passes changes to claimed keys between the gateways. The hub has the keys of messages from MQ, and a member those of its
-//! devices' puts.
+//! Passes changes to claimed keys between the gateways. The hub has all keys, and a member also those of its devices' puts.
 
 use bytes::Bytes;
 use mq_wire::{MsgId, QMgrName, QName, Reason, ReportOptions};
 use mqe::outbox::OutboxEntry;
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Claim, Stage, Trail};
+use mqe_exits::{Claim, Trail};
 use qmgr::Rights;
 use store::Id;
+use twox_hash::XxHash64;
 
 use super::member::{lane_of, send_to_hub};
 use super::note::{Routed, Upstream};
 use super::route::to_entry;
+use super::topology::StoreTag;
 use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
@@ -21,40 +22,42 @@ use crate::core::unit::Unit;
 use crate::core::unit::redrive_queue::redrive_queue;
 
 impl Placement {
-    /// Sends a change towards the gateway that has the keys, and returns the change for this one.
+    /// Sends a change to the other gateway that has the keys.
     pub(in crate::core::placement) fn share_claim_change(
         &self,
         trail: &Trail,
         change: ClaimChange,
         unit: &mut Unit<'_>,
-    ) -> ClaimChange {
-        let Some(sharding) = &self.sharding else { return change };
-        let entry = empty_entry();
+    ) {
+        let Some(sharding) = &self.sharding else { return };
         if self.is_remote_member() {
-            send_to_hub(
-                lane_of(None),
-                &entry,
-                &Upstream::Claims { trail: Box::new(trail.clone()), change },
-                unit,
-            );
-            return change;
+            let note = Upstream::Claims { trail: Box::new(trail.clone()), change };
+            send_to_hub(lane_of(None), &empty_entry(), &note, unit);
+            return;
         }
 
-        if trail.stage == Stage::CheckedPut
-            && change == ClaimChange::Undelivered
-            && let Some(Ok(sender)) = trail.origin.as_deref().map(DeviceName::new)
-            && let Some(member) = sharding.topology.owner(Slot::of(&sender))
-            && member != sharding.name
+        // A member may free a key that the hub keeps, because the hub checks every put again.
+        if matches!(change, ClaimChange::Undelivered | ClaimChange::Missed { .. })
+            && let Some(store) = trail.claims.iter().find_map(|claim| claim.checked_by)
+            && let Some(member) = sharding.topology.members.iter().find(|it| number_of(it.store) == store)
+            && sharding.topology.serving().any(|name| name == member.name)
         {
-            self.add_routed(
-                (member, false),
-                &entry,
-                &Routed::FreeClaims { claims: trail.claims.clone() },
-                unit,
-            );
-            return ClaimChange::UndeliveredForMember;
+            let note = Routed::FreeClaims { claims: trail.claims.clone() };
+            self.add_routed((member.name, false), &empty_entry(), &note, unit);
         }
-        change
+    }
+
+    /// Names this member in the claims of a put that it sends to the hub.
+    pub(super) fn mark_claims_as_checked(&self, put: &mut DeviceMessage) {
+        let Some(sharding) = self.sharding.as_ref().filter(|sharding| !sharding.is_hub) else { return };
+        let mut trail = trail_of(put, None);
+        if trail.claims.is_empty() {
+            return;
+        }
+        for claim in &mut trail.claims {
+            claim.checked_by = Some(number_of(sharding.store));
+        }
+        set_trail(put, Some(&trail));
     }
 
     /// Puts a member's put that only the hub has found to be a duplicate to the queue that keeps those, if there is one.
@@ -122,6 +125,10 @@ impl Placement {
             self.add_routed((member, false), &empty_entry(), &note, unit);
         }
     }
+}
+
+fn number_of(store: StoreTag) -> u32 {
+    XxHash64::oneshot(0, &store.0) as u32
 }
 
 /// Returns the entry for a note. Only the note is read, but an entry needs a queue.

@@ -355,7 +355,8 @@ impl Placement {
         // Check now what the queue manager will check later, while the device can still learn of a refusal.
         body.message.check_properties_for_mq()?;
         qmgr::check_message(&body.message.descriptor, &body.message.payload)?;
-        let entry = OutboxEntry { q_mgr: body.q_mgr, ..to_entry(Some(device), &body.message) };
+        let mut entry = OutboxEntry { q_mgr: body.q_mgr, ..to_entry(Some(device), &body.message) };
+        self.mark_claims_as_checked(&mut entry.message);
         let note = match body.token.map(|(_, queue)| queue.to_string()) {
             reply_queue if matches!(rights, qmgr::Rights::Device) => Upstream::Authorised { reply_queue },
             Some(reply_queue) => Upstream::Request { reply_queue },

@@ -274,10 +274,12 @@ impl Placement {
                     unit.add_reply_token(reply_token(&device, &queue), device, queue)?;
                 }
 
-                // The member has freed the keys of a refused put, and does not know of the retry of its dead letter.
+                // The member knows neither the other members' puts nor the retries of dead letters.
                 let trail = trail_of(message, None);
                 if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
-                    return self.keep_duplicate_put(device, message, trail, unit);
+                    self.keep_duplicate_put(device, message, trail.clone(), unit)?;
+                    self.free_claims(Some(&trail), unit);
+                    return Ok(());
                 }
 
                 let body = DevicePutBody {
@@ -299,13 +301,7 @@ impl Placement {
                     &mut Default::default(),
                     unit,
                 )?;
-                unit.stores.exit_state.reclaim(
-                    &trail,
-                    message.descriptor.msg_id,
-                    true,
-                    unit.id,
-                    unit.turn.now.wall_ms,
-                );
+                self.reclaim(&trail, message.descriptor.msg_id, unit);
                 unit.stage_state(None);
                 Ok(())
             }

@@ -1,0 +1,43 @@
+//! A device's duplicate is found whichever gateway gets it.
+
+use super::*;
+
+/// Posts orders, and returns those that reach the queue.
+fn arrivals(gateway: &Service, device: &str, orders: &[&str], queue_manager: &Service) -> Vec<String> {
+    for order in orders {
+        assert_eq!(post_order(gateway, device, "DEV.QUEUE.1", order), 201);
+    }
+    http::call(gateway, &format!("POST /v1/devices/{device}/queues/DEV.QUEUE.3"), &[], "end");
+    wait_for_depth(queue_manager, "DEV.QUEUE.3", 1);
+
+    let mut reader = app(queue_manager);
+    reader.drain("DEV.QUEUE.3");
+    let order_of = |md, data| {
+        mq_wire::parse_properties(DataDescription::from_md(md), data).get("order").unwrap().to_string()
+    };
+    let arrived = reader.drain("DEV.QUEUE.1");
+    arrived.iter().map(|got| order_of(&got.md, &got.data)).collect()
+}
+
+#[test]
+fn members_share_the_keys_of_puts() {
+    let config = [REWRITE, DEDUPLICATE].concat();
+    let mut shards = Shards::start(GATEWAY, Layout { members: 2, config: &config, ..Layout::default() });
+    shards.add(1);
+    shards.add(2);
+    let devices = [0, 1, 2].map(|gateway| device_of(&shards, gateway));
+    assert_eq!(arrivals(&shards[1], &devices[1], &["1", "2"], &shards[0]), ["1", "2"]);
+    shards.gateways[0].kill();
+    shards.restart(0);
+    let hub = &shards[0];
+    assert_eq!(arrivals(&shards[2], &devices[2], &["1", "3"], hub), ["3"]);
+    wait_for_keys(&shards[2], &["d:3"]);
+    assert_eq!(hub.status()["exits"][1]["state_bytes"], 0, "the members' keys must not fill the hub's limit");
+    assert_eq!(arrivals(hub, &devices[0], &["3", "4"], hub), ["4"]);
+
+    succeeds(&shards[1], "exits state clear deduplicate d:2 --yes", "");
+    assert_eq!(arrivals(&shards[1], &devices[1], &["1", "2"], hub), ["2"]);
+
+    shards.members("drain M1").assert_success();
+    assert_eq!(arrivals(&shards[shards.owner(&devices[1])], &devices[1], &["1", "2", "5"], hub), ["5"]);
+}
