@@ -11,6 +11,7 @@
 mod attempt;
 mod claims;
 mod entry;
+mod moving;
 mod overdue;
 mod page;
 mod pages;
@@ -36,6 +37,7 @@ use crate::settings::QueueAddress;
 
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
+pub(crate) use self::moving::MovingKeys;
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;
 pub(super) use self::watched::{Risks, WatchedMessages};

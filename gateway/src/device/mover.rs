@@ -14,7 +14,7 @@ use mqe::{ConnId, DeviceMessage};
 
 use super::DeviceServer;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
-use crate::core::{self, Command, CoreHandle, Lane, MovingMessage, PeerCommand, Stopped};
+use crate::core::{self, Command, CoreHandle, Lane, MovingKeys, MovingMessage, PeerCommand, Stopped};
 use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::schema::human;
 use crate::supervisor::Supervisor;
@@ -24,6 +24,8 @@ use crate::{clock, system};
 /// frozen for a move waits too.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Starts a frame with exits' keys, which has no response. A batch of requests starts with its version instead.
+const KEYS_FRAME: &[u8] = b"K";
 
 /// Starts a task for each peer, including those that are added later.
 pub(super) async fn run(server: Arc<DeviceServer>, tasks: Supervisor) {
@@ -75,6 +77,12 @@ pub(super) async fn serve(
             link.holds_scheduled || !core.is_store_upgraded(),
             "the peer must reconnect to learn of `ha upgrade`"
         );
+        if let Some(keys) = bytes.strip_prefix(KEYS_FRAME) {
+            let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
+            core.call(Lane::Request, |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder }))
+                .await?;
+            continue;
+        }
         link.send(pipe, &respond(core, link.peer, &bytes).await?).await?;
     }
     Ok(())
@@ -200,6 +208,9 @@ async fn send_request_batches(
         })
         .await?;
         if !requests.is_empty() {
+            let leaving = requests.iter().filter(|(_, request)| matches!(request, Request::End(_, Some(_))));
+            let leaving = leaving.map(|(device, _)| device.to_string()).collect();
+            send_keys(core, leaving, &mut link, &mut pipe).await?;
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
             let responses = peer::decode_responses(&response)?;
@@ -222,6 +233,25 @@ async fn send_request_batches(
             }),
         )
         .await?;
+    }
+    Ok(())
+}
+
+/// Sends the keys that the puts of frozen devices have claimed. Members need none, because their hub has them.
+async fn send_keys(
+    core: &CoreHandle,
+    devices: BTreeSet<String>,
+    link: &mut Link,
+    pipe: &mut Pipe,
+) -> anyhow::Result<()> {
+    if devices.is_empty() || !link.holds_scheduled {
+        return Ok(());
+    }
+    let state = Arc::clone(core.exit_state());
+    for keys in system::blocking(move || MovingKeys::find(&devices, &state)).await? {
+        let export = |responder| Command::Peer(PeerCommand::ExportKeys { keys, responder });
+        let keys = core.call(Lane::Completion, export).await?;
+        link.send(pipe, &[KEYS_FRAME, &keys.encode()].concat()).await?;
     }
     Ok(())
 }

@@ -139,7 +139,7 @@ pub(crate) struct Link {
     pub(crate) peer: QMgrName,
     /// The address to which this end has connected.
     pub(crate) address: Option<SocketAddr>,
-    /// Whether the accepting gateway holds a forwarded message until its time. Version 0.1.14 would deliver it at once.
+    /// Whether the accepting gateway holds a forwarded message until its time, and accepts exits' keys. Version 0.1.14 does neither.
     pub(super) holds_scheduled: bool,
     /// The keyed HMAC state, already updated with both PEER frames.
     mac: Hmac<Sha256>,

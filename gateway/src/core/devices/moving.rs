@@ -11,6 +11,7 @@ use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
 
 use super::Devices;
+use crate::core::exit_state::MovingKeys;
 use crate::core::placement::Placement;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
@@ -35,6 +36,10 @@ pub(crate) enum PeerCommand {
     Next { peer: QMgrName, responder: DurableReply<RequestBatch<MovingMessage>> },
     /// The peer's responses to a batch of requests.
     Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)>, holds_scheduled: bool },
+    /// Returns those of the leaving devices' keys that may be sent.
+    ExportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
+    /// Stores the keys of devices whose END follows. The response to that shows that they are durable.
+    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<()> },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
     /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
@@ -91,6 +96,14 @@ impl Devices {
                     placement.departures.on_response(&device, holds_scheduled);
                     stores.area.peer_answered(now, peer, &device, answer, batch);
                 }
+            }
+            PeerCommand::ExportKeys { mut keys, responder } => {
+                stores.exit_state.keep_final(&mut keys, &stores.watched, now.wall_ms);
+                reply(responder, keys);
+            }
+            PeerCommand::ImportKeys { keys, responder } => {
+                stores.exit_state.import(keys, now.wall_ms, batch);
+                reply(responder, ());
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());

@@ -109,7 +109,7 @@ impl Pages {
         range: &KeyRange,
         count: usize,
         now_ms: u64,
-        convert: impl Fn(Entry<'_>) -> T,
+        mut convert: impl FnMut(Entry<'_>) -> T,
     ) -> Vec<T> {
         let mut listed = Vec::new();
         for (_, page) in self.pages_of(range) {

@@ -195,6 +195,11 @@ impl WatchedMessages {
             .collect()
     }
 
+    pub(super) fn claims_of_puts(&self) -> impl Iterator<Item = &Claim> {
+        let trails = self.messages.values().map(|message| &message.trail);
+        trails.filter(|trail| trail.sender().is_some()).flat_map(|trail| &trail.claims)
+    }
+
     /// Returns the device that a message waits for, unless that has been added since.
     fn parked_for(&self, record: Id) -> Option<DeviceName> {
         let device = self.messages.get(&record)?.device()?;

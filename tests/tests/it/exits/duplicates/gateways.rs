@@ -1,5 +1,7 @@
 //! A device's duplicate is found whichever gateway gets it.
 
+use integration_tests::peers::Peers;
+
 use super::*;
 
 /// Posts orders, and returns those that reach the queue.
@@ -40,4 +42,27 @@ fn members_share_the_keys_of_puts() {
 
     shards.members("drain M1").assert_success();
     assert_eq!(arrivals(&shards[shards.owner(&devices[1])], &devices[1], &["1", "2", "5"], hub), ["5"]);
+}
+
+#[test]
+fn keys_of_puts_follow_their_device_to_a_peer() {
+    let mut peers = Peers::start_with(GATEWAY, DEDUPLICATE);
+    let long = &"x".repeat(60);
+    let old = &peers.gateways[0];
+    let headers = ["Mq-Properties: order=1", &format!("Mq-Message-Id: {}", "AB".repeat(24))];
+    assert_eq!(http::call(old, "POST /v1/devices/DEV1/queues/DEV.QUEUE.1", &headers, "").status, 201);
+    assert_eq!(arrivals(old, "DEV1", &[long], old), ["1", long]);
+    assert_eq!(arrivals(old, "DEV2", &["stays"], old), ["stays"]);
+    publish_at_qos_0(old, "DEV1", "lost");
+    wait_for_depth(old, "DEV.QUEUE.1", 1);
+
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    for gateway in &mut peers.gateways {
+        gateway.kill();
+        gateway.restart();
+    }
+    let [old, new] = &peers.gateways;
+    assert_eq!(arrivals(new, "DEV1", &["1", long, "lost", "stays"], new), ["lost", "stays"]);
+    peers.move_device(1, "DEV1 --to GATE1").assert_success();
+    assert_eq!(arrivals(old, "DEV1", &["1", "lost", "2"], old), ["2"]);
 }
