@@ -128,7 +128,14 @@ impl Trail {
 
     /// Gives a message that an operator sends to another device the keys for that one.
     pub fn redirect_claims(&mut self, from: &str, to: &str) {
-        self.claims.iter_mut().for_each(|claim| claim.redirect(from, to));
+        let is_copy = self.stage == Stage::Copy || self.is_retried_copy;
+        if is_copy && from != to && !self.claims.iter().any(|claim| claim.is_for_copy) {
+            let added = Vec::from_iter(self.claims.iter().filter_map(|claim| claim.for_copy(from, to)));
+            return self.claims.extend(added);
+        }
+        for claim in self.claims.iter_mut().filter(|claim| claim.is_for_copy == is_copy) {
+            claim.redirect(from, to);
+        }
     }
 
     /// Returns the address with which a changed message continues.
@@ -185,7 +192,7 @@ impl ExitMessage {
 
     /// Marks the message as the retry of a dead letter with this trail and reason.
     pub fn set_retry(&mut self, mut trail: Trail, reason: Reason) {
-        trail.is_retried_copy = trail.stage == Stage::Copy && !trail.claims.is_empty();
+        trail.is_retried_copy |= trail.stage == Stage::Copy && !trail.claims.is_empty();
         // The member has freed these keys, and does not learn of the retry.
         for claim in &mut trail.claims {
             claim.checked_by = None;

@@ -49,6 +49,9 @@ pub struct Claim {
     /// The unshortened key, split after the device's name, if each device has its own keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     device_key: Option<[String; 2]>,
+    /// Whether a redirected copy has it for its new device, besides the claim for its group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_for_copy: bool,
     /// The queue for duplicates, if the message is a device's put and the exit's section has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_on: Option<String>,
@@ -179,6 +182,17 @@ impl Claim {
             let suffix = if self.key.ends_with(&scope) { scope.as_str() } else { "" };
             self.key = short_key(format!("{start}{rest}")) + suffix;
         }
+    }
+
+    /// Returns the claim for the device that gets a member's copy of this claim's group message, if each has its own keys.
+    pub(crate) fn for_copy(&self, member: &str, to: &str) -> Option<Self> {
+        let [start, _] = self.device_key.as_ref()?;
+        let group = &start[start.rfind(['/', '@'])?..];
+        // The copies for two members are duplicates of each other.
+        let mut claim =
+            Self { id: self.id ^ digest(member.as_bytes(), 3), is_for_copy: true, ..self.clone() };
+        claim.redirect(group, to);
+        (claim.key != self.key).then_some(claim)
     }
 
     pub fn state_key(&self) -> StateKey {

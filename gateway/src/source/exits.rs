@@ -10,6 +10,7 @@ use mqe_exits::{Chain, ChainOutcome, ExitMessage, Stage, Trail};
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
 use super::returned::Resumed;
+use super::rewrites::Rewrites;
 use super::segments::{Joiner, is_segment};
 use crate::clock;
 use crate::core::{
@@ -39,6 +40,7 @@ pub(crate) struct Exits {
     /// The budget for joined messages.
     incoming: Option<IncomingBudget>,
     pub(super) device_addressing: AddressingRules,
+    pub(super) rewrites: Rewrites,
 }
 
 /// The destinations of a chunk's messages, up to the first that could not be processed.
@@ -64,6 +66,7 @@ impl Exits {
             hub: None,
             incoming: None,
             device_addressing: AddressingRules::from_config(config),
+            rewrites: Rewrites::new(config),
         }
     }
 

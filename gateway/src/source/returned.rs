@@ -59,6 +59,14 @@ impl Exits {
             && (q_mgr == header.remote_q_mgr_name.to_string()
                 || self.names.contains(&header.remote_q_mgr_name));
         if !has_own_address {
+            if let Some((_, from)) =
+                trail.destination().and_then(|(queue, q_mgr)| self.rewrites.device_address(queue, q_mgr))
+                && let Some((_, to)) =
+                    self.rewrites.device_address(header.remote_q_name, header.remote_q_mgr_name)
+            {
+                trail.redirect_claims(from.as_str(), to.as_str());
+            }
+            trail.is_retried_copy |= trail.stage == Stage::Copy && !trail.claims.is_empty();
             // The exits that check or route it have not seen the new address.
             trail.address = None;
             trail.origin = None;

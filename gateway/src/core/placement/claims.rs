@@ -110,10 +110,10 @@ impl Placement {
         let mut old = trail_of(&message, None);
         let mut new = old.clone();
         new.redirect_claims(from.as_str(), to.as_str());
-        old.claims.retain(|claim| !new.claims.contains(claim));
-        if !old.claims.is_empty() {
+        if new != old {
             set_trail(&mut message, Some(&new));
         }
+        old.claims.retain(|claim| !new.claims.contains(claim));
         if !unit.discards_as_duplicate(&new, msg_id) {
             store(self, &message, unit)?;
             self.reclaim(&new, msg_id, unit);

@@ -286,6 +286,29 @@ fn redirected_message_needs_the_key_of_its_new_device() {
 }
 
 #[test]
+fn redirected_copy_needs_the_key_of_its_new_device() {
+    let per_device = DEDUPLICATE.replace("retention", "per=device retention");
+    let small = "[[class]]\nname = 'small'\npattern = 'SMALL*'\nmessages_max = 1\n";
+    for command in ["dead-letters redirect --all --to-device DEV1 --yes || true", "runmqdlq -f rules"] {
+        let gateway = start(&[small, REWRITE, &per_device]);
+        let rules = "WAIT(NO)\nACTION(FWD) FWDQ('ORDERS%DEV1') FWDQM(GATE1) HEADER(NO)\n";
+        fs::write(gateway.folder().join("rules"), rules).unwrap();
+        succeeds(&gateway, "devices add SMALL1 SMALL2", "");
+        put(&gateway, "ORDERS%/small", "filler", "");
+        put(&gateway, "ORDERS%DEV1", "resent first", "--property order=1");
+        put(&gateway, "ORDERS%/small", "late", "--property order=1");
+        put(&gateway, "ORDERS%/small", "redirected first", "--property order=2");
+        wait_for_depth(&gateway, DEAD_LETTERS, 4);
+
+        succeeds(&gateway, command, "");
+        assert_eq!(pull(&gateway, "DEV1", 2), ["resent first", "redirected first"], "{command}");
+        put(&gateway, "ORDERS%DEV1", "late", "--property order=2");
+        put(&gateway, "ORDERS%DEV1", "end", "");
+        assert_eq!(pull(&gateway, "DEV1", 1), ["end"], "{command}");
+    }
+}
+
+#[test]
 fn hub_keeps_the_duplicate_of_a_members_put() {
     with_and_without_members("", |hub, member, [first, second]| {
         assert_eq!(post_order(hub, first, "DEV.QUEUE.1", "1"), 201);

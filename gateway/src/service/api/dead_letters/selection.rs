@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::BytesMut;
-use mq_wire::{Coding, Feedback, Mqxqh, MsgId, QMgrName, QName, Reader, Reason, Writer};
+use mq_wire::{Feedback, MsgId, QMgrName, QName, Reason};
 use mqe::DeviceName;
 use mqe::area::matches;
-use mqe_exits::{DestinationRewrite, RewriteOptions, Stage};
+use mqe_exits::Stage;
 use qmgr::RouteOutcome;
 use store::Id;
 
@@ -19,6 +18,7 @@ use crate::service::api::backend::Backend;
 use crate::service::api::gather;
 use crate::service::api::queues::{QueueCursor, QueuedMessage, put_time_ms};
 use crate::settings::LOCAL_SOURCE;
+use crate::source::Rewrites;
 
 /// The maximum number of cached summaries, which then take about 50 MB.
 const CACHED_MAX: usize = 100_000;
@@ -54,7 +54,7 @@ pub(super) struct Selection<'a> {
     ignore_case: bool,
     reason: Option<i32>,
     gateway_names: Arc<[QMgrName]>,
-    rewrites: Vec<RewriteOptions>,
+    rewrites: Rewrites,
     /// The first letters that [`Self::next`] has visited. Summaries of any others are dropped at the end.
     visited: Vec<Id>,
     /// The members' answers so far to [`Self::is_members_device`].
@@ -86,9 +86,6 @@ impl<'a> Selection<'a> {
             };
         }
         let config = backend.config().await;
-        let rewrites = config.chain().into_iter().filter(|exit| exit.config.kind == DestinationRewrite::KIND);
-        let rewrites =
-            rewrites.filter_map(|exit| RewriteOptions::from_data(&exit.config.data).ok()).collect();
         Ok(Self {
             backend,
             entries,
@@ -97,7 +94,7 @@ impl<'a> Selection<'a> {
             ignore_case: query.ignore_case,
             reason: query.reason.as_deref().map(parse_reason).transpose()?,
             gateway_names: config.gateway_names(),
-            rewrites,
+            rewrites: Rewrites::new(&config),
             visited: Vec::new(),
             members_devices: Mutex::default(),
             scope: scope.clone(),
@@ -258,15 +255,7 @@ impl<'a> Selection<'a> {
     /// Returns the queue and the device or group that an address names, by the rules of `destination-rewrite`.
     pub(super) fn device_address(&self, destination: &Destination) -> Option<(QName, DeviceName)> {
         let Destination { queue, q_mgr, route: RetryRoute::Gateway } = *destination else { return None };
-        let header = Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, ..Mqxqh::default() };
-        let mut bytes = BytesMut::new();
-        header.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
-        for options in &self.rewrites {
-            mqe_exits::rewrite(&mut bytes, options, &self.gateway_names);
-        }
-        let header = Mqxqh::decode(&mut Reader::new(&bytes, Coding::NATIVE)).ok()?;
-        let device = Some(header.remote_q_mgr_name).filter(|name| !self.gateway_names.contains(name))?;
-        Some((header.remote_q_name, DeviceName::parse_name_or_class(&device.to_string()).ok()?))
+        self.rewrites.device_address(queue, q_mgr)
     }
 }
 
