@@ -12,9 +12,9 @@ use mq_wire::{ChannelName, LastBatch, QMgrName, Reason};
 use mqsc::{Name, Refusal};
 use qmgr::{
     AutoDefinition, ChannelBatch, ChannelEndReason, ChannelInstanceId, ChannelMessage, ChannelRequest,
-    ChannelSummary, ConfirmedBatch, Disposal, DisposalError, InDoubtReport, NegotiatedParameters,
-    PartnerConnectError, PartnerConnectOutcome, PartnerConnectRequest, PingTarget, RequestedChannel,
-    ResyncInfo, TlsSession, Traffic, UndeliverableMessage,
+    ChannelSummary, ConfirmedBatch, Disposal, DisposalError, InDoubtReport, LetterForms,
+    NegotiatedParameters, PartnerConnectError, PartnerConnectOutcome, PartnerConnectRequest, PingTarget,
+    RequestedChannel, ResyncInfo, TlsSession, Traffic, UndeliverableMessage,
 };
 use store::{Id, Position};
 use tokio::sync::oneshot;
@@ -23,6 +23,7 @@ use crate::clock;
 use crate::core::messages::MqscResult;
 use crate::core::storage::Storage;
 use crate::core::turn::{LockedBody, NextMessages, NextMessagesResponder, Turn, reply};
+use crate::core::undelivered::letter::with_record;
 use crate::core::unit::stores::Stores;
 use crate::schema::{ChannelsReport, ProblemKind, Remedy, StatusReport, human};
 
@@ -203,7 +204,19 @@ impl WaitingChannels {
             ChannelCommand::Committed { run } => manager.channel_committed(run, batch),
             ChannelCommand::BackedOut { run } => manager.channel_backed_out(now, run, batch, out),
             ChannelCommand::DisposeUnsendable { run, id, letter, responder } => {
-                let outcome = manager.channel_dispose_unsendable(now, run, id, *letter, batch, out);
+                let trail = stores.watched.in_transmission(id);
+                let recorded = trail.map(|trail| with_record(&letter, trail, &stores.seal));
+                let outcome = manager.channel_dispose_unsendable_as(
+                    now,
+                    run,
+                    id,
+                    LetterForms::new(*letter, recorded),
+                    batch,
+                    out,
+                );
+                if let Some(Ok(_)) = outcome {
+                    stores.watched.note_unsent(id);
+                }
                 reply(responder, (outcome, batch.position()));
             }
             ChannelCommand::Skip { run, id, responder } => {

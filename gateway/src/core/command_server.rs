@@ -78,14 +78,29 @@ pub(super) fn run_script(
         if outcomes.last().is_some_and(should_stop) {
             break;
         }
-        outcomes.push(stores.queue_manager.run(
-            turn.qmgr_now(),
-            command,
-            &mut turn.batch,
-            &mut turn.mq_effects,
-        ));
+        outcomes.push(run_command(command, None, stores, turn));
     }
     (outcomes, storage.position(turn))
+}
+
+/// Runs a command with the rights of a user, or else with all rights.
+pub(super) fn run_command(
+    command: &mqsc::Command,
+    user: Option<UserId>,
+    stores: &mut Stores,
+    turn: &mut Turn,
+) -> Outcome {
+    let now = turn.qmgr_now();
+    let Turn { batch, mq_effects, .. } = turn;
+    let first_op = batch.ops().len();
+    let outcome = match user {
+        Some(user) => stores.queue_manager.run_as(user, now, command, batch, mq_effects),
+        None => stores.queue_manager.run(now, command, batch, mq_effects),
+    };
+    if matches!(command, mqsc::Command::Clear { .. } | mqsc::Command::Delete(_)) {
+        stores.watched.note_all_unsent(&batch.ops()[first_op..]);
+    }
+    outcome
 }
 
 /// Runs one step of a DISPLAY.

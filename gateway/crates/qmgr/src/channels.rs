@@ -54,7 +54,7 @@ pub use progress::ChannelProgress;
 pub use receiving::{ChannelMessage, ConfirmedBatch};
 pub use run::{ChannelEndReason, ChannelStartSource, NegotiatedParameters, ResyncInfo, Traffic};
 pub use sending::ChannelBatch;
-pub use undelivered::{Disposal, DisposalError, UndeliverableMessage, UndeliveredCounts};
+pub use undelivered::{Disposal, DisposalError, LetterForms, UndeliverableMessage, UndeliveredCounts};
 
 pub(crate) use record::{IdleState, STATE_PREFIX, SYNC_PREFIX, SyncState};
 pub(crate) use statistics::ChannelStatistics;

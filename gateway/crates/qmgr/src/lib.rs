@@ -81,7 +81,7 @@ pub use authority::{
 pub use channels::{
     AutoDefinition, ChannelBatch, ChannelEndReason, ChannelInstanceId, ChannelMessage, ChannelProgress,
     ChannelRequest, ChannelStartSource, ChannelState, ChannelSummary, ClientSocket, ConfirmedBatch, Disposal,
-    DisposalError, ExitNames, InDoubtReport, NegotiatedParameters, PartnerConnectError,
+    DisposalError, ExitNames, InDoubtReport, LetterForms, NegotiatedParameters, PartnerConnectError,
     PartnerConnectOutcome, PartnerConnectRequest, PingTarget, RequestedChannel, ResyncInfo, Traffic,
     UndeliverableMessage, UndeliveredCounts,
 };

@@ -50,7 +50,7 @@ pub(in crate::core) fn transfer(
                 Ok(disposition) => {
                     result.count(disposition);
                     unit.stores.trace_undelivered(transfer, disposition);
-                    unit.stores.queue_manager.take_locked(lock_owner, &[id], &mut unit.record);
+                    take_from_queue(transfer, lock_owner, &mut unit);
                 }
                 Err(refusal) => {
                     result.refused.push(refusal.for_message(transfer.key));
@@ -97,11 +97,20 @@ fn transfer_with_emitted(
             result.count(disposition);
             unit.stores.trace_undelivered(transfer, disposition);
         }
-        unit.stores.queue_manager.take_locked(lock_owner, &[id], &mut unit.record);
+        take_from_queue(&deliveries[0], lock_owner, &mut unit);
         unit.commit(placement);
     }
     deliveries.drain(..count);
     TransferResult { remaining: deliveries, ..result }
+}
+
+fn take_from_queue(transfer: &Transfer, lock_owner: LockOwner, unit: &mut Unit<'_>) {
+    let id = Id::from_u64(transfer.key.id);
+    unit.stores.queue_manager.take_locked(lock_owner, &[id], &mut unit.record);
+    // It may be a device's put to the gateway's own name.
+    if matches!(transfer.delivery, Delivery::DeadLetter(_) | Delivery::Discard(_) | Delivery::Park { .. }) {
+        unit.stores.watched.note_unsent(id);
+    }
 }
 
 /// Returns what these transfers need in the device store.

@@ -9,7 +9,7 @@ use store::Position;
 use tokio::sync::oneshot;
 
 use crate::core::channels::ChannelStarterRequest;
-use crate::core::command_server::{DisplayPage, display_step, run_script};
+use crate::core::command_server::{DisplayPage, display_step, run_command, run_script};
 use crate::core::event_loop::Core;
 use crate::core::messages::MqscResult;
 use crate::core::turn::{Turn, reply};
@@ -60,12 +60,7 @@ impl Core {
                 );
             }
             ObjectCommand::Mqsc { command, responder } => {
-                let outcome = self.stores.queue_manager.run(
-                    turn.qmgr_now(),
-                    &command,
-                    &mut turn.batch,
-                    &mut turn.mq_effects,
-                );
+                let outcome = run_command(&command, None, &mut self.stores, turn);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
                 let result = MqscResult { outcome, after_durable };
                 if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
@@ -84,9 +79,7 @@ impl Core {
                 reply(responder, run_script(&commands, should_stop, &self.storage, &mut self.stores, turn));
             }
             ObjectCommand::MqscAs { user, command, responder } => {
-                let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-                let outcome =
-                    self.stores.queue_manager.run_as(user, now, &command, batch, &mut turn.mq_effects);
+                let outcome = run_command(&command, Some(user), &mut self.stores, turn);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
                 reply(responder, MqscResult { outcome, after_durable });
             }

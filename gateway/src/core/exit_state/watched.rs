@@ -24,6 +24,8 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_non_persistent: bool,
     /// The unknown device that it waits for.
     pub(in crate::core) parked_for: Option<String>,
+    /// Whether it is on a transmission queue, from which it can still be refused or cleared.
+    pub(in crate::core) awaits_transmission: bool,
     /// Its expiry, if it is in an outbox or on a transmission queue.
     pub(in crate::core) expiry_ms: Option<u64>,
     /// Whether it waits for its time or its waves.
@@ -52,7 +54,7 @@ pub(in crate::core) struct WatchedMessages {
     superseded: BTreeSet<Id>,
     /// The number of devices when the parked messages were last checked.
     devices_checked: usize,
-    /// The messages that the restart has deleted.
+    /// The messages that a restart or the current batch has deleted on their way.
     lost: Vec<Id>,
 }
 
@@ -82,7 +84,7 @@ impl WatchedMessages {
         {
             lost.remove(&record.id);
         }
-        lost.extend(deletions(batch).filter(|id| watched.messages.contains_key(id)));
+        lost.extend(deletions(batch.ops()).filter(|id| watched.messages.contains_key(id)));
         watched.lost = lost.into_iter().collect();
         watched
     }
@@ -104,6 +106,26 @@ impl WatchedMessages {
     /// Stops watching a parked or held message that continues as another record.
     pub(in crate::core) fn forget(&mut self, record: Id, commit: &mut Commit) {
         self.remove(record, commit);
+    }
+
+    /// Returns the trail of a put that is on a transmission queue.
+    pub(in crate::core) fn in_transmission(&self, record: Id) -> Option<&Trail> {
+        let message = self.messages.get(&record)?;
+        message.risks.awaits_transmission.then_some(&message.trail)
+    }
+
+    /// Notes that a record leaves its transmission queue without reaching its destination.
+    pub(in crate::core) fn note_unsent(&mut self, record: Id) {
+        if self.in_transmission(record).is_some() {
+            self.lost.push(record);
+        }
+    }
+
+    /// Does that for each record that these operations delete.
+    pub(in crate::core) fn note_all_unsent(&mut self, ops: &[Op]) {
+        for record in deletions(ops) {
+            self.note_unsent(record);
+        }
     }
 
     /// Stops watching a group's message if a copy is in a device's queue, or held for one. Call it after each step, before a
@@ -142,7 +164,7 @@ impl WatchedMessages {
         }
         let mut lost = std::mem::take(&mut self.lost);
         lost.extend(self.expiring.iter().take_while(|(at, _)| *at <= now_ms).map(|(_, id)| *id));
-        let ended = lost.into_iter().map(|id| (id, true)).chain(deletions(batch).map(|id| (id, false)));
+        let ended = lost.into_iter().map(|id| (id, true)).chain(deletions(batch.ops()).map(|id| (id, false)));
         for (id, is_lost) in ended {
             let parked_for = self.parked_for(id);
             let Some(message) = self.remove(id, commit) else { continue };
@@ -254,8 +276,7 @@ fn key_of(record: Id) -> Vec<u8> {
     [PREFIX, &record.as_u64().to_be_bytes()].concat()
 }
 
-fn deletions(batch: &Batch) -> impl Iterator<Item = Id> {
-    let commits =
-        batch.ops().iter().filter_map(|op| if let Op::Commit(commit) = op { Some(commit) } else { None });
+fn deletions(ops: &[Op]) -> impl Iterator<Item = Id> {
+    let commits = ops.iter().filter_map(|op| if let Op::Commit(commit) = op { Some(commit) } else { None });
     commits.flat_map(|commit| &commit.kills).map(|deletion| deletion.id)
 }

@@ -147,14 +147,15 @@ impl Placement {
             }
             Stay::Group { slots } => risks.group_slots = Some(slots),
             Stay::Transit => risks.expiry_ms = message.expiry_ms,
-            Stay::Put(QueueAddress { queue, q_mgr }) if message.expiry_ms.is_some() => {
+            Stay::Put(QueueAddress { queue, q_mgr }) => {
                 if let RouteOutcome::Remote { .. } =
                     unit.stores.queue_manager.explain_route(queue, q_mgr).outcome
                 {
+                    risks.awaits_transmission = true;
                     risks.expiry_ms = message.expiry_ms;
                 }
             }
-            Stay::Put(_) | Stay::Destination => {}
+            Stay::Destination => {}
         }
         if risks == Risks::default() {
             return;

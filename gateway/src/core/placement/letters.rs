@@ -5,13 +5,11 @@ use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
 use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
 
 use super::Placement;
 use super::sharding::member::{send_letter, send_report, send_reroute};
 use super::sources::{default_source_alias, without_alias};
-use crate::core::undelivered::explanation::gateway_header;
 use crate::core::undelivered::letter::{DeadLetter, share_data};
 use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
 use crate::core::undelivered::trail::set_trail;
@@ -226,20 +224,14 @@ impl Placement {
         let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
         let is_local = q_mgr == unit.stores.queue_manager.name();
         let is_for_application = is_local || self.source_for(&q_mgr, unit.stores).is_some();
-        let (description, header) =
-            gateway_header(&letter, (!is_for_application).then_some(&unit.stores.seal));
-        let mut md = letter.md.clone();
-        description.apply_to(&mut md);
-        let body = Bytes::from([&header[..], &letter.body].concat());
+        let (md, body) = letter.with_gateway_header((!is_for_application).then_some(&unit.stores.seal));
         share_data(&md, &body, &mut unit.turn.batch);
         let source = self
             .source_for(&message.origin_qmgr, unit.stores)
             .or_else(|| self.source_for(&q_mgr, unit.stores));
         let is_undrained = self.addressing.names.contains(&q_mgr) && !self.addressing.drains_local_queue;
         // An operator's message returns through the default source as if it came from there, so that it keeps its context.
-        let is_devices_put = letter
-            .trail()
-            .is_some_and(|trail| matches!(trail.stage, Stage::UncheckedPut | Stage::CheckedPut));
+        let is_devices_put = letter.trail().is_some_and(|trail| trail.sender().is_some());
         let origin =
             if source.is_some() || is_devices_put { message.origin_qmgr } else { default_source_alias() };
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));

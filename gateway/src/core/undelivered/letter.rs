@@ -9,7 +9,7 @@ use mqe::area::CopyState;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{ExitMessage, Stage, Trail};
-use qmgr::TransactionalPut;
+use qmgr::{TransactionalPut, UndeliverableMessage};
 use store::{Batch, BodyFile};
 
 use super::explanation::gateway_header;
@@ -144,6 +144,14 @@ impl DeadLetter {
         }
     }
 
+    /// Returns the descriptor and data of its message, behind the gateway's header.
+    pub(in crate::core) fn with_gateway_header(&self, seal: Option<&Seal>) -> (Mqmd, Bytes) {
+        let (description, header) = gateway_header(self, seal);
+        let mut md = self.md.clone();
+        description.apply_to(&mut md);
+        (md, [&header[..], &self.body].concat().into())
+    }
+
     /// Returns the message in which the letter waits in an outbox or in the park area.
     pub(crate) fn to_message(&self, queue: QName, origin: QMgrName, wall_ms: u64) -> DeviceMessage {
         let message = DeviceMessage::from_mq(queue, origin, &self.md, self.body.clone(), wall_ms);
@@ -171,6 +179,18 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
         }
     };
     DeadLetter { trail: Some(original.trail_for_letter()), ..DeadLetter::new(put, file, reason) }
+}
+
+/// Adds the record of its trail to a message that a channel cannot send.
+pub(in crate::core) fn with_record(
+    message: &UndeliverableMessage,
+    trail: &Trail,
+    seal: &Seal,
+) -> UndeliverableMessage {
+    let UndeliverableMessage { reason, queue, q_mgr, md, body } = message.clone();
+    let letter = DeadLetter::new(TransactionalPut { queue, q_mgr, md, body }, None, reason);
+    let (md, body) = DeadLetter { trail: Some(trail.clone()), ..letter }.with_gateway_header(Some(seal));
+    UndeliverableMessage { reason, queue, q_mgr, md, body }
 }
 
 /// Lets a message that is being stored again share its data with the other copies of a group message

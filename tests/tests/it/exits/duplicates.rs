@@ -2,6 +2,7 @@
 
 mod gateways;
 
+use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::mq;
 use integration_tests::mqtt::{Packet, connect};
 use integration_tests::shards::{Layout, Shards};
@@ -153,6 +154,38 @@ fn put_that_expires_in_transit_frees_its_key() {
         }
         wait_for_keys(gateway, &["d:long"]);
     }
+}
+
+#[test]
+fn put_that_leaves_a_transmission_queue_unsent_frees_its_key() {
+    let mut pair =
+        QueueManagerPair { one: start(&[REWRITE, DEDUPLICATE]), two: linked::queue_manager(GATEWAY, "FAR") };
+    pair.two.restart();
+    QueueManagerPair::CHANNEL.define(&pair.one, pair.one.mq(), &pair.two, pair.two.mq(), "");
+    pair.one.mqsc("DEFINE QREMOTE(DEV.SALES) RNAME(DEV.QUEUE.1) RQMNAME(FAR)");
+    pair.one.mqsc("DEFINE QREMOTE(DEV.LOOP) RNAME(MISSING) RQMNAME(GATE1)");
+    post_order(&pair.one, "DEV1", "DEV.SALES", "cleared");
+    pair.one.mqsc("CLEAR QLOCAL(FAR)");
+    for key in ["resent", "retried"] {
+        let headers = [&*format!("Mq-Properties: order={key}")];
+        assert_eq!(http::call(&pair.one, "POST queues/DEV.SALES", &headers, &"x".repeat(50_000)).status, 201);
+    }
+    post_order(&pair.one, "DEV1", "DEV.SALES", "sent");
+    pair.one.kill();
+    pair.one.restart();
+
+    let gateway = &pair.one;
+    pair.restart_channel_with("MAXMSGL(40000)", "MAXMSGL(90000)");
+    wait_for_depth(&pair.two, "DEV.QUEUE.1", 1);
+    wait_for_keys(gateway, &["d:sent"]);
+    pair.restart_channel_with("MAXMSGL(90000)", "MAXMSGL(90000)");
+    post_order(gateway, "DEV1", "DEV.SALES", "resent");
+    fails(gateway, "dead-letters retry --all --yes", "key d:resent");
+    wait_for_depth(&pair.two, "DEV.QUEUE.1", 3);
+
+    assert_eq!(post_order(gateway, "DEV1", "DEV.LOOP", "misaddressed"), 201);
+    wait_for_depth(gateway, DEAD_LETTERS, 2);
+    wait_for_keys(gateway, &["d:resent", "d:retried", "d:sent"]);
 }
 
 #[test]

@@ -128,7 +128,16 @@ impl QueueManager {
             ReceivedMessageInfo { run, in_batch, body_bytes: undeliverable.body.len() },
             batch,
             out,
-            |manager, commit, batch| manager.dispose(now, run, undeliverable, in_batch, commit, batch),
+            |manager, commit, batch| {
+                manager.dispose(
+                    now,
+                    run,
+                    super::LetterForms::new(undeliverable, None),
+                    in_batch,
+                    commit,
+                    batch,
+                )
+            },
         )?;
         let in_flight = &mut self.channels.instances.get_mut(&run)?.in_flight;
         match outcome {

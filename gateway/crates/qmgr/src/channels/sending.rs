@@ -135,6 +135,27 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Option<Result<Disposal, DisposalError>> {
+        self.channel_dispose_unsendable_as(
+            now,
+            run,
+            id,
+            super::LetterForms::new(undeliverable, None),
+            batch,
+            out,
+        )
+    }
+
+    /// Like [`Self::channel_dispose_unsendable`], with a preferred form for the dead letter.
+    #[doc(hidden)]
+    pub fn channel_dispose_unsendable_as(
+        &mut self,
+        now: Now,
+        run: ChannelInstanceId,
+        id: Id,
+        undeliverable: super::LetterForms,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Option<Result<Disposal, DisposalError>> {
         let instance = self.channels.instances.get(&run)?;
         let (end, in_batch) = (instance.channel_end(), instance.in_flight.ids.contains(&id));
         let unit = batch.new_unit();

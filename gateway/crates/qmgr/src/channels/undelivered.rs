@@ -28,6 +28,21 @@ pub struct UndeliverableMessage {
     pub body: Bytes,
 }
 
+/// An undeliverable message, and another form of it that its dead letter has if that fits.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LetterForms {
+    original: UndeliverableMessage,
+    preferred: Option<UndeliverableMessage>,
+}
+
+impl LetterForms {
+    pub fn new(original: UndeliverableMessage, preferred: Option<UndeliverableMessage>) -> Self {
+        Self { original, preferred }
+    }
+}
+
 /// How an undeliverable message was disposed of. The channel can continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposal {
@@ -94,12 +109,12 @@ impl QueueManager {
         &mut self,
         now: Now,
         run: ChannelInstanceId,
-        undeliverable: UndeliverableMessage,
+        LetterForms { original, preferred }: LetterForms,
         in_batch: bool,
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Result<Disposal, DisposalError> {
-        let UndeliverableMessage { reason, md, body, .. } = &undeliverable;
+        let UndeliverableMessage { reason, md, body, .. } = &original;
         let unit = *commit.unit.get_or_insert_with(|| batch.new_unit());
         let (kind, mut held) = (ReportKind::Exception(Feedback(reason.0)), Vec::new());
         let outcome = if kind.is_wanted(md)
@@ -117,7 +132,12 @@ impl QueueManager {
             Err(DisposalError::NotUsed)
         } else {
             let name = Chars::truncated(MCA_APPL_NAME);
-            self.dead_letter_as(now, ApplType::UNIX, name, undeliverable, Some(unit), batch, &mut held)
+            let mut put =
+                |letter| self.dead_letter_as(now, ApplType::UNIX, name, letter, Some(unit), batch, &mut held);
+            preferred
+                .map(&mut put)
+                .filter(Result::is_ok)
+                .unwrap_or_else(|| put(original))
                 .map(|()| Disposal::DeadLetter)
                 .map_err(DisposalError::DeadLetterQueue)
         };
