@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mq_wire::{Chars, MsgId, QMgrName, QName, Reason};
+use mq_wire::{Chars, Mqmd, MsgId, QMgrName, QName, Reason, ReportOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::{Claim, ExitMessage, Origin, StableId};
@@ -77,12 +77,21 @@ pub struct Trail {
     /// Whether it is the retry of one member's copy.
     #[serde(skip_serializing_if = "is_default")]
     pub is_retried_copy: bool,
+    /// Whether it is a discarded message on its way to the queue that keeps it. No further exit sees it, and it never waits.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_kept: bool,
     /// The keys that it owns.
     #[serde(skip_serializing_if = "is_default")]
     pub claims: Vec<Claim>,
 }
 
 impl Trail {
+    /// Returns the trail of a discarded message that is kept, and changes its descriptor so that no report says that it has arrived.
+    pub fn for_kept(descriptor: &mut Mqmd) -> Self {
+        descriptor.report = ReportOptions::default();
+        Self { is_kept: true, ..Self::default() }
+    }
+
     /// Returns the trail of a device's put with the same changes.
     #[must_use]
     pub fn put_by(self, device: &str, stage: Stage) -> Self {
@@ -193,6 +202,7 @@ impl ExitMessage {
     /// Marks the message as the retry of a dead letter with this trail and reason.
     pub fn set_retry(&mut self, mut trail: Trail, reason: Reason) {
         trail.is_retried_copy |= trail.stage == Stage::Copy && !trail.claims.is_empty();
+        trail.is_kept = false;
         // The member has freed these keys, and does not learn of the retry.
         for claim in &mut trail.claims {
             claim.checked_by = None;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use mq_wire::{QMgrName, QName, Reason, ReportOptions};
+use mq_wire::{QMgrName, QName, Reason};
 
 use super::ChainOutcome;
 use super::call::ExitSpec;
@@ -28,8 +28,6 @@ pub(super) struct Item {
     /// The number of exits at the start of the chain that an earlier attempt has passed.
     pub(super) passed_exits: usize,
     pub(super) is_emitted: bool,
-    /// Whether it is a discarded message on its way to the queue that keeps it. No further exit sees it.
-    pub(super) is_kept: bool,
     /// The destinations that the section of the emitting exit authorises.
     pub(super) may_emit: Option<Arc<[String]>>,
     /// The number of the input's emitted messages, which all of its items share once there are any.
@@ -46,7 +44,7 @@ impl Item {
     /// Returns whether an exit must not be called, because the message has had its effects.
     pub(super) fn has_passed(&self, exit: &ExitSpec) -> bool {
         let has_changed = |trail: &Arc<Trail>| trail.exits(self.message.origin()).contains(&exit.trail_name);
-        self.is_kept
+        self.trail.as_ref().is_some_and(|trail| trail.is_kept)
             || exit.number <= self.passed_exits && !exit.checks_every_attempt.load(Relaxed)
             || self.trail.as_ref().is_some_and(has_changed)
     }
@@ -66,14 +64,14 @@ impl Item {
     /// Returns a discarded message addressed to `queue`, at the queue manager that it came from.
     pub(super) fn kept_on(&self, queue: QName) -> Self {
         let mut message = self.message.clone();
+        let mut trail = Trail { is_kept: true, ..Trail::default() };
         if let Ok(mut header) = message.xqh_mut() {
             header.remote_q_name = queue;
             header.remote_q_mgr_name = QMgrName::BLANK;
-            // Its sender must not take it for delivered.
-            header.msg_desc.report = ReportOptions::default();
+            trail = Trail::for_kept(&mut header.msg_desc);
         }
         let may_emit = Some([queue.to_string(), format!("{queue}@*")].into());
-        Self { message, trail: None, is_emitted: true, is_kept: true, may_emit, ..self.clone() }
+        Self { message, trail: Some(trail.into()), is_emitted: true, may_emit, ..self.clone() }
     }
 
     fn into_message(mut self) -> ExitMessage {

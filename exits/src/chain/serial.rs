@@ -99,7 +99,6 @@ impl Batch<'_> {
             number: self.first_number + input as u64,
             stable_id: StableId::of(&self.messages[input]),
             is_emitted: false,
-            is_kept: false,
             may_emit: None,
             emitted_count: None,
             retries: self.retries[input].clone(),

@@ -431,6 +431,7 @@ pub(crate) fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -
     if let Some(passed) = passed.trail() {
         let mut trail = Trail::default();
         trail.changed_by.clone_from(&passed.changed_by);
+        trail.is_kept = passed.is_kept;
         if !passed.claims.is_empty() {
             trail.claims.clone_from(&passed.claims);
             trail = trail.put_by(&message.origin_qmgr.to_string(), Stage::CheckedPut);

@@ -129,7 +129,7 @@ impl OpenConnection {
         let custody = if awaited {
             Custody::Sender
         } else {
-            Custody::Gateway { can_wait: entry.kind == EntryKind::Put }
+            Custody::Gateway { can_wait: entry.kind == EntryKind::Put && !trail_of(message, None).is_kept }
         };
         match custody.decide(RefusedBy::RemoteQueueManager(reason)) {
             Verdict::Wait => return Ok(PutResult::Deferred(reason)),

@@ -192,6 +192,9 @@ impl UndeliveredHandler {
             Delivery::Queue { message } if is_control_queue(&message.queue) => {
                 UndeliveredAction::ReportOptions
             }
+            _ if transfer.original.trail().is_some_and(|trail| trail.is_kept) => {
+                UndeliveredAction::ReportOptions
+            }
             _ => self.rule.decide(undelivered).await,
         };
         let (reason, detail) = (refused.reason, &refused.detail);

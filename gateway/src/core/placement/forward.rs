@@ -4,6 +4,7 @@ use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
 use mqe::area::EnqueueError;
 use mqe::result::{DeviceResult, is_result_queue};
 use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Stage;
 use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::Id;
 
@@ -144,6 +145,15 @@ impl Placement {
             Ok(generated) => {
                 *msg_id = generated;
                 self.watch_claims(message, first_op, Stay::Put(QueueAddress { queue, q_mgr }), unit);
+                Ok(Forwarded::Accepted(None))
+            }
+            Err(reason) if trail_of(message, None).is_kept => {
+                let q_mgr = unit.stores.queue_manager.name();
+                let mut letter = DeadLetter::of_message(message, queue, q_mgr, reason, unit.turn.now.wall_ms);
+                letter.set_sender(device, Stage::CheckedPut);
+                if let Err(refused) = self.put_dead_letter(letter.clone(), None, unit) {
+                    self.fall_back(&letter, message.clone(), refused, unit).map_err(|_| reason)?;
+                }
                 Ok(Forwarded::Accepted(None))
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.

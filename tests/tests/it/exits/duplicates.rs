@@ -376,6 +376,28 @@ fn duplicate_that_cannot_be_kept_is_not_delivered_by_its_retry() {
 }
 
 #[test]
+fn full_queue_for_duplicates_holds_up_nothing() {
+    let check = |queue_manager: &Service, gateway: &Service, device: &str| {
+        queue_manager.mqsc("ALTER QLOCAL(DEV.QUEUE.2) MAXDEPTH(0)");
+        for key in ["1", "1", "2"] {
+            put(queue_manager, &format!("ORDERS%{device}"), key, &format!("--property order={key}"));
+            assert_eq!(post_order(gateway, device, "DEV.QUEUE.1", key), 201);
+        }
+        assert_eq!(pull(gateway, device, 2), ["1", "2"]);
+        wait_for_depth(queue_manager, "DEV.QUEUE.1", 2);
+        wait_for_depth(queue_manager, DEAD_LETTERS, 2);
+
+        queue_manager.mqsc("ALTER QLOCAL(DEV.QUEUE.2) MAXDEPTH(9)");
+        succeeds(queue_manager, "dead-letters retry --all --yes", "");
+        wait_for_depth(queue_manager, "DEV.QUEUE.2", 2);
+    };
+    with_and_without_members("", |hub, member, [_, device]| check(hub, member, device));
+    let config =
+        ["[gateway]\nundelivered = 'compat'\n", REWRITE, DEDUPLICATE, "keep_discarded = 'DEV.QUEUE.2'\n"];
+    with_each_source(&config, |gateway, queue_manager| check(queue_manager, gateway, "DEV1"));
+}
+
+#[test]
 fn group_with_the_key_in_its_first_member_is_discarded_as_a_whole() {
     let gateway = start(&[REWRITE, DEDUPLICATE]);
     let mut sender = app(&gateway);

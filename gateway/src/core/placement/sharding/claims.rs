@@ -1,7 +1,7 @@
 //! Passes changes to claimed keys between the gateways. The hub has all keys, and a member also those of its devices' puts.
 
 use bytes::Bytes;
-use mq_wire::{MsgId, QMgrName, QName, Reason, ReportOptions};
+use mq_wire::{MsgId, QMgrName, QName, Reason};
 use mqe::outbox::OutboxEntry;
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
@@ -65,14 +65,13 @@ impl Placement {
         &mut self,
         device: DeviceName,
         message: &DeviceMessage,
-        mut trail: Trail,
+        trail: &Trail,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
-        let kept_on = trail.claims.drain(..).find_map(|claim| QName::new(&claim.keep_on?).ok());
+        let kept_on = trail.claims.iter().find_map(|claim| QName::new(claim.keep_on.as_ref()?).ok());
         let Some(queue) = kept_on else { return Ok(()) };
         let mut message = DeviceMessage { queue, ..message.clone() };
-        // Its sender must not take it for delivered.
-        message.descriptor.report = ReportOptions::default();
+        let trail = Trail::for_kept(&mut message.descriptor);
         set_trail(&mut message, Some(&trail));
         let body = DevicePutBody { queue, q_mgr: QMgrName::BLANK, token: None, may_emit: None, message };
         self.forward_device_message(device, Rights::Device, &body, false, &mut MsgId::default(), unit)

@@ -277,7 +277,7 @@ impl Placement {
                 // The member knows neither the other members' puts nor the retries of dead letters.
                 let trail = trail_of(message, None);
                 if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
-                    self.keep_duplicate_put(device, message, trail.clone(), unit)?;
+                    self.keep_duplicate_put(device, message, &trail, unit)?;
                     self.free_claims(Some(&trail), unit);
                     return Ok(());
                 }
