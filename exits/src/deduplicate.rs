@@ -57,6 +57,11 @@ impl Deduplicate {
         Ok(exit)
     }
 
+    /// Returns the name of the property that holds the key.
+    pub fn property(&self) -> &str {
+        &self.property
+    }
+
     /// Returns the value that identifies a message, unless it has none.
     fn value(&self, message: &ExitMessage) -> ExitResult<Option<String>> {
         let value = match message.jms_property(&self.property)? {
@@ -168,7 +173,11 @@ impl ReceiveExit for Deduplicate {
 
         let mut number = 1;
         let mut key = self.state_key(cx, message, &value, number)?;
-        match cx.state().get(&key)?.filter(|stored| is_old_value(stored)) {
+        let old = match cx.state().get(&key)? {
+            Some(stored) if is_old_value(&stored) && cx.has_old_keys_for(name)? => Some(stored),
+            _ => None,
+        };
+        match old {
             Some(old) if is_retry_of_old_letter(&old, cx, &message.xqh()?.msg_desc) => {
                 return Ok(ExitResponse::Ok);
             }

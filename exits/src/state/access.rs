@@ -22,6 +22,13 @@ pub struct StateKey {
 }
 
 impl StateKey {
+    /// The name under which the gateway stores the scope of each exit's unclaimed keys.
+    pub const OLD_SCOPES: &'static str = "(old scopes)";
+
+    pub fn old_scope_of(exit: &str) -> Self {
+        Self::new(Self::OLD_SCOPES.into(), super::short_key(format!(":{exit}")).into())
+    }
+
     pub fn new(exit: Arc<str>, key: Bytes) -> Self {
         Self { exit, key }
     }

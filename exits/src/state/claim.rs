@@ -98,11 +98,11 @@ impl ExitContext {
     ) -> ExitResult<Option<KeyOwner>> {
         let header = message.xqh()?;
         let address = [header.remote_q_name.trimmed(), header.remote_q_mgr_name.trimmed()].join(&0);
-        let scope = digest(scope.as_bytes(), 3);
-        let id = scope << 40 | digest(&address, 2) << 24 | digest(self.stable_id().as_ref(), 3);
+        let scope_id = digest(scope.as_bytes(), 3);
+        let id = scope_id << 40 | digest(&address, 2) << 24 | digest(self.stable_id().as_ref(), 3);
         let mut claim = Claim {
             exit: self.state.exit.to_string(),
-            key: format!("{key}#{scope:06x}"),
+            key: format!("{key}#{scope_id:06x}"),
             id,
             ttl_s: time_to_live.as_secs().max(1),
             ..Claim::default()
@@ -112,7 +112,12 @@ impl ExitContext {
         let mut stored = self.state.get(&claim.key)?;
         if stored.is_none() {
             let plain = self.state.get(key)?;
-            if plain.as_deref().and_then(ClaimValue::decode).is_none_or(|value| value.id >> 40 == scope) {
+            let is_in_scope = match plain.as_deref().map(ClaimValue::decode) {
+                None => true,
+                Some(Some(value)) => value.id >> 40 == scope_id,
+                Some(None) => self.has_old_keys_for(scope)?,
+            };
+            if is_in_scope {
                 key.clone_into(&mut claim.key);
                 stored = plain;
             }
@@ -133,6 +138,14 @@ impl ExitContext {
         self.state.set(&claim.key, value.encode(), time_to_live)?;
         self.state.claims.push(claim);
         Ok(None)
+    }
+
+    /// Returns whether the keys that were set, and not claimed, count for a scope.
+    #[doc(hidden)]
+    pub fn has_old_keys_for(&self, scope: &str) -> ExitResult<bool> {
+        let key = StateKey::old_scope_of(&self.state.exit);
+        let (call, _) = self.state.access(&key.key)?;
+        Ok(call.run.read(call, key)?.is_none_or(|old| old == scope))
     }
 
     /// States that the key just claimed is the [`short_key`] of `start` and `rest`, where `start` ends with the message's device.

@@ -12,6 +12,7 @@ mod attempt;
 mod claims;
 mod entry;
 mod moving;
+mod notes;
 mod overdue;
 mod page;
 mod pages;
@@ -38,6 +39,7 @@ use crate::settings::QueueAddress;
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
 pub(crate) use self::moving::MovingKeys;
+pub(super) use self::notes::{Note, NoteTable};
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;
 pub(super) use self::watched::{Risks, WatchedMessages};
@@ -63,6 +65,12 @@ impl Write {
         let Some(write) = write else { return Self { value: Bytes::new(), expires_s: 0 } };
         let expires_s = (u128::from(now_ms) + write.time_to_live.as_millis()).div_ceil(1_000);
         Self { value: write.value.clone(), expires_s: expires_s.try_into().unwrap_or(u32::MAX) }
+    }
+
+    /// Returns a value with a lifetime, or else a removal.
+    fn lasting(value: Option<Bytes>, ttl_s: u64, now_ms: u64) -> Self {
+        let expires_s = now_ms.div_ceil(1_000).saturating_add(ttl_s).try_into().unwrap_or(u32::MAX);
+        value.map_or(Self::new(None, now_ms), |value| Self { value, expires_s })
     }
 
     fn entry<'a>(&'a self, key: &'a StateKey) -> Entry<'a> {

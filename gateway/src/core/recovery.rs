@@ -58,7 +58,6 @@ use crate::core::storage::{Storage, StorageLog, StoredTimes};
 use crate::core::summaries::Summaries;
 use crate::core::undelivered::seal::Seal;
 use crate::core::unit::dropped_reports::DroppedReports;
-use crate::core::unit::parts::ExpiredGroups;
 use crate::core::unit::readers::OutboxReaders;
 use crate::core::unit::stores::Stores;
 use crate::core::unit::tokens::ReplyTokens;
@@ -84,6 +83,11 @@ pub(crate) trait StateFactory: Debug + Send + Sync {
     /// Returns whether [`Self::build`] creates this device if it is missing.
     fn lists(&self, _device: &mqe::DeviceName) -> bool {
         false
+    }
+
+    /// Returns the key's property for each `deduplicate` section.
+    fn claim_scopes(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
     }
 
     fn peer_secrets(&self) -> BTreeMap<QMgrName, Vec<u8>> {
@@ -171,7 +175,10 @@ impl RecoveredState {
         let departures = Departures::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
         let blocked_puts = BlockedPuts::recover(&recovered);
-        let exit_state = ExitState::recover(&recovered, exit_state)?;
+        let mut exit_state = ExitState::recover(&recovered, exit_state)?;
+        for (exit, scope) in state_factory.claim_scopes() {
+            exit_state.record_old_scope(&exit, &scope, clock::now().wall_ms, &mut batch);
+        }
         let segments = SegmentStore::recover(&recovered, &mut batch);
         let watched = WatchedMessages::recover(&recovered, &batch);
         let startup = StartupRecords::recover(&recovered, &mut batch);
@@ -390,7 +397,7 @@ impl Core {
                 exit_state: state.exit_state,
                 segments: state.segments,
                 watched: state.watched,
-                expired_groups: ExpiredGroups::default(),
+
                 incidents: Vec::new(),
                 tokens: state.tokens,
                 seal,

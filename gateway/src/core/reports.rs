@@ -164,8 +164,8 @@ impl PendingReports {
             PendingReport::DeadLetter(reason) => {
                 stores.note_refused_part(device, &message.descriptor, reason);
             }
-            PendingReport::Expired => stores.note_expired_part(device, &message.descriptor),
-            PendingReport::Delivered => stores.note_delivered_part(device, &message.descriptor),
+            PendingReport::Expired => stores.note_expired_part(device, &message.descriptor, turn),
+            PendingReport::Delivered => stores.note_delivered_part(device, &message.descriptor, turn),
             PendingReport::Again | PendingReport::Copies => {}
         }
         // The outcome is known now, even if the letter or the exception report has to wait.

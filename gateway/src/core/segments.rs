@@ -39,9 +39,22 @@ const JOINED: u64 = 1 << 32;
 const SEGMENTS_MAX: usize = 200_000;
 const BYTES_MAX: u64 = 8 << 30;
 
+/// How long the id of a message is remembered after that has been joined.
+pub(super) const USED_ID_SECONDS: u64 = 86_400;
+
 /// Identifies a segmented message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentedId(pub(crate) u64);
+
+/// What a source needs to know about the message of a segment.
+#[derive(Debug)]
+pub(crate) struct StoredSegments {
+    pub(crate) coverage: Coverage,
+    /// Whether an earlier message has had the same id.
+    pub(crate) is_reused: bool,
+    /// The length of the longest message that any device accepts, with its properties.
+    pub(crate) bytes_max: u64,
+}
 
 /// The relation of a transfer to the stored segments of its message.
 #[derive(Debug, Clone)]

@@ -80,6 +80,18 @@ impl StateFactory for ConfigStateFactory {
             .any(|listed| DeviceName::try_from(*listed).is_ok_and(|name| name == *device))
     }
 
+    fn claim_scopes(&self) -> BTreeMap<String, String> {
+        let mut scopes = BTreeMap::new();
+        for mqe_exits::ExitSection { config, .. } in &self.config.exits {
+            if config.kind == mqe_exits::Deduplicate::KIND
+                && let Ok(exit) = mqe_exits::Deduplicate::from_data(&config.data)
+            {
+                scopes.insert(config.display_name().to_owned(), exit.property().to_owned());
+            }
+        }
+        scopes
+    }
+
     fn peer_secrets(&self) -> BTreeMap<QMgrName, Vec<u8>> {
         // The link to the peer reports an unreadable file.
         let secrets = self

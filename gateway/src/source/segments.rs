@@ -33,6 +33,9 @@ const SEGMENT_FLAGS: MessageFlags = MessageFlags::SEGMENT.union(MessageFlags::LA
 /// The length of the joined messages beyond which a batch ends, unless it has only one.
 const BATCH_BYTES_MAX: u64 = 16 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// The bits that change a reused id to that for its retried letters, and to that for its segments that are out of order.
+const RETRIED_BIT: u64 = 1;
+const AMBIGUOUS_BIT: u64 = 2;
 
 /// The segmented messages of one batch. Keep it until the batch is transferred.
 #[derive(Debug, Default)]
@@ -48,6 +51,8 @@ pub(crate) struct Joiner {
 #[derive(Debug, Default)]
 struct Assembly {
     coverage: Coverage,
+    /// Whether an earlier message has had the same id, so that only their order tells the segments of the two apart.
+    is_reused: bool,
     /// The segments in this batch, by offset. The others are stored.
     fetched: BTreeMap<u32, DeviceMessage>,
 }
@@ -68,28 +73,33 @@ impl Joiner {
     ) -> Result<(), Interruption> {
         let mut message = address::to_parkable(&fetched.message, origin);
         message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
-        let id = id_of(&message);
         let span = span_of(&message);
-        let assembly = match self.messages.entry(id) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                let (coverage, bytes_max) =
-                    core.query(move |core| core.segment_coverage(id)).await?.ok_or_else(in_use)?;
-                self.bytes_max = bytes_max;
-                entry.insert(Assembly { coverage, fetched: BTreeMap::new() })
-            }
+        let own_id = id_of(&message);
+        let own = self.load(core, own_id).await?;
+        let variant = match own.is_reused {
+            true if fetched.message.trail().is_some() => RETRIED_BIT,
+            true if own.coverage.fault().is_none() && own.coverage.is_ahead(span) => AMBIGUOUS_BIT,
+            _ => 0,
         };
+        let id = SegmentedId(own_id.0 ^ variant);
+        self.load(core, id).await?;
+
+        let assembly = self.messages.entry(id).or_default();
+        // Letters are retried in any order.
+        assembly.is_reused &= id == own_id;
         let mut used = Box::new(SegmentUse {
             id,
             seen: assembly.coverage.revision(),
             is_joined: false,
             refused_letter_at: None,
         });
-        assembly.coverage.add(span);
-        assembly.fetched.insert(span.offset, message.clone());
         if span.end() > self.bytes_max {
             assembly.coverage.fail(SegmentFault::TooLong);
+        } else if variant == AMBIGUOUS_BIT {
+            assembly.coverage.fail(SegmentFault::Ambiguous);
         }
+        assembly.coverage.add(span);
+        assembly.fetched.insert(span.offset, message.clone());
 
         if let Some(length) = assembly.coverage.whole_length() {
             if self.joined_bytes > 0 && self.joined_bytes + length > BATCH_BYTES_MAX {
@@ -100,7 +110,7 @@ impl Joiner {
             }
             match assembly.join_into(core, id, length as usize, fetched).await {
                 Ok(()) => {
-                    *assembly = Assembly::default();
+                    *assembly = Assembly { is_reused: true, ..Assembly::default() };
                     self.joined_bytes += length;
                     used.is_joined = true;
                 }
@@ -115,6 +125,21 @@ impl Joiner {
         }
         fetched.segments = Some(used);
         Ok(())
+    }
+
+    async fn load(&mut self, core: &CoreHandle, id: SegmentedId) -> Result<&Assembly, Interruption> {
+        Ok(match self.messages.entry(id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let stored = core.query(move |core| core.stored_segments(id)).await?.ok_or_else(in_use)?;
+                self.bytes_max = stored.bytes_max;
+                entry.insert(Assembly {
+                    coverage: stored.coverage,
+                    is_reused: stored.is_reused,
+                    fetched: BTreeMap::new(),
+                })
+            }
+        })
     }
 }
 
@@ -150,6 +175,9 @@ impl Assembly {
         let mut expiry_ms = first.expiry_ms;
         for offset in self.coverage.offsets().skip(1) {
             let segment = take_segment(offset, &mut self.fetched, &mut stored).await?;
+            if self.is_reused && put_time_of(&segment) < put_time_of(&first) {
+                return Err(JoinError::Fault(SegmentFault::Ambiguous));
+            }
             let (coding, data) = data_of(&segment);
             text.append(coding, &data, &mut bytes).map_err(JoinError::Fault)?;
             expiry_ms = expiry_ms.into_iter().chain(segment.expiry_ms).min();
@@ -185,6 +213,10 @@ fn id_of(segment: &DeviceMessage) -> SegmentedId {
         [segment.via_queue.trimmed(), segment.via_qmgr.trimmed(), md.user_identifier.trimmed()].join(&0);
     let digest = Sha256::digest([&md.group_id.0[..], &md.msg_seq_number.to_be_bytes(), &names].concat());
     SegmentedId(u64::from_be_bytes(std::array::from_fn(|index| digest[index])))
+}
+
+fn put_time_of(segment: &DeviceMessage) -> [&[u8]; 2] {
+    [segment.descriptor.put_date.trimmed(), segment.descriptor.put_time.trimmed()]
 }
 
 fn span_of(segment: &DeviceMessage) -> Span {

@@ -6,6 +6,7 @@ use integration_tests::device::Device;
 use integration_tests::linked::app;
 use integration_tests::mq::{self, Mq};
 use integration_tests::mqtt::{Client, Packet, QoS};
+use integration_tests::peers::{Peers, move_device};
 use integration_tests::service::Service;
 use integration_tests::{expect, remote, wait};
 use mq_wire::{Ccsid, GroupId, MessageFlags, Mqmd, Reason, ReportOptions};
@@ -84,6 +85,44 @@ fn interleaved_and_repeated_segments_are_joined_across_a_kill() {
         put(&mut sender, part(1, 1, LAST), "b");
         assert_eq!(take(gateway).body, "ab");
     });
+}
+
+#[test]
+fn segment_of_another_message_with_the_same_group_id_is_never_joined() {
+    with_each_source("", |gateway, hq| {
+        let send = |gateway: &Service, segments: &[(i32, &str)]| {
+            let mut sender = app(hq.unwrap_or(gateway));
+            for &(offset, text) in segments {
+                put(&mut sender, part(1, offset, if offset == 0 { MORE } else { LAST }), text);
+            }
+        };
+        send(gateway, &[(0, "total="), (6, "11"), (6, "11"), (0, "total="), (6, "22")]);
+        assert_eq!([take(gateway).body, take(gateway).body], ["total=11", "total=22"]);
+        wait_for_letters(hq.unwrap_or(gateway), 1);
+        gateway.kill();
+        gateway.restart();
+
+        // Neither a retried repeat nor the rest of a message without its start may shift the later ones.
+        succeeds(hq.unwrap_or(gateway), "dead-letters retry --all --yes", "");
+        send(gateway, &[(6, "33"), (0, "total="), (6, "44"), (0, "total="), (6, "44")]);
+        assert_eq!([take(gateway).body, take(gateway).body], ["total=44", "total=44"]);
+        gateway.wait_until_problem("an earlier message has had its GroupId");
+    });
+}
+
+#[test]
+fn retry_joins_unordered_segments_with_a_reused_group_id() {
+    let gateway = start(&[JOIN, "segment_wait_seconds_max = 2\n"]);
+    let mut sender = app(&gateway);
+    succeeds(&gateway, "sources pause --all --yes", "");
+    for text in ["1", "2"] {
+        put(&mut sender, part(1, 6, LAST), text);
+        put(&mut sender, part(1, 0, MORE), "total=");
+    }
+    succeeds(&gateway, "sources start", "");
+    wait_for_letters(&gateway, 2);
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    assert_eq!([take(&gateway).body, take(&gateway).body], ["total=1", "total=2"]);
 }
 
 #[test]
@@ -173,26 +212,31 @@ fn parked_message_returns_although_its_transmission_queue_cannot_hold_it() {
 
 #[test]
 fn expiry_is_reported_only_if_it_leaves_a_part() {
-    let gateway = start(&[]);
-    let put_group = |group, expiries: [i32; 2]| {
-        for (msg_seq_number, expiry) in (1..).zip(expiries) {
-            let md = Mqmd { msg_seq_number, expiry, ..part(group, 0, MessageFlags::MSG_IN_GROUP) };
-            put(&mut app(&gateway), md, "member");
+    let mut peers = Peers::start(GATEWAY);
+    let gateway = &mut peers.gateways[0];
+    let put_group = |gateway: &Service, group, expiries: [i32; 2]| {
+        let flags = [MessageFlags::MSG_IN_GROUP, MessageFlags::LAST_MSG_IN_GROUP];
+        for ((msg_seq_number, expiry), flags) in (1..).zip(expiries).zip(flags) {
+            put(&mut app(gateway), Mqmd { msg_seq_number, expiry, ..part(group, 0, flags) }, "member");
         }
     };
-    let wait_for_expired = |count: u64| {
-        wait::until("the expiry", TIMEOUT, || {
-            (gateway.device("DEV_1")?["counters"]["expired"] == count).then_some(())
-        });
-    };
-    put_group(1, [20, 20]);
-    put_group(2, [20, -1]);
-    wait_for_expired(3);
+    put_group(gateway, 1, [20, 20]);
+    put_group(gateway, 2, [20, -1]);
+    put_group(gateway, 4, [20, -1]);
+    wait::until("the expiry", TIMEOUT, || {
+        (gateway.device("DEV_1")?["counters"]["expired"] == 4).then_some(())
+    });
     assert!(!gateway.status().to_string().contains("only a part"));
-    take(&gateway);
-    gateway.wait_until_problem("its first part has expired");
-    put_group(3, [-1, 20]);
+    gateway.stop();
+    gateway.restart();
+    take(gateway);
+    gateway.wait_until_problem("0202: its first part has expired");
+    put_group(gateway, 3, [-1, 20]);
     gateway.wait_until_problem("number 2 at offset 0");
+
+    move_device(gateway, "DEV_1 --to GATE2").assert_success();
+    gateway.wait_until_problem("0404: its first part has expired");
+    assert!(!gateway.log().contains("0101: "));
 }
 
 #[test]

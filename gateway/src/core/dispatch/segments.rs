@@ -7,9 +7,9 @@ use mqe::message::ENVELOPE_BYTES_MAX;
 use store::{Commit, Id};
 
 use crate::core::event_loop::Core;
+use crate::core::exit_state::NoteTable;
 use crate::core::incidents::IncidentKind;
-use crate::core::segments::SegmentedId;
-use crate::core::segments::coverage::Coverage;
+use crate::core::segments::{SegmentedId, StoredSegments};
 use crate::core::turn::{LockReply, Turn};
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::unit::Unit;
@@ -24,10 +24,10 @@ impl Core {
         self.stores.segments.incomplete_count() as u64
     }
 
-    /// Returns what has arrived of a message, and the longest that any device accepts, with its properties.
-    pub(crate) fn segment_coverage(&self, id: SegmentedId) -> Option<(Coverage, u64)> {
+    pub(crate) fn stored_segments(&self, id: SegmentedId) -> Option<StoredSegments> {
         let bytes_max = u64::from(self.stores.area.longest_payload()) + ENVELOPE_BYTES_MAX as u64;
-        Some((self.stores.segments.coverage(id)?, bytes_max))
+        let is_reused = self.stores.exit_state.has_note(NoteTable::SegmentedIds, &id.0.to_be_bytes());
+        Some(StoredSegments { coverage: self.stores.segments.coverage(id)?, is_reused, bytes_max })
     }
 
     /// Returns the offsets of a message's stored segments, and sends their bodies to `bodies`.

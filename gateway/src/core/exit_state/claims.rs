@@ -133,8 +133,7 @@ impl ExitState {
     }
 
     fn stage_value(&mut self, key: StateKey, value: Option<Bytes>, ttl_s: u64, unit: UnitId, now_ms: u64) {
-        let expires_s = now_ms.div_ceil(1_000).saturating_add(ttl_s).try_into().unwrap_or(u32::MAX);
-        let write = value.map_or(Write::new(None, now_ms), |value| Write { value, expires_s });
+        let write = Write::lasting(value, ttl_s, now_ms);
         // A put that waits for its outbox would otherwise undo the change when it is answered.
         for held in self.held.values_mut().filter_map(|held| held.writes.get_mut(&key)) {
             held.clone_from(&write);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use mqe_exits::{StateKey, StateReader};
 
+use super::notes::NoteTable;
 use super::pages::{KeyRange, Pages};
 use super::reservations::Reservations;
 use super::table::Table;
@@ -39,7 +40,7 @@ impl SharedState {
         let usage = |pages: &Pages| StateUsage { keys: pages.keys(), bytes: pages.counted_bytes() };
         let tables = self.tables();
         let all = tables.iter().map(|(exit, table)| (exit.to_string(), usage(table.pages())));
-        all.filter(|(_, usage)| usage.keys > 0).collect()
+        all.filter(|(exit, usage)| usage.keys > 0 && !NoteTable::is_name(exit)).collect()
     }
 
     /// Returns the first keys of an exit in a range.

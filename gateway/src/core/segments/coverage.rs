@@ -26,6 +26,10 @@ pub(crate) enum SegmentFault {
     Crowded,
     #[error("its segments overlap, or continue after the last one")]
     Overlap,
+    #[error(
+        "an earlier message has had its GroupId, and a segment that is out of order may belong to that one"
+    )]
+    Ambiguous,
     #[error("it is longer than the message_bytes_max of every device")]
     TooLong,
     #[error("its later segments cannot be converted to the CCSID of the first")]
@@ -92,7 +96,7 @@ impl SegmentFault {
     pub(crate) fn reason(self) -> Reason {
         match self {
             Self::Overdue | Self::Crowded | Self::Unreadable => Reason::INCOMPLETE_MSG,
-            Self::Overlap => Reason::OFFSET_ERROR,
+            Self::Overlap | Self::Ambiguous => Reason::OFFSET_ERROR,
             Self::TooLong => Reason::MSG_TOO_BIG_FOR_Q,
             Self::MixedCcsids => Reason::INCONSISTENT_CCSIDS,
         }
@@ -117,6 +121,11 @@ impl Coverage {
         } else if next != Some(span) {
             self.fail(SegmentFault::Overlap);
         }
+    }
+
+    /// Returns whether a segment would leave a gap after the others.
+    pub(crate) fn is_ahead(&self, span: Span) -> bool {
+        u64::from(span.offset) > self.spans.last_key_value().map_or(0, |(_, last)| last.end())
     }
 
     /// Gives up on the message. The first fault stands.

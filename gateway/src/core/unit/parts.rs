@@ -1,83 +1,112 @@
 //! Reports a device that is left with only some of a message's segments, or of a group's members.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use mq_wire::{MessageFlags, Mqmd, MsgType, Reason};
+use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
 use mqe::DeviceName;
 
 use super::stores::Stores;
+use crate::core::exit_state::{Note, NoteTable};
 use crate::core::incidents::IncidentKind;
+use crate::core::turn::Turn;
 
-/// The number of groups that are remembered in each of two generations.
-const GENERATION_MAX: usize = 50_000;
+const DAY_S: u64 = 86_400;
+const FIRST_HAS_EXPIRED: &str = "its first part has expired";
 
-type GroupAtDevice = (DeviceName, [u8; 24]);
-
-/// The groups whose first part has expired. If all of the others expire too, the device has no part.
-#[derive(Debug, Default)]
-pub(in crate::core) struct ExpiredGroups {
-    newer: BTreeSet<GroupAtDevice>,
-    older: BTreeSet<GroupAtDevice>,
-}
-
-impl ExpiredGroups {
-    fn insert(&mut self, group: GroupAtDevice) {
-        if self.newer.len() == GENERATION_MAX {
-            self.older = std::mem::take(&mut self.newer);
-        }
-        self.newer.insert(group);
-    }
-
-    fn contains(&self, group: &GroupAtDevice) -> bool {
-        self.newer.contains(group) || self.older.contains(group)
-    }
-
-    fn remove(&mut self, group: &GroupAtDevice) -> bool {
-        self.newer.remove(group) | self.older.remove(group)
-    }
+/// The state of a group whose first part has expired. If all of the others expire too, the device has no part.
+#[derive(Debug, Clone, Copy)]
+enum ExpiredGroup {
+    LastPartWaits = 0,
+    LastPartExpired = 1,
+    Forgotten = 2,
 }
 
 impl Stores {
     pub(in crate::core) fn note_refused_part(&mut self, to: impl Display, md: &Mqmd, reason: Reason) {
         if is_part(md) && reason != Reason::SEGMENTS_NOT_SUPPORTED {
-            self.report_part(to, md, format!("{} was not delivered, with reason {reason}", describe(md)));
+            self.report_part(
+                to,
+                md.group_id,
+                format!("{} was not delivered, with reason {reason}", describe(md)),
+            );
         }
     }
 
-    pub(in crate::core) fn note_expired_part(&mut self, device: DeviceName, md: &Mqmd) {
+    pub(in crate::core) fn note_expired_part(&mut self, device: DeviceName, md: &Mqmd, turn: &mut Turn) {
         if !is_part(md) {
             return;
         }
-        let group = (device, md.group_id.0);
-        if is_first(md) {
-            self.expired_groups.insert(group);
-        } else if !self.expired_groups.contains(&group) {
-            self.report_part(device, md, format!("{} has expired", describe(md)));
+        let key = key_of(device, &md.group_id.0);
+        let is_remembered = match is_first(md) {
+            true => self.set_expired_group(&key, ExpiredGroup::LastPartWaits, turn),
+            false => self.exit_state.has_note(NoteTable::ExpiredGroups, &key),
+        };
+        if !is_remembered {
+            self.report_part(device, md.group_id, format!("{} has expired", describe(md)));
+        } else if is_last(md) {
+            self.set_expired_group(&key, ExpiredGroup::LastPartExpired, turn);
         }
     }
 
-    pub(in crate::core) fn note_delivered_part(&mut self, device: DeviceName, md: &Mqmd) {
-        if is_part(md) && self.expired_groups.remove(&(device, md.group_id.0)) && !is_first(md) {
-            self.report_part(device, md, "its first part has expired");
+    pub(in crate::core) fn note_delivered_part(&mut self, device: DeviceName, md: &Mqmd, turn: &mut Turn) {
+        if !is_part(md) {
+            return;
+        }
+        let key = key_of(device, &md.group_id.0);
+        if self.exit_state.has_note(NoteTable::ExpiredGroups, &key) {
+            self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
+            if !is_first(md) {
+                self.report_part(device, md.group_id, FIRST_HAS_EXPIRED);
+            }
         }
     }
 
-    fn report_part(&mut self, to: impl Display, md: &Mqmd, cause: impl Display) {
+    /// Reports the incomplete groups of a device that has left, because its new gateway does not know of them.
+    pub(in crate::core) fn note_moved_parts(&mut self, device: DeviceName, turn: &mut Turn) {
+        let state = [ExpiredGroup::LastPartWaits as u8];
+        for key in self.exit_state.find_notes(NoteTable::ExpiredGroups, key_of(device, &[]), &state) {
+            self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
+            self.report_part(
+                device,
+                GroupId(key.last_chunk().copied().unwrap_or_default()),
+                FIRST_HAS_EXPIRED,
+            );
+        }
+    }
+
+    /// Returns `false` if too many groups are stored.
+    fn set_expired_group(&mut self, key: &[u8], state: ExpiredGroup, turn: &mut Turn) -> bool {
+        let ttl_s = match state {
+            ExpiredGroup::LastPartWaits => 365 * DAY_S,
+            // A part between the two may still wait.
+            ExpiredGroup::LastPartExpired => 7 * DAY_S,
+            ExpiredGroup::Forgotten => 0,
+        };
+        let note = Note { table: NoteTable::ExpiredGroups, key, value: &[state as u8], ttl_s };
+        self.exit_state.commit_note(&note, turn.now.wall_ms, &mut turn.batch)
+    }
+
+    fn report_part(&mut self, to: impl Display, group: GroupId, cause: impl Display) {
         let description = format!(
-            "{to} may have only a part of the message group or segmented message {}: {cause}; retry any dead letter, or send the \
-             whole again; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack a part",
-            md.group_id
+            "{to} may have only a part of the message group or segmented message {group}: {cause}; retry any dead letter, or send the \
+             whole again; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack a part"
         );
         self.incidents.push((IncidentKind::MissingPart, description));
     }
 }
 
+fn key_of(device: DeviceName, group_id: &[u8]) -> Vec<u8> {
+    [device.trimmed(), b" ", group_id].concat()
+}
+
 fn is_part(md: &Mqmd) -> bool {
+    md.msg_flags.is_partial() && md.msg_type != MsgType::REPORT && !(is_first(md) && is_last(md))
+}
+
+fn is_last(md: &Mqmd) -> bool {
     let has = |flags| md.msg_flags.contains(flags);
-    let is_last = (!has(MessageFlags::MSG_IN_GROUP) || has(MessageFlags::LAST_MSG_IN_GROUP))
-        && (!has(MessageFlags::SEGMENT) || has(MessageFlags::LAST_SEGMENT));
-    md.msg_flags.is_partial() && md.msg_type != MsgType::REPORT && !(is_first(md) && is_last)
+    (!has(MessageFlags::MSG_IN_GROUP) || has(MessageFlags::LAST_MSG_IN_GROUP))
+        && (!has(MessageFlags::SEGMENT) || has(MessageFlags::LAST_SEGMENT))
 }
 
 fn is_first(md: &Mqmd) -> bool {

@@ -10,7 +10,6 @@ use qmgr::QueueManager;
 use store::{Commit, Id, UnitId};
 
 use super::dropped_reports::DroppedReports;
-use super::parts::ExpiredGroups;
 use super::readers::OutboxReaders;
 use super::tokens::ReplyTokens;
 use crate::core::exit_state::{ExitState, Holder, StateUse, WatchedMessages};
@@ -31,7 +30,6 @@ pub(crate) struct Stores {
     pub(in crate::core) exit_state: ExitState,
     pub(in crate::core) watched: WatchedMessages,
     pub(in crate::core) segments: SegmentStore,
-    pub(in crate::core) expired_groups: ExpiredGroups,
     /// The incidents of the current turn.
     pub(in crate::core) incidents: Vec<(IncidentKind, String)>,
     pub(in crate::core) tokens: ReplyTokens,

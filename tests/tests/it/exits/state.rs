@@ -272,6 +272,16 @@ fn stored_state_opens_whole() {
     put_orders(&gateway, "DEV2", &["1", "2", "3", "4"]);
     assert_eq!(pull(&gateway, "DEV2", 2), ["2", "4"]);
     succeeds(&gateway, "exits state show number --csv", "last,5,");
+
+    // The old keys belong to the property that was configured at the upgrade.
+    gateway.stop();
+    let config = fs::read_to_string(gateway.config_file()).unwrap();
+    fs::write(gateway.config_file(), config.replace("property:order", "property:invoice")).unwrap();
+    gateway.restart();
+    for (text, key) in [("first", 1), ("repeat", 1), ("next", 8), ("last", 9)] {
+        put(&gateway, "ORDERS%DEV2", text, &format!("--property invoice={key}"));
+    }
+    assert_eq!(pull(&gateway, "DEV2", 2), ["first", "next"]);
 }
 
 #[test]

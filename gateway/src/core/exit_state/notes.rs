@@ -1,0 +1,107 @@
+//! The gateway's own expiring keys. They are stored like an exit's, under names that operators do not see.
+
+use bytes::Bytes;
+use mqe_exits::{StateKey, StateReader};
+use store::{Batch, Commit, UnitId};
+
+use super::{ExitState, KeyRange, Write};
+
+/// The size beyond which a table takes no new keys.
+const TABLE_BYTES_MAX: u64 = 32 << 20;
+
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) enum NoteTable {
+    /// The ids that segmented messages have had.
+    SegmentedIds,
+    /// The message groups whose first part has expired, by device.
+    ExpiredGroups,
+    /// For each exit, the scope to which its keys from 0.1.14 belong.
+    OldScopes,
+}
+
+#[derive(Debug)]
+pub(in crate::core) struct Note<'a> {
+    pub(in crate::core) table: NoteTable,
+    pub(in crate::core) key: &'a [u8],
+    pub(in crate::core) value: &'a [u8],
+    /// Zero removes the key.
+    pub(in crate::core) ttl_s: u64,
+}
+
+impl NoteTable {
+    pub(super) fn is_name(name: &str) -> bool {
+        [Self::SegmentedIds, Self::ExpiredGroups, Self::OldScopes].map(Self::name).contains(&name)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::SegmentedIds => "(segmented ids)",
+            Self::ExpiredGroups => "(expired groups)",
+            Self::OldScopes => StateKey::OLD_SCOPES,
+        }
+    }
+
+    fn key(self, key: &[u8]) -> StateKey {
+        StateKey::new(self.name().into(), Bytes::copy_from_slice(key))
+    }
+}
+
+impl ExitState {
+    pub(in crate::core) fn has_note(&self, table: NoteTable, key: &[u8]) -> bool {
+        self.shared.get(&table.key(key)).is_some()
+    }
+
+    /// Returns the keys that have a prefix and a value.
+    pub(in crate::core) fn find_notes(
+        &self,
+        table: NoteTable,
+        prefix: Vec<u8>,
+        value: &[u8],
+    ) -> Vec<Vec<u8>> {
+        let notes = self.shared.list(table.name(), &KeyRange { prefix, ..KeyRange::default() }, usize::MAX);
+        notes.into_iter().filter(|note| note.value == value).map(|note| note.key).collect()
+    }
+
+    /// Adds a note to a unit, unless its table is full.
+    pub(in crate::core) fn stage_note(&mut self, note: &Note<'_>, unit: UnitId, now_ms: u64) {
+        if let Some((key, write)) = self.write_for(note, now_ms) {
+            self.staged.entry(unit).or_default().insert(key, write);
+        }
+    }
+
+    /// Commits a note. Returns `false` if its table is full.
+    pub(in crate::core) fn commit_note(&mut self, note: &Note<'_>, now_ms: u64, batch: &mut Batch) -> bool {
+        let Some(write) = self.write_for(note, now_ms) else { return false };
+        let mut commit = Commit::default();
+        self.apply(&[write].into(), &mut commit, now_ms);
+        batch.commit(commit);
+        true
+    }
+
+    /// Records an exit's scope at the first start with keys, because those from 0.1.14 do not name theirs.
+    pub(in crate::core) fn record_old_scope(
+        &mut self,
+        exit: &str,
+        scope: &str,
+        now_ms: u64,
+        batch: &mut Batch,
+    ) {
+        let key = StateKey::old_scope_of(exit).key;
+        let note = Note { table: NoteTable::OldScopes, key: &key, value: scope.as_bytes(), ttl_s: u64::MAX };
+        if self.shared.bytes(exit) > 0 && !self.has_note(note.table, note.key) {
+            self.commit_note(&note, now_ms, batch);
+        }
+    }
+
+    fn write_for(
+        &self,
+        &Note { table, key, value, ttl_s }: &Note<'_>,
+        now_ms: u64,
+    ) -> Option<(StateKey, Write)> {
+        if self.shared.bytes(table.name()) >= TABLE_BYTES_MAX && !self.has_note(table, key) {
+            return None;
+        }
+        let value = (ttl_s > 0).then(|| Bytes::copy_from_slice(value));
+        Some((table.key(key), Write::lasting(value, ttl_s, now_ms)))
+    }
+}
