@@ -1,5 +1,5 @@
-//! An exit and an undelivered rule that perform the workload's scripted action for each message, and an
-//! exit that counts the messages in its state.
+//! An exit and an undelivered rule that perform the workload's scripted action for each message, an
+//! exit that counts the messages in its state, and one that discards duplicate puts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(super) fn registry(run: &Arc<Run>) -> Registry {
     registry.register_inline_rule("scripted", move |_| Ok(rule.clone()));
     let tally = Arc::new(TallyExit);
     registry.register("tally", move |_| Ok(tally.clone()));
+    let claim = Arc::new(ClaimExit(Arc::clone(run)));
+    registry.register("claim", move |_| Ok(claim.clone()));
     registry
 }
 
@@ -57,6 +59,26 @@ impl ReceiveExit for TallyExit {
 
 pub(super) fn tally_count(value: &[u8]) -> u32 {
     u32::from_be_bytes(value.try_into().unwrap())
+}
+
+struct ClaimExit(Arc<Run>);
+
+#[async_trait]
+impl ReceiveExit for ClaimExit {
+    async fn receive(
+        &self,
+        cx: &mut ExitContext,
+        message: &mut ExitMessage,
+    ) -> Result<ExitResponse, ExitError> {
+        if let Some((number, _)) = find_tag(message.bytes())
+            && let Some(key) = self.0.scenario.messages[number].put_key
+            && cx.claim(message, "", &key.to_string(), Duration::MAX)?.is_some()
+        {
+            self.0.record(number, Event::FoundDuplicate);
+            return Ok(ExitResponse::discard("scripted duplicate"));
+        }
+        Ok(ExitResponse::Ok)
+    }
 }
 
 /// Returns the scripted rule's final action for a message.

@@ -69,6 +69,8 @@ pub(super) enum Event {
     StoppedByExit,
     /// An exit asked for a retry, which must not change the outcome.
     RetriedByExit,
+    /// An exit found that another put has its key.
+    FoundDuplicate,
     /// A device read the message. It may still release or reject it.
     Read {
         device: usize,

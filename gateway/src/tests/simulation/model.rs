@@ -101,6 +101,7 @@ pub(super) fn check(
     model.check_order();
     model.check_discards();
     model.check_duplicates();
+    model.check_duplicate_puts();
     model.check_releases();
     model.check_presence();
     let observed: Vec<_> = observed.collect();
@@ -185,7 +186,9 @@ impl<'a> Model<'a> {
     fn check_durability(&mut self) {
         for message in self.scenario.messages.iter().filter(|message| !message.is_non_persistent) {
             // A put that an exit discards is never stored.
-            if matches!((message.route, message.exit), (Route::FromDevice { .. }, ExitAction::Split(_))) {
+            if matches!((message.route, message.exit), (Route::FromDevice { .. }, ExitAction::Split(_)))
+                || self.count(message, &Event::FoundDuplicate) > 0
+            {
                 continue;
             }
             let is_written = |event: &&&Event| matches!(event, Event::Written { .. });
@@ -257,7 +260,8 @@ impl<'a> Model<'a> {
                 || to_unknown_queue
                     && self.scenario.has(Feature::BlockedDeadLetterQueue)
                     && super::history::is_deleted_by_park_purge(self.history, message.number);
-            let is_discarded = message.exit == ExitAction::Split(0) || may_be_purged;
+            let is_discarded =
+                message.exit == ExitAction::Split(0) || may_be_purged || self.may_be_duplicate_put(message);
             self.require(
                 message,
                 accepted == 0 || copies > 0 || is_discarded,

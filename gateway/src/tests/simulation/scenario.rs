@@ -172,6 +172,8 @@ impl Scenario {
             );
             if scenario.has(Properties) {
                 scenario.add_duplicates();
+            } else {
+                scenario.add_duplicate_puts();
             }
         }
         if scenario.messages.len() % 5 < 2 {
@@ -197,6 +199,24 @@ impl Scenario {
                 Some(index) => message.duplicates = Some(unpaired.remove(index).1),
                 None if message.number.is_multiple_of(2) => unpaired.push((message.route, message.number)),
                 None => {}
+            }
+        }
+    }
+
+    /// Gives pairs of puts one key. Two gateways share only the keys of a device that moves, so its pairs are its own.
+    fn add_duplicate_puts(&mut self) {
+        self.exit_settings.insert_str(0, "[[exit]]\nkind = 'claim'\ndirection = 'from-device'\n");
+
+        let mut unpaired = std::collections::BTreeMap::new();
+        for number in 0..self.messages.len() {
+            let Some(device) = self.messages[number].sender() else { continue };
+            let is_roaming = self.may_roam(device);
+            if let Some(first) = unpaired.remove(&is_roaming) {
+                self.features.insert(DuplicatePuts);
+                self.messages[number].put_key = Some(first);
+            } else if is_roaming || number.is_multiple_of(3) {
+                unpaired.insert(is_roaming, number);
+                self.messages[number].put_key = Some(number);
             }
         }
     }

@@ -103,6 +103,8 @@ pub(super) struct Message {
     pub(super) has_property: bool,
     /// The earlier message whose property it repeats, which is the key of `deduplicate`.
     pub(super) duplicates: Option<usize>,
+    /// The key that the exit `claim` takes for a device's put. Not every protocol has properties.
+    pub(super) put_key: Option<usize>,
     pub(super) is_grouped: bool,
     /// The value of `mqe_replace`.
     pub(super) key: Option<i32>,

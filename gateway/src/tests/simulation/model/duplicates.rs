@@ -1,12 +1,14 @@
 //! Checks the pairs of messages that have the same key for `deduplicate`.
 
+use std::time::Duration;
+
 use mq_wire::Reason;
 
 use super::timeline::{Period, SYNC_TIME_MAX};
 use super::{Model, Violation};
 use crate::tests::simulation::history::{Event, Location};
 use crate::tests::simulation::scenario::UNKNOWN_DEVICE;
-use crate::tests::simulation::workload::{Message, Route};
+use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
 /// The reasons that only a message outside its device's queue can get.
 const REFUSALS: [Reason; 3] = [Reason::Q_FULL, Reason::MSG_TOO_BIG_FOR_Q, Reason::UNKNOWN_REMOTE_Q_MGR];
@@ -26,6 +28,38 @@ impl<'a> Model<'a> {
                 self.violations.push(Violation { messages: vec![first.number, second.number], text });
             }
         }
+    }
+
+    pub(super) fn check_duplicate_puts(&mut self) {
+        for second in &self.scenario.messages {
+            let Some(first) = self.other_put_with_key(second).filter(|it| it.number < second.number) else {
+                continue;
+            };
+            // A put at QoS 0 is not persistent, so a restart that cannot tell whether it has arrived frees its key.
+            let has_lasting_key =
+                |put| self.count(put, &Event::Retrieved) > 0 && self.count(put, &Event::SentAtQos0) == 0;
+            if has_lasting_key(first) && has_lasting_key(second) {
+                let text = "both puts with one key have arrived".to_owned();
+                self.violations.push(Violation { messages: vec![first.number, second.number], text });
+            }
+        }
+    }
+
+    /// Returns whether the other put with its key had been accepted, or was on its way at the time.
+    pub(super) fn may_be_duplicate_put(&self, put: &Message) -> bool {
+        let Some(other) = self.other_put_with_key(put) else { return false };
+        // The hub finds a duplicate without an exit.
+        let found = self.entries[put.number].iter().rfind(|entry| entry.event == Event::FoundDuplicate);
+        let discarded = found.map_or(Duration::MAX, |entry| entry.at).min(self.timeline(put).taken);
+        let mut in_transit = self.timeline(other).periods_in(Location::Outbox);
+        self.count(other, &Event::Retrieved) + self.count(other, &Event::SentAtQos0) > 0
+            || other.exit == ExitAction::Split(0)
+            || in_transit.any(|period| discarded <= period.widened(SYNC_TIME_MAX).end)
+    }
+
+    fn other_put_with_key(&self, put: &Message) -> Option<&'a Message> {
+        let key = put.put_key?;
+        self.scenario.messages.iter().find(|other| other.put_key == Some(key) && other.number != put.number)
     }
 
     /// Returns whether the other message with its key had reached a device's queue, or was on its way at the time.

@@ -52,6 +52,7 @@ impl Model<'_> {
             Route::FromDevice { device, over_http, .. } => vec![
                 (PROTOCOL, !over_http && self.guarantee(device) != Guarantee::ExactlyOnce),
                 ("refusal", self.may_refuse_put(message)),
+                ("duplicate", self.may_be_duplicate_put(message)),
                 ("put again", is_put_again),
             ],
             _ => vec![

@@ -196,7 +196,24 @@ impl Operator<'_> {
     async fn others_have_finished(&self, blocking: &BlockingMessage) -> bool {
         let run = &self.host.run;
         let blockers = run.scenario.messages.iter().filter(|message| message.is_blocker());
-        let concerned = BTreeSet::from_iter(blockers.filter_map(Message::sender).map(device_name));
+        let mut concerned = BTreeSet::from_iter(blockers.filter_map(Message::sender).map(device_name));
+        // A duplicate waits for the answer to the put that has its key, which may be behind the blocked one.
+        let is_answered = |put: &Message| {
+            run.history()
+                .events_for_message(put.number)
+                .any(|it| matches!(it, Event::Accepted | Event::Refused))
+        };
+        for second in
+            run.scenario.messages.iter().filter(|it| run.scenario.has(Feature::PutWait) && !is_answered(it))
+        {
+            let Some(first) = second.put_key.map(|number| &run.scenario.messages[number]) else { continue };
+            let senders =
+                Vec::from_iter([first, second].into_iter().filter_map(Message::sender).map(device_name));
+            if !is_answered(first) && senders.iter().any(|sender| concerned.contains(sender)) {
+                concerned.extend(senders);
+            }
+        }
+
         let is_other = |message: &&Message| {
             message.sender().is_some_and(|device| !concerned.contains(&device_name(device)))
         };
@@ -210,7 +227,8 @@ impl Operator<'_> {
                     event,
                     Event::Retrieved | Event::DeadLetter { .. } | Event::Refused | Event::SentAtQos0
                 )
-            }) || message.exit == ExitAction::Split(0) && has(|event| *event == Event::Accepted)
+            }) || (message.exit == ExitAction::Split(0) || message.put_key.is_some())
+                && has(|event| *event == Event::Accepted)
                 || was_park_purged && has(|event| *event == Event::SetAsideEarly)
                 || is_deleted_by_park_purge(&run.history().entries, message.number)
         };
