@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use integration_tests::device::Device;
+use integration_tests::ha::Nodes;
 use integration_tests::linked::app;
 use integration_tests::mq::{self, Mq};
 use integration_tests::mqtt::{Client, Packet, QoS};
 use integration_tests::peers::{Peers, move_device};
+use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::{expect, remote, wait};
 use mq_wire::{Ccsid, GroupId, MessageFlags, Mqmd, Reason, ReportOptions};
@@ -123,6 +125,46 @@ fn retry_joins_unordered_segments_with_a_reused_group_id() {
     wait_for_letters(&gateway, 2);
     succeeds(&gateway, "dead-letters retry --all --yes", "");
     assert_eq!([take(&gateway).body, take(&gateway).body], ["total=1", "total=2"]);
+}
+
+/// Leaves one message joined and another incomplete.
+fn begin_two_messages(gateway: &Service) {
+    let mut sender = app(gateway);
+    put(&mut sender, part(1, 0, MORE), "before, ");
+    put(&mut sender, part(2, 0, MORE), "total=");
+    put(&mut sender, part(2, 6, LAST), "11");
+    gateway.wait_until_transferred();
+}
+
+fn finish_two_messages(gateway: &Service) {
+    let mut sender = app(gateway);
+    put(&mut sender, part(2, 6, LAST), "11");
+    put(&mut sender, part(2, 0, MORE), "other=");
+    put(&mut sender, part(1, 8, LAST), "after");
+    assert_eq!(crate::written_bytes::pull(gateway, "DEV_1", 2), ["total=11", "before, after"]);
+}
+
+#[test]
+fn joining_continues_from_a_backup() {
+    let gateway = start(&[JOIN]);
+    begin_two_messages(&gateway);
+    succeeds(&gateway, "store backup backup", "");
+    let mut restored = Service::prepare(GATEWAY).with_config(JOIN);
+    succeeds(&restored, &format!("store restore {}/backup", gateway.folder().display()), "");
+    restored.restart();
+    finish_two_messages(&restored);
+}
+
+#[suite::postgres]
+#[test]
+fn joining_continues_after_a_takeover() {
+    let cluster = Cluster::start(0);
+    let mut nodes = Nodes::start(GATEWAY, &cluster, 2, JOIN);
+    let old = nodes.active();
+    begin_two_messages(&nodes[old]);
+    nodes[old].destroy();
+    let new = nodes.active();
+    finish_two_messages(&nodes[new]);
 }
 
 #[test]
