@@ -54,9 +54,8 @@ pub(crate) fn begin_request(service: &Service, request: &str, headers: &[&str], 
 }
 
 pub(crate) fn read_response(mut stream: TcpStream) -> Response {
-    let mut bytes = Vec::new();
-    stream.read_to_end(&mut bytes).unwrap();
-    let text = String::from_utf8_lossy(&bytes);
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
     Response { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
 }

@@ -127,9 +127,10 @@ fn unconverted_text_is_binary_and_a_problem() {
     }
 
     put(&gateway, "DEV_1", text_in(1208), b"caf\xE9");
-    let next = take(&gateway, &[]);
-    assert_eq!(next.header("content-type"), "application/octet-stream");
-    assert!(!next.head.contains("mq-ccsid"), "{next:?}");
+    let mut response = Vec::new();
+    std::io::copy(&mut http::begin_request(&gateway, "GET messages/next", &[], ""), &mut response).unwrap();
+    let head = str::from_utf8(response.strip_suffix(b"caf\xE9").unwrap()).unwrap();
+    assert!(head.contains("content-type: application/octet-stream") && !head.contains("mq-ccsid"), "{head}");
 
     std::fs::write(gateway.folder().join("cut"), b"\x95").unwrap();
     let mut client = Client::connect_and_subscribe(&gateway, "DEV2", QoS::AtLeastOnce);
