@@ -133,6 +133,9 @@ pub(crate) struct StatusReport {
     pub(crate) apply_us: HistogramReport,
     /// Current problems, each with a suggested fix.
     pub(crate) problems: Vec<String>,
+    /// Settings that are probably a mistake, but may be intended. They raise no alert.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
     /// The category of each problem, keyed by its text. Not every problem has an entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) problem_kinds: BTreeMap<String, ProblemKind>,

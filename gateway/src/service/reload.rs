@@ -17,7 +17,7 @@ use crate::core::{AdminCommand, Command, CoreHandle, DeviceRights, Lane, Presenc
 use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
-use crate::schema::{Problem, RemoveMode};
+use crate::schema::{Problem, RemoveMode, StatusReport};
 use crate::settings::{Config, Overrides, RoutingGap};
 
 /// The arguments and exit registry with which the service was started.
@@ -197,15 +197,13 @@ impl Reloader {
             .then(|| format!("changes to {} are not in force: restart the service", keys.join(", ")))
     }
 
-    /// Returns the problems of the paths and exits in the configuration. There are none during a reload, which `status` must not
+    /// Adds the findings about the paths and exits in the configuration. There are none during a reload, which `status` must not
     /// wait for.
-    pub(super) fn config_problems(&self) -> Vec<String> {
-        let Ok(current) = self.current.try_lock() else { return Vec::new() };
-        let mut problems = super::sandbox::problems(&current.config);
-        problems.extend(
-            current.config.routing_gap().filter(|gap| *gap == RoutingGap::Certain).map(|gap| gap.to_string()),
-        );
-        problems
+    pub(super) fn add_config_status(&self, report: &mut StatusReport) {
+        let Ok(current) = self.current.try_lock() else { return };
+        report.problems.extend(super::sandbox::problems(&current.config));
+        let gap = current.config.routing_gap().filter(|gap| *gap != RoutingGap::Possible);
+        report.warnings.extend(gap.map(|gap| gap.to_string()));
     }
 
     fn load_config(&self) -> anyhow::Result<Config> {

@@ -258,7 +258,9 @@ fn chain_without_a_routing_exit_is_reported() {
         let mut gateway = crate::groups::start(&[&chain]);
         let check =
             crate::inputs::assert_shell(&gateway, "gw check --config under-test.toml || true", true, "");
-        for output in [check, gateway.status().to_string(), gateway.stop().stderr] {
+        // Applications may address their devices as queue managers, so this must raise no alert.
+        assert!(!gateway.problems().contains(WARNING));
+        for output in [check, run_tool(&gateway, &["status"]), gateway.stop().stderr] {
             assert_eq!(output.contains(WARNING), is_reported, "{chain}{output}");
         }
     }

@@ -75,6 +75,7 @@ fn format_status(r: &StatusReport, is_verbose: bool) -> String {
         problems => format!("{:15}{}\n", "health", human::count(problems, "problem")),
     };
     out.extend(r.problems.iter().map(|problem| format!("  PROBLEM: {}\n", user_input::escape(problem))));
+    out.extend(r.warnings.iter().map(|warning| format!("  WARNING: {}\n", user_input::escape(warning))));
     if !r.limited_to.is_empty() {
         let lines =
             [vec![("limited to", r.limited_to.join(", "))], device_lines(r), message_lines(&r.area)].concat();

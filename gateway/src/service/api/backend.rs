@@ -115,7 +115,7 @@ impl AdminService for Backend {
         report
             .problems
             .extend(self.reloader.problem().into_iter().chain(self.open_listeners.problem.get().cloned()));
-        report.problems.extend(self.reloader.config_problems());
+        self.reloader.add_config_status(&mut report);
         report.problems.extend(account_problems(&self.directory));
         let failing_exits = Vec::from_iter(report.exits.iter().flat_map(super::exits::problems));
         report.add_problems(ProblemKind::Exit, failing_exits);
