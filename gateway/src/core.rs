@@ -121,7 +121,9 @@ pub(crate) use undelivered::letter::{
     APPL_NAME, DeadLetter, FALLBACK_EXPIRY, application_data, data_for_file, dead_letter,
     dead_letter_message, dead_letter_message_with_appl_name, split_xqh, to_mq_even_if_expired,
 };
-pub(crate) use undelivered::policy::{Bypass, Custody, Fallbacks, RefusalSource, Verdict};
+pub(crate) use undelivered::policy::{
+    Bypass, Custody, Fallbacks, RefusalSource, Verdict, refusal_of_expired,
+};
 pub(crate) use undelivered::seal::{LetterRecord, Seal, without_record};
 pub(crate) use undelivered::trail::{rename_gateway, set_trail, trail_of};
 pub(crate) use unit::readers::OutboxShared;

@@ -10,7 +10,7 @@ use super::OpenConnection;
 use crate::clock;
 use crate::core::{
     CoreHandle, Custody, DeadLetter, FALLBACK_EXPIRY, LetterRecord, LocalOutcome, Stopped, Verdict,
-    default_source_alias, entry_reporter, trail_of, without_record,
+    default_source_alias, entry_reporter, refusal_of_expired, trail_of, without_record,
 };
 use crate::refusal::{RefusedBy, is_too_long};
 use crate::remote::{LinkError, Put, Refusal, RemoteSettings, qmgr_now};
@@ -98,6 +98,9 @@ impl OpenConnection {
     ) -> Result<PutResult, LinkError> {
         let message = &entry.message;
         let Some((md, body)) = message.to_mq_with_properties(clock::now().wall_ms) else {
+            if awaited && let Some(reason) = refusal_of_expired(message, clock::now().wall_ms) {
+                return Ok(PutResult::Refused(reason, "it has expired in the outbox".to_owned()));
+            }
             return self.put_expiry_report(entry).await;
         };
         let refused = match entry.kind {

@@ -8,7 +8,9 @@
 //! | The gateway | waits if it can, or else a dead letter | a dead letter | parked, or else waits |
 
 use mq_wire::Reason;
+use mqe::DeviceMessage;
 use mqe::area::EnqueueError;
+use qmgr::ReportKind;
 
 use crate::refusal::RefusedBy;
 
@@ -106,6 +108,13 @@ impl Custody {
     pub(crate) fn decide(self, refusal: RefusedBy<'_>) -> Verdict {
         Fallbacks::default().decide(self, Cause::new(refusal, RefusalSource::Destination))
     }
+}
+
+/// Returns the refusal for an expired put whose device waits to learn whether it has reached its queue. One that requests an
+/// expiry report has that as its outcome instead.
+pub(crate) fn refusal_of_expired(put: &DeviceMessage, wall_ms: u64) -> Option<Reason> {
+    let is_unreported = put.to_mq(wall_ms).is_none() && !ReportKind::Expiration.is_wanted(&put.descriptor);
+    is_unreported.then_some(Reason::EXPIRY_ERROR)
 }
 
 impl Fallbacks {

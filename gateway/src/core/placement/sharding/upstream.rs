@@ -21,7 +21,7 @@ use crate::core::placement::Placement;
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::DeadLetter;
-use crate::core::undelivered::policy::{Custody, Verdict};
+use crate::core::undelivered::policy::{Custody, Verdict, refusal_of_expired};
 use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, reporter};
@@ -201,6 +201,11 @@ impl Placement {
         upstream: &UpstreamEntry,
         unit: &mut Unit<'_>,
     ) -> Result<Option<Reason>, Reason> {
+        if upstream.is_awaited
+            && let Some(reason) = refusal_of_expired(&upstream.entry.message, unit.turn.now.wall_ms)
+        {
+            return Ok(Some(reason));
+        }
         let Err(reason) = self.apply_upstream_entry(member, upstream, unit) else {
             return Ok(None);
         };
