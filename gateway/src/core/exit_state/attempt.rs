@@ -10,8 +10,6 @@ use mqe_exits::{Chain, ChainOutcome, ExitMessage, PendingWrites, ProcessedBatch,
 use super::reservations::{Reservation, Ticket};
 use super::shared::SharedState;
 
-/// How long messages wait for contended keys before they are held as for a retry.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The exits' reads and writes for one message.
@@ -89,7 +87,7 @@ impl ExitAttempt {
             let reservation = state
                 .reservations
                 .reserve(std::mem::take(&mut self.contended), std::mem::take(&mut self.exact_exits));
-            _ = Box::pin(tokio::time::timeout(TURN_WAIT_MAX, reservation.wait_for_turn())).await;
+            let reservation = Box::pin(reservation).await;
             if let Some(key) = reservation.waits_for() {
                 let why = format!(
                     "exit {}: a key of its state is in use by a message that has no outcome yet",

@@ -5,11 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use mqe_exits::StateKey;
 use tokio::sync::Notify;
 
 use super::StateUse;
+
+/// How long messages wait for contended keys before they are held as for a retry.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, Clone)]
 pub(super) struct Reservations(Arc<Mutex<BTreeMap<StateKey, VecDeque<Arc<Ticket>>>>>);
@@ -32,8 +36,25 @@ pub(super) struct Reservation {
 }
 
 impl Reservations {
-    pub(super) fn reserve(&self, keys: BTreeSet<StateKey>, exact_exits: BTreeSet<Arc<str>>) -> Reservation {
-        self.join(keys, false, exact_exits)
+    /// Queues for some keys, and waits a while for the turn. The lock on an exact exit's key can last for days, so the other keys
+    /// stay free until that has ended.
+    pub(super) async fn reserve(
+        &self,
+        keys: BTreeSet<StateKey>,
+        exact_exits: BTreeSet<Arc<str>>,
+    ) -> Reservation {
+        let locked = keys.iter().filter(|key| exact_exits.contains(&key.exit) && self.is_locked(key));
+        let locked = BTreeSet::from_iter(locked.cloned());
+        if locked.len() < keys.len() {
+            let partial = self.join(locked, false, exact_exits.clone());
+            if !partial.wait_for_turn().await {
+                return partial;
+            }
+        }
+
+        let whole = self.join(keys, false, exact_exits);
+        whole.wait_for_turn().await;
+        whole
     }
 
     pub(super) fn lock(&self, keys: BTreeSet<StateKey>) -> Reservation {
@@ -47,6 +68,10 @@ impl Reservations {
         let is_own = |first: &Arc<Ticket>| used.ticket.as_ref().is_some_and(|own| Arc::ptr_eq(own, first));
         used.access.reads.keys().filter_map(first).all(|first| !first.is_lock)
             && used.access.writes.keys().filter_map(first).all(is_own)
+    }
+
+    fn is_locked(&self, key: &StateKey) -> bool {
+        self.queues().get(key).and_then(VecDeque::front).is_some_and(|first| first.is_lock)
     }
 
     fn join(&self, keys: BTreeSet<StateKey>, is_lock: bool, exact_exits: BTreeSet<Arc<str>>) -> Reservation {
@@ -86,10 +111,14 @@ impl Reservation {
             .collect()
     }
 
-    pub(super) async fn wait_for_turn(&self) {
-        while self.waits_for().is_some() {
-            self.ticket.advanced.notified().await;
-        }
+    /// Returns `false` after a timeout.
+    async fn wait_for_turn(&self) -> bool {
+        let turn = async {
+            while self.waits_for().is_some() {
+                self.ticket.advanced.notified().await;
+            }
+        };
+        tokio::time::timeout(TURN_WAIT_MAX, turn).await.is_ok()
     }
 }
 
@@ -106,5 +135,31 @@ impl Drop for Reservation {
                 None => _ = queues.remove(key),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn message_that_waits_for_a_claim_leaves_its_other_keys_free() {
+        let claim = StateKey::new("deduplicate".into(), "order".into());
+        let counter = StateKey::new("number".into(), "last".into());
+        let reservations = Reservations::default();
+        let duplicate = || {
+            reservations.reserve([claim.clone(), counter.clone()].into(), [Arc::clone(&claim.exit)].into())
+        };
+        let other = || reservations.reserve([counter.clone()].into(), BTreeSet::new());
+
+        let lock = reservations.lock([claim.clone()].into());
+        let waiting = duplicate().await;
+        assert_eq!(waiting.waits_for(), Some(&claim));
+        assert_eq!(other().await.waits_for(), None);
+
+        drop(waiting);
+        let (first, ()) = tokio::join!(duplicate(), async { drop(lock) });
+        assert_eq!(first.waits_for(), None);
+        assert_eq!(other().await.waits_for(), Some(&counter));
     }
 }
