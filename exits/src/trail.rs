@@ -217,6 +217,11 @@ impl ExitMessage {
         self.trail = Some(Arc::new(trail));
     }
 
+    /// Returns the reason in the dead letter of which this is the retry.
+    pub fn retry_reason(&self) -> Option<Reason> {
+        self.earlier_attempt.as_ref().map(|attempt| attempt.reason)
+    }
+
     /// Makes this message another form of a retried one.
     #[must_use]
     pub fn in_place_of(mut self, retried: &Self) -> Self {

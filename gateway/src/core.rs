@@ -108,6 +108,7 @@ pub(crate) use presence::PresenceSettings;
 pub(crate) use recovery::{StateFactory, StateMachines};
 pub(crate) use reload::Reconfiguration;
 pub(crate) use segments::coverage::{Coverage, SegmentFault, Span};
+pub(crate) use segments::reuse::{EarlierUse, Separation};
 pub(crate) use segments::{Segment, SegmentUse, SegmentedId};
 pub(crate) use storage::durable::{DurabilityNotifier, DurabilityWatcher};
 pub(crate) use storage::identity::Identity;

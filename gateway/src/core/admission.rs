@@ -16,12 +16,11 @@ use store::DiskSpace;
 
 use self::puts::PlannedPut;
 
-use crate::core::exit_state::{Note, NoteTable};
 use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer};
 use crate::core::placement::Placement;
 use crate::core::placement::control::is_control_queue;
 use crate::core::placement::sharding::Sender;
-use crate::core::segments::USED_ID_SECONDS;
+use crate::core::segments::reuse::EarlierUse;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::dead_letter;
 use crate::core::undelivered::policy::RefusalSource;
@@ -49,7 +48,11 @@ pub(super) fn deliver(
     }
 
     let disposition = deliver_message(transfer, intake, placement, unit)?;
-    update_segments(transfer, unit);
+    if let Some(used) = transfer.segments.as_ref().filter(|used| used.is_joined) {
+        let will_be_prepared = unit.is_remote();
+        unit.stores.segments.remove_joined(used.id, unit.id, will_be_prepared, &mut unit.turn.batch);
+        used.id.record_use(EarlierUse::Joined, &mut unit.stores.exit_state, unit.id, unit.turn.now.wall_ms);
+    }
     let is_undelivered = match &transfer.delivery {
         Delivery::DeadLetter(_) | Delivery::Discard(_) => true,
         // Unlike one that is parked for its device, such a message runs through the exits again.
@@ -66,22 +69,6 @@ pub(super) fn deliver(
     }
     unit.stage_state(transfer.state.as_deref());
     Ok(disposition)
-}
-
-/// Deletes the segments of a joined message, and remembers an id whose further segments may belong to another message.
-fn update_segments(transfer: &Transfer, unit: &mut Unit<'_>) {
-    let Some(used) = &transfer.segments else { return };
-    if used.is_joined {
-        let will_be_prepared = unit.is_remote();
-        unit.stores.segments.remove_joined(used.id, unit.id, will_be_prepared, &mut unit.turn.batch);
-    }
-
-    let has_failed = matches!(&transfer.delivery, Delivery::Segment(segment) if segment.fault.is_some());
-    if used.is_joined || has_failed {
-        let key = &used.id.0.to_be_bytes();
-        let note = Note { table: NoteTable::SegmentedIds, key, value: &[], ttl_s: USED_ID_SECONDS };
-        unit.stores.exit_state.stage_note(&note, unit.id, unit.turn.now.wall_ms);
-    }
 }
 
 fn deliver_message(

@@ -14,6 +14,7 @@
 
 mod abandoned;
 pub(super) mod coverage;
+pub(super) mod reuse;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
@@ -30,6 +31,7 @@ use store::{
 use twox_hash::XxHash64;
 
 use self::coverage::{Coverage, Revision, SegmentFault, Span};
+use self::reuse::EarlierUse;
 use crate::clock;
 
 const OWNER_BITS: u64 = 0b11 << 62 | 1 << 31;
@@ -39,9 +41,6 @@ const JOINED: u64 = 1 << 32;
 const SEGMENTS_MAX: usize = 200_000;
 const BYTES_MAX: u64 = 8 << 30;
 
-/// How long the id of a message is remembered after that has been joined.
-pub(super) const USED_ID_SECONDS: u64 = 86_400;
-
 /// Identifies a segmented message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentedId(pub(crate) u64);
@@ -50,8 +49,7 @@ pub(crate) struct SegmentedId(pub(crate) u64);
 #[derive(Debug)]
 pub(crate) struct StoredSegments {
     pub(crate) coverage: Coverage,
-    /// Whether an earlier message has had the same id.
-    pub(crate) is_reused: bool,
+    pub(crate) earlier_use: Option<EarlierUse>,
     /// The length of the longest message that any device accepts, with its properties.
     pub(crate) bytes_max: u64,
 }

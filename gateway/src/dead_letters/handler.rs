@@ -590,6 +590,9 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
         Reason::INCOMPLETE_MSG => {
             "have the missing segments sent, and then retry all letters of the message together"
         }
+        Reason::GROUP_ID_ERROR => {
+            "discard these; unless they are repeats, have the whole message sent again with its own GroupId"
+        }
         Reason::OFFSET_ERROR | Reason::INCONSISTENT_CCSIDS => {
             "correct the application's segments, have the whole message sent again, and discard these"
         }

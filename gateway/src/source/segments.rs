@@ -25,7 +25,8 @@ use super::listener::{Interruption, SourceMessage};
 use super::{address, headers};
 use crate::clock;
 use crate::core::{
-    CoreHandle, Coverage, Delivery, Segment, SegmentFault, SegmentUse, SegmentedId, Span, split_xqh,
+    CoreHandle, Coverage, Delivery, EarlierUse, Segment, SegmentFault, SegmentUse, SegmentedId, Separation,
+    Span, split_xqh,
 };
 use crate::net::{IncomingBudget, MemoryReservation};
 
@@ -33,9 +34,6 @@ const SEGMENT_FLAGS: MessageFlags = MessageFlags::SEGMENT.union(MessageFlags::LA
 /// The length of the joined messages beyond which a batch ends, unless it has only one.
 const BATCH_BYTES_MAX: u64 = 16 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// The bits that change a reused id to that for its retried letters, and to that for its segments that are out of order.
-const RETRIED_BIT: u64 = 1;
-const AMBIGUOUS_BIT: u64 = 2;
 
 /// The segmented messages of one batch. Keep it until the batch is transferred.
 #[derive(Debug, Default)]
@@ -51,8 +49,8 @@ pub(crate) struct Joiner {
 #[derive(Debug, Default)]
 struct Assembly {
     coverage: Coverage,
-    /// Whether an earlier message has had the same id, so that only their order tells the segments of the two apart.
-    is_reused: bool,
+    /// After an earlier message with the same id, only their order tells the segments of the two apart.
+    earlier_use: Option<EarlierUse>,
     /// The segments in this batch, by offset. The others are stored.
     fetched: BTreeMap<u32, DeviceMessage>,
 }
@@ -71,32 +69,42 @@ impl Joiner {
         fetched: &mut SourceMessage,
         budget: Option<&IncomingBudget>,
     ) -> Result<(), Interruption> {
+        let retry_reason = fetched.message.retry_reason();
+        if let Some(reason) = retry_reason.filter(|reason| *reason == SegmentFault::Ambiguous.reason()) {
+            let detail = format!("{}; discard this letter", SegmentFault::Ambiguous);
+            fetched.routed = Some(Delivery::Undeliverable { reason, detail });
+            return Ok(());
+        }
+
         let mut message = address::to_parkable(&fetched.message, origin);
         message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
         let span = span_of(&message);
         let own_id = id_of(&message);
         let own = self.load(core, own_id).await?;
-        let variant = match own.is_reused {
-            true if fetched.message.trail().is_some() => RETRIED_BIT,
-            true if own.coverage.fault().is_none() && own.coverage.is_ahead(span) => AMBIGUOUS_BIT,
-            _ => 0,
+        let is_ahead = own.coverage.fault().is_none() && own.coverage.is_ahead(span);
+        let separation = match own.earlier_use {
+            Some(_) if retry_reason.is_some() => Some(Separation::Retried),
+            Some(EarlierUse::Joined) if is_ahead => Some(Separation::Stray),
+            Some(EarlierUse::Abandoned) if is_ahead => Some(Separation::Late),
+            _ => None,
         };
-        let id = SegmentedId(own_id.0 ^ variant);
+        let id = separation.map_or(own_id, |separation| own_id.separated(separation));
         self.load(core, id).await?;
 
         let assembly = self.messages.entry(id).or_default();
-        // Letters are retried in any order.
-        assembly.is_reused &= id == own_id;
         let mut used = Box::new(SegmentUse {
             id,
             seen: assembly.coverage.revision(),
             is_joined: false,
             refused_letter_at: None,
         });
-        if span.end() > self.bytes_max {
-            assembly.coverage.fail(SegmentFault::TooLong);
-        } else if variant == AMBIGUOUS_BIT {
-            assembly.coverage.fail(SegmentFault::Ambiguous);
+        match separation {
+            _ if span.end() > self.bytes_max => assembly.coverage.fail(SegmentFault::TooLong),
+            Some(Separation::Stray) => assembly.coverage.fail(SegmentFault::Ambiguous),
+            Some(Separation::Late) => assembly.coverage.fail(SegmentFault::Late),
+            // Their message may have been the first with its id, and so in any order.
+            Some(Separation::Retried) => assembly.earlier_use = None,
+            None => {}
         }
         assembly.coverage.add(span);
         assembly.fetched.insert(span.offset, message.clone());
@@ -110,7 +118,7 @@ impl Joiner {
             }
             match assembly.join_into(core, id, length as usize, fetched).await {
                 Ok(()) => {
-                    *assembly = Assembly { is_reused: true, ..Assembly::default() };
+                    *assembly = Assembly { earlier_use: Some(EarlierUse::Joined), ..Assembly::default() };
                     self.joined_bytes += length;
                     used.is_joined = true;
                 }
@@ -135,7 +143,7 @@ impl Joiner {
                 self.bytes_max = stored.bytes_max;
                 entry.insert(Assembly {
                     coverage: stored.coverage,
-                    is_reused: stored.is_reused,
+                    earlier_use: stored.earlier_use,
                     fetched: BTreeMap::new(),
                 })
             }
@@ -175,7 +183,7 @@ impl Assembly {
         let mut expiry_ms = first.expiry_ms;
         for offset in self.coverage.offsets().skip(1) {
             let segment = take_segment(offset, &mut self.fetched, &mut stored).await?;
-            if self.is_reused && put_time_of(&segment) < put_time_of(&first) {
+            if self.earlier_use.is_some() && put_time_of(&segment) < put_time_of(&first) {
                 return Err(JoinError::Fault(SegmentFault::Ambiguous));
             }
             let (coding, data) = data_of(&segment);

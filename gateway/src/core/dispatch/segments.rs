@@ -7,8 +7,9 @@ use mqe::message::ENVELOPE_BYTES_MAX;
 use store::{Commit, Id};
 
 use crate::core::event_loop::Core;
-use crate::core::exit_state::NoteTable;
 use crate::core::incidents::IncidentKind;
+use crate::core::segments::coverage::SegmentFault;
+use crate::core::segments::reuse::EarlierUse;
 use crate::core::segments::{SegmentedId, StoredSegments};
 use crate::core::turn::{LockReply, Turn};
 use crate::core::undelivered::letter::DeadLetter;
@@ -26,8 +27,8 @@ impl Core {
 
     pub(crate) fn stored_segments(&self, id: SegmentedId) -> Option<StoredSegments> {
         let bytes_max = u64::from(self.stores.area.longest_payload()) + ENVELOPE_BYTES_MAX as u64;
-        let is_reused = self.stores.exit_state.has_note(NoteTable::SegmentedIds, &id.0.to_be_bytes());
-        Some(StoredSegments { coverage: self.stores.segments.coverage(id)?, is_reused, bytes_max })
+        let earlier_use = id.earlier_use(&self.stores.exit_state);
+        Some(StoredSegments { coverage: self.stores.segments.coverage(id)?, earlier_use, bytes_max })
     }
 
     /// Returns the offsets of a message's stored segments, and sends their bodies to `bodies`.
@@ -86,6 +87,9 @@ impl Core {
             return false;
         }
         unit.stores.segments.remove_first(id, &mut unit.record);
+        if fault != SegmentFault::Ambiguous {
+            id.record_use(EarlierUse::Abandoned, &mut unit.stores.exit_state, unit.id, unit.turn.now.wall_ms);
+        }
         unit.stores.trace_letter(&letter);
         unit.commit(&mut self.placement);
 

@@ -48,7 +48,11 @@ impl NoteTable {
 
 impl ExitState {
     pub(in crate::core) fn has_note(&self, table: NoteTable, key: &[u8]) -> bool {
-        self.shared.get(&table.key(key)).is_some()
+        self.note(table, key).is_some()
+    }
+
+    pub(in crate::core) fn note(&self, table: NoteTable, key: &[u8]) -> Option<Bytes> {
+        self.shared.get(&table.key(key))
     }
 
     /// Returns the keys that have a prefix and a value.

@@ -24,6 +24,8 @@ pub(crate) enum SegmentFault {
     Overdue,
     #[error("it was the oldest of too many incomplete messages")]
     Crowded,
+    #[error("its earlier segments have become dead letters")]
+    Late,
     #[error("its segments overlap, or continue after the last one")]
     Overlap,
     #[error(
@@ -95,8 +97,9 @@ impl Span {
 impl SegmentFault {
     pub(crate) fn reason(self) -> Reason {
         match self {
-            Self::Overdue | Self::Crowded | Self::Unreadable => Reason::INCOMPLETE_MSG,
-            Self::Overlap | Self::Ambiguous => Reason::OFFSET_ERROR,
+            Self::Overdue | Self::Crowded | Self::Late | Self::Unreadable => Reason::INCOMPLETE_MSG,
+            Self::Overlap => Reason::OFFSET_ERROR,
+            Self::Ambiguous => Reason::GROUP_ID_ERROR,
             Self::TooLong => Reason::MSG_TOO_BIG_FOR_Q,
             Self::MixedCcsids => Reason::INCONSISTENT_CCSIDS,
         }
