@@ -97,11 +97,7 @@ impl From<StateError> for ExitError {
 impl ExitState {
     /// Returns the value of a key, unless it is missing or has expired. A key has 1 to 255 bytes.
     pub fn get(&self, key: impl AsRef<[u8]>) -> ExitResult<Option<Bytes>> {
-        let (call, key) = self.access(key.as_ref())?;
-        match self.writes.get(&key) {
-            Some(write) => Ok(write.as_ref().map(|write| write.value.clone())),
-            None => Ok(call.run.read(call, key)?),
-        }
+        self.read(self.key_for(key.as_ref()))
     }
 
     /// Sets a key to a value of up to 64 KiB. It expires within a second after `time_to_live` has passed since the commit,
@@ -160,6 +156,14 @@ impl ExitState {
         true
     }
 
+    fn read(&self, key: StateKey) -> ExitResult<Option<Bytes>> {
+        let call = self.call_for(&key.key)?;
+        match self.writes.get(&key) {
+            Some(write) => Ok(write.as_ref().map(|write| write.value.clone())),
+            None => Ok(call.run.read(call, key)?),
+        }
+    }
+
     fn write(&mut self, key: &[u8], write: Option<StateWrite>) -> ExitResult<()> {
         let (call, key) = self.access(key)?;
         if call.is_copy {
@@ -171,10 +175,18 @@ impl ExitState {
     }
 
     fn access(&self, key: &[u8]) -> Result<(&Call, StateKey), StateError> {
+        Ok((self.call_for(key)?, self.key_for(key)))
+    }
+
+    fn key_for(&self, key: &[u8]) -> StateKey {
+        StateKey::new(Arc::clone(&self.exit), Bytes::copy_from_slice(key))
+    }
+
+    fn call_for(&self, key: &[u8]) -> Result<&Call, StateError> {
         let call = self.call.as_ref().filter(|call| call.run.has_state()).ok_or(StateError::Unavailable)?;
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
             return Err(StateError::KeyLength(key.len()));
         }
-        Ok((call, StateKey::new(Arc::clone(&self.exit), Bytes::copy_from_slice(key))))
+        Ok(call)
     }
 }

@@ -102,26 +102,14 @@ impl ExitContext {
         let id = scope_id << 40 | digest(&address, 2) << 24 | digest(self.stable_id().as_ref(), 3);
         let mut claim = Claim {
             exit: self.state.exit.to_string(),
-            key: format!("{key}#{scope_id:06x}"),
+            key: key.to_owned(),
             id,
             ttl_s: time_to_live.as_secs().max(1),
             ..Claim::default()
         };
 
-        // The first scope to use a key gets it as it is.
-        let mut stored = self.state.get(&claim.key)?;
-        if stored.is_none() {
-            let plain = self.state.get(key)?;
-            let is_in_scope = match plain.as_deref().map(ClaimValue::decode) {
-                None => true,
-                Some(Some(value)) => value.id >> 40 == scope_id,
-                Some(None) => self.has_old_keys_for(scope)?,
-            };
-            if is_in_scope {
-                key.clone_into(&mut claim.key);
-                stored = plain;
-            }
-        }
+        let stored;
+        (claim.key, stored) = claim.locate(|key| self.state.read(key))?;
         self.state.require_outcome();
         if let Some(stored) = stored {
             // An earlier exit may have emitted clones of one message.
@@ -143,9 +131,7 @@ impl ExitContext {
     /// Returns whether the keys that were set, and not claimed, count for a scope.
     #[doc(hidden)]
     pub fn has_old_keys_for(&self, scope: &str) -> ExitResult<bool> {
-        let key = StateKey::old_scope_of(&self.state.exit);
-        let (call, _) = self.state.access(&key.key)?;
-        Ok(call.run.read(call, key)?.is_none_or(|old| old == scope))
+        Ok(self.state.read(StateKey::old_scope_of(&self.state.exit))?.is_none_or(|old| old == scope))
     }
 
     /// States that the key just claimed is the [`short_key`] of `start` and `rest`, where `start` ends with the message's device.
@@ -179,6 +165,30 @@ impl Claim {
         })
     }
 
+    /// Returns the form of its key in a store, and the value there. The first scope to use a key gets it without a suffix.
+    pub fn locate<E>(
+        &self,
+        read: impl Fn(StateKey) -> Result<Option<Bytes>, E>,
+    ) -> Result<(String, Option<Bytes>), E> {
+        let scope = self.id >> 40;
+        let suffix = format!("#{scope:06x}");
+        let plain = self.key.strip_suffix(&suffix).unwrap_or(&self.key);
+        let suffixed = [plain, &suffix].concat();
+        if let Some(stored) = read(self.state_key_for(&suffixed))? {
+            return Ok((suffixed, Some(stored)));
+        }
+
+        let stored = read(self.state_key_for(plain))?;
+        let is_in_scope = match stored.as_deref().map(ClaimValue::split) {
+            None => true,
+            Some(Some((value, _))) => value.id >> 40 == scope,
+            Some(None) => {
+                read(StateKey::old_scope_of(&self.exit))?.is_none_or(|old| digest(&old, 3) == scope)
+            }
+        };
+        Ok(if is_in_scope { (plain.to_owned(), stored) } else { (suffixed, None) })
+    }
+
     /// Returns a key that only this message's claim has.
     pub fn private_key(&self) -> StateKey {
         let key = format!("#{:016x}{:016x}", self.id, digest(self.key.as_bytes(), 8));
@@ -191,9 +201,7 @@ impl Claim {
             && let Some(prefix) = start.strip_suffix(from)
         {
             *start = format!("{prefix}{to}");
-            let scope = format!("#{:06x}", self.id >> 40);
-            let suffix = if self.key.ends_with(&scope) { scope.as_str() } else { "" };
-            self.key = short_key(format!("{start}{rest}")) + suffix;
+            self.key = short_key(format!("{start}{rest}"));
         }
     }
 
@@ -209,7 +217,11 @@ impl Claim {
     }
 
     pub fn state_key(&self) -> StateKey {
-        StateKey::new(self.exit.as_str().into(), Bytes::copy_from_slice(self.key.as_bytes()))
+        self.state_key_for(&self.key)
+    }
+
+    pub fn state_key_for(&self, key: &str) -> StateKey {
+        StateKey::new(self.exit.as_str().into(), Bytes::copy_from_slice(key.as_bytes()))
     }
 
     /// Returns the value with which its message holds the key.
@@ -238,7 +250,7 @@ impl Claim {
         let is_free = match value.state {
             // The key has expired at that member, or an operator has removed it there.
             _ if self.checked_by.is_some() && self.checked_by == value.checked_by => true,
-            ClaimState::Held => value.id >> 40 != self.id >> 40,
+            ClaimState::Held => false,
             ClaimState::Parked => value.id >> 24 != self.id >> 24,
         };
         let (msg_id, device) = value.owner();

@@ -1,5 +1,7 @@
 //! Keeps the keys that a message has claimed in step with what becomes of it (exactly-once.md#claimed-keys).
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use mq_wire::MsgId;
 use mqe::slots::SLOTS;
@@ -32,7 +34,7 @@ impl ExitState {
         now_ms: u64,
     ) -> Option<String> {
         trail.claims.iter().find_map(|claim| {
-            let stored = self.latest(&claim.state_key(), unit, now_ms)?;
+            let stored = self.locate(claim, unit, now_ms).1?;
             if claim.own_value(&stored).is_some() {
                 return None;
             }
@@ -47,7 +49,7 @@ impl ExitState {
     /// Returns whether another message has one of a message's keys, even if only for now.
     pub(in crate::core) fn has_lost_key(&self, trail: &Trail, now_ms: u64) -> bool {
         trail.claims.iter().any(|claim| {
-            let stored = self.latest(&claim.state_key(), None, now_ms);
+            let (_, stored) = self.locate(claim, None, now_ms);
             stored.is_some_and(|stored| claim.own_value(&stored).is_none())
         })
     }
@@ -115,7 +117,12 @@ impl ExitState {
     }
 
     fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
-        claim.own_value(&self.latest(&claim.state_key(), Some(unit), now_ms)?)
+        claim.own_value(&self.locate(claim, Some(unit), now_ms).1?)
+    }
+
+    fn locate(&self, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> (StateKey, Option<Bytes>) {
+        let Ok((key, stored)) = claim.locate(|key| Ok::<_, Infallible>(self.latest(&key, unit, now_ms)));
+        (claim.state_key_for(&key), stored)
     }
 
     /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.
@@ -129,7 +136,8 @@ impl ExitState {
     }
 
     fn stage_claim(&mut self, claim: &Claim, value: Option<ClaimValue>, unit: UnitId, now_ms: u64) {
-        self.stage_value(claim.state_key(), value.map(|value| value.encode()), claim.ttl_s, unit, now_ms);
+        let (key, _) = self.locate(claim, Some(unit), now_ms);
+        self.stage_value(key, value.map(|value| value.encode()), claim.ttl_s, unit, now_ms);
     }
 
     fn stage_value(&mut self, key: StateKey, value: Option<Bytes>, ttl_s: u64, unit: UnitId, now_ms: u64) {

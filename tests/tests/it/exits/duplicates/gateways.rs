@@ -45,6 +45,31 @@ fn members_share_the_keys_of_puts() {
 }
 
 #[test]
+fn hub_compares_only_keys_of_the_same_property() {
+    let config = DEDUPLICATE.replace("property:order", "property:invoice");
+    let shards = Shards::start(GATEWAY, Layout { members: 2, config: &config, ..Layout::default() });
+    shards.add(1);
+    shards.add(2);
+    let hub = &shards[0];
+    let [one, two] = [1, 2].map(|gateway| device_of(&shards, gateway));
+    http::call(
+        &shards[1],
+        &format!("POST /v1/devices/{one}/queues/DEV.QUEUE.2"),
+        &["Mq-Properties: invoice=1"],
+        "",
+    );
+    wait_for_depth(hub, "DEV.QUEUE.2", 1);
+
+    for gateway in &shards.gateways {
+        let config = fs::read_to_string(gateway.config_file()).unwrap();
+        fs::write(gateway.config_file(), config.replace("property:invoice", "property:order")).unwrap();
+        succeeds(gateway, "reload", "");
+    }
+    assert_eq!(arrivals(&shards[1], &one, &["1"], hub), ["1"]);
+    assert_eq!(arrivals(&shards[2], &two, &["1", "2"], hub), ["2"]);
+}
+
+#[test]
 fn keys_of_puts_follow_their_device_to_a_peer() {
     let mut peers = Peers::start_with(GATEWAY, DEDUPLICATE);
     let long = &"x".repeat(60);
