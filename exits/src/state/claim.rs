@@ -155,14 +155,16 @@ pub fn short_key(key: String) -> String {
 impl Claim {
     /// Returns the claim of a parked message, if `new` takes the key that it had as `old`.
     pub fn taken_from_parked(key: &StateKey, old: &[u8], new: &[u8]) -> Option<Self> {
-        let old = ClaimValue::decode(old).filter(|old| old.state == ClaimState::Parked)?;
-        ClaimValue::decode(new).filter(|new| new.id != old.id)?;
-        Some(Self {
-            exit: key.exit.to_string(),
-            key: String::from_utf8(key.key.to_vec()).ok()?,
-            id: old.id,
-            ..Self::default()
-        })
+        let parked = ClaimValue::decode(old).filter(|old| old.state == ClaimState::Parked)?;
+        ClaimValue::decode(new).filter(|new| new.id != parked.id)?;
+        Self::of_stored(&key.exit, &key.key, old)
+    }
+
+    /// Returns the claim that has written a value, without its lifetime.
+    pub fn of_stored(exit: &str, key: &[u8], value: &[u8]) -> Option<Self> {
+        let (ClaimValue { id, checked_by, .. }, _) = ClaimValue::split(value)?;
+        let key = str::from_utf8(key).ok()?.to_owned();
+        Some(Self { exit: exit.to_owned(), key, id, checked_by, ..Self::default() })
     }
 
     /// Returns the form of its key in a store, and the value there. The first scope to use a key gets it without a suffix.

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use bytes::{Buf, BufMut, Bytes};
-use mqe_exits::{Claim, StateKey, StateWrite};
+use mqe_exits::{Claim, ClaimValue, StateKey, StateWrite};
 use store::{Batch, Commit, DiskSpace, Id, KeyedChange, Recovered, UnitId};
 
 use self::entry::Entry;
@@ -247,16 +247,22 @@ impl ExitState {
     }
 
     /// Removes some keys of an exit that are in `range`. Returns their number, and the start of the remaining range.
+    /// Adds the claims of devices' puts among them to `claims`.
     pub(crate) fn clear(
         &mut self,
         exit: &str,
         range: &KeyRange,
+        claims: &mut Vec<Claim>,
         now_ms: u64,
         batch: &mut Batch,
     ) -> (u64, Option<Vec<u8>>) {
         let mut tables = self.shared.tables();
         let Some(table) = tables.get_mut(exit) else { return (0, None) };
-        let cleared = table.clear(range, STEP_PAGES, now_ms);
+        let cleared = table.clear(range, STEP_PAGES, now_ms, |entry| {
+            if ClaimValue::sender_in(entry.value).is_some() {
+                claims.extend(Claim::of_stored(exit, entry.key, entry.value));
+            }
+        });
         let mut commit = Commit::default();
         save(&mut tables, &mut commit);
         batch.commit(commit);

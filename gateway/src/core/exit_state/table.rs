@@ -89,10 +89,17 @@ impl Table {
     }
 
     /// Removes the entries of a range from its first pages. Returns how many were live, and the start of the rest.
-    pub(super) fn clear(&mut self, range: &KeyRange, pages: usize, now_ms: u64) -> (u64, Option<Vec<u8>>) {
+    pub(super) fn clear(
+        &mut self,
+        range: &KeyRange,
+        pages: usize,
+        now_ms: u64,
+        mut on_removed: impl FnMut(Entry<'_>),
+    ) -> (u64, Option<Vec<u8>>) {
         let mut live = 0;
         let rest = self.pages.retain(range, pages, |entry| {
             live += u64::from(entry.is_live(now_ms));
+            on_removed(entry);
             append(&mut self.unsaved, Entry::removal(entry.key));
             false
         });

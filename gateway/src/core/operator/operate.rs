@@ -251,7 +251,11 @@ impl Core {
         range: &KeyRange,
         turn: &mut Turn,
     ) -> (u64, Option<Vec<u8>>) {
-        self.stores.exit_state.clear(exit, range, turn.now.wall_ms, &mut turn.batch)
+        let mut claims = Vec::new();
+        let cleared =
+            self.stores.exit_state.clear(exit, range, &mut claims, turn.now.wall_ms, &mut turn.batch);
+        self.placement.share_removed_claims(claims, &mut self.stores, turn);
+        cleared
     }
 
     /// Replaces the name after each word "device" with its id. An MQ address keeps the name.

@@ -85,7 +85,7 @@ proptest! {
                     let mut expected = model.extract_if(.., |key, _| is_cleared(key)).count() as u64;
                     let mut next = Some(Vec::new());
                     while let Some(start) = next {
-                        let (count, rest) = table.clear(&KeyRange { start, prefix: prefix.clone(), is_exact }, 1, now_ms);
+                        let (count, rest) = table.clear(&KeyRange { start, prefix: prefix.clone(), is_exact }, 1, now_ms, |_| {});
                         expected -= count;
                         next = rest;
                     }

@@ -17,11 +17,34 @@ use super::topology::StoreTag;
 use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
+use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::redrive_queue::redrive_queue;
+use crate::core::unit::stores::Stores;
+
+/// The number of removed claims in one note.
+const NOTE_CLAIMS_MAX: usize = 100;
 
 impl Placement {
+    /// Removes the other gateway's copies of keys that an operator has removed here.
+    pub(in crate::core) fn share_removed_claims(
+        &mut self,
+        mut claims: Vec<Claim>,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        claims.sort_by_key(|claim| claim.checked_by);
+        let by_member = claims.chunk_by(|one, other| one.checked_by == other.checked_by);
+        let mut unit = Unit::begin(stores, turn);
+        for claims in by_member.flat_map(|claims| claims.chunks(NOTE_CLAIMS_MAX)) {
+            let mut trail = Trail::default();
+            trail.claims = claims.to_vec();
+            self.share_claim_change(&trail, ClaimChange::Undelivered, &mut unit);
+        }
+        unit.commit(self);
+    }
+
     /// Sends a change to the other gateway that has the keys.
     pub(in crate::core::placement) fn share_claim_change(
         &self,

@@ -39,9 +39,13 @@ fn members_share_the_keys_of_puts() {
 
     succeeds(&shards[1], "exits state clear deduplicate d:2 --yes", "");
     assert_eq!(arrivals(&shards[1], &devices[1], &["1", "2"], hub), ["2"]);
+    succeeds(&shards[1], "exits state clear deduplicate d:1 --yes", "");
+    wait_until_free(hub, "d:1");
+    succeeds(hub, "exits state clear deduplicate d:3 --yes", "");
+    wait_until_free(&shards[2], "d:3");
 
     shards.members("drain M1").assert_success();
-    assert_eq!(arrivals(&shards[shards.owner(&devices[1])], &devices[1], &["1", "2", "5"], hub), ["5"]);
+    assert_eq!(arrivals(&shards[shards.owner(&devices[1])], &devices[1], &["1", "2", "3"], hub), ["1", "3"]);
 }
 
 #[test]
