@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use bytes::Bytes;
-use mq_wire::{QMgrName, QName, Reason};
+use mq_wire::{MsgId, QMgrName, QName, Reason};
 use mqe::DeviceMessage;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::LockedMessage;
@@ -58,6 +58,8 @@ pub(crate) struct StoredSegments {
 #[derive(Debug, Clone)]
 pub(crate) struct SegmentUse {
     pub(crate) id: SegmentedId,
+    /// The MsgId of the segment that the source has fetched.
+    pub(crate) msg_id: MsgId,
     /// The segments that the source has seen. If the store has others, the transfer is outdated.
     pub(crate) seen: Revision,
     /// Whether the transfer has the whole message, so that any outcome of it deletes the segments.

@@ -297,7 +297,7 @@ pub(crate) struct TraceEvent {
     /// Time of the event, in Unix milliseconds.
     pub(crate) at_ms: u64,
     /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, `discarded_by_exit`, `replaced`,
-    /// `cancelled`, `redirected`, or the counter name of a final outcome, such as `delivered`, or `puts_accepted` and `put_refused` for a device's put.
+    /// `cancelled`, `redirected`, `segment_taken`, or the counter name of a final outcome, such as `delivered`, or `puts_accepted` and `put_refused` for a device's put.
     /// A device's history also has `connected`, `disconnected`, `refused`, `operator_action` and `omitted`.
     pub(crate) event: String,
     /// The message's id in this gateway, if it was stored for a device.

@@ -94,6 +94,7 @@ impl Joiner {
         let assembly = self.messages.entry(id).or_default();
         let mut used = Box::new(SegmentUse {
             id,
+            msg_id: message.descriptor.msg_id,
             seen: assembly.coverage.revision(),
             is_joined: false,
             refused_letter_at: None,

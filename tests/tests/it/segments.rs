@@ -90,6 +90,19 @@ fn interleaved_and_repeated_segments_are_joined_across_a_kill() {
 }
 
 #[test]
+fn trace_knows_each_segment() {
+    with_each_source("", |gateway, hq| {
+        let mut sender = app(hq.unwrap_or(gateway));
+        let [waiting, first, last] = [part(1, 0, MORE), part(2, 0, MORE), part(2, 1, LAST)]
+            .map(|md| sender.put_md("Q%DEV_1", "GATE1", md, "a").unwrap().msg_id);
+        take(gateway);
+        succeeds(gateway, &format!("trace {waiting}"), "kept for joining");
+        succeeds(gateway, &format!("trace {last}"), &format!("it completes message {first}"));
+        succeeds(gateway, &format!("trace {first}"), "delivered");
+    });
+}
+
+#[test]
 fn segment_of_another_message_with_the_same_group_id_is_never_joined() {
     with_each_source("", |gateway, hq| {
         let send = |gateway: &Service, segments: &[(i32, &str)]| {

@@ -189,6 +189,7 @@ impl RemoteStates {
             return PreparedOutcome { number, result, reports: Vec::new() };
         }
         for transfer in &deliveries {
+            unit.stores.trace_segment(transfer);
             match transfer.delivery {
                 Delivery::DiscardedByExit => unit.stores.trace_undelivered(transfer, Disposition::Discarded),
                 Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {

@@ -107,6 +107,7 @@ fn transfer_with_emitted(
 fn take_from_queue(transfer: &Transfer, lock_owner: LockOwner, unit: &mut Unit<'_>) {
     let id = Id::from_u64(transfer.key.id);
     unit.stores.queue_manager.take_locked(lock_owner, &[id], &mut unit.record);
+    unit.stores.trace_segment(transfer);
     // It may be a device's put to the gateway's own name.
     if matches!(transfer.delivery, Delivery::DeadLetter(_) | Delivery::Discard(_) | Delivery::Park { .. }) {
         unit.stores.watched.note_unsent(id);

@@ -38,11 +38,7 @@ impl ExitState {
             if claim.own_value(&stored).is_some() {
                 return None;
             }
-            Some(format!(
-                "exit {}: another message has arrived meanwhile with its {}",
-                claim.exit,
-                claim.owner_in(&stored)?
-            ))
+            Some(format!("exit {}: another message has its {}", claim.exit, claim.owner_in(&stored)?))
         })
     }
 

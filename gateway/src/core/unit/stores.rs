@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mq_wire::Reason;
+use mq_wire::{MsgId, Reason};
 use mqe::DeviceName;
 use mqe::area::{Area, CopyState, Counter, EnqueueError, Intake, TraceEventKind};
 use mqe::outbox::{Outbox, OutboxEntry, OutboxError};
@@ -122,6 +122,17 @@ impl Stores {
         self.area.note_undelivered(&letter.md.msg_id, refusal_event(letter.reason, letter.is_discarded()));
     }
 
+    /// Records a segment in the message history, unless its MsgId is that of the message which it completes.
+    pub(in crate::core) fn trace_segment(&mut self, transfer: &Transfer) {
+        let Some(used) = &transfer.segments else { return };
+        if let Delivery::Segment(_) = transfer.delivery {
+            self.area
+                .note_segment(&used.msg_id, "kept for joining; the whole has the MsgId of the first segment");
+        } else if used.is_joined && used.msg_id != transfer.msg_id() {
+            self.area.note_segment(&used.msg_id, &format!("it completes message {}", transfer.msg_id()));
+        }
+    }
+
     /// Records a dead-lettered or discarded message in the message history.
     pub(in crate::core) fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
         let reason = match transfer.delivery {
@@ -156,6 +167,13 @@ impl Stores {
         commit: &mut Commit,
         turn: &mut Turn,
     ) {
+        if refused.is_some() {
+            for device in
+                Vec::from_iter(entries.iter().filter_map(|entry| self.area.device_awaiting_entry(*entry)))
+            {
+                self.area.note_put_to(&device, (&MsgId::NONE, ""), refused);
+            }
+        }
         self.area.on_outbox_entries_completed(entries, refused, commit, &turn.batch, &mut turn.area_effects);
         for entry in entries {
             self.exit_state.decide(Holder::Entry(*entry), refused.is_none(), commit, turn.now.wall_ms);

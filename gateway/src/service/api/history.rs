@@ -127,6 +127,7 @@ fn event_name(happening: Happening) -> (&'static str, Option<NonZeroU16>) {
         TraceEventKind::WaitsAgain => ("waits_again", None),
         TraceEventKind::REPLACED => ("replaced", None),
         TraceEventKind::REDIRECTED => ("redirected", None),
+        TraceEventKind::SEGMENT => ("segment_taken", None),
         TraceEventKind::CANCELLED => ("cancelled", None),
         TraceEventKind::Ended(outcome, reason) => (outcome.name(), reason),
         TraceEventKind::Discarded(None) => ("discarded_by_exit", None),
@@ -175,7 +176,7 @@ fn describe(entry: HistoryEntry) -> TraceEvent {
             let events = human::count_with(count, "connection or refusal", "connections or refusals");
             event.text = Some(format!("{events}, because the device had too many"));
         }
-        Happening::Message(TraceEventKind::Discarded(None)) => event.text = text,
+        Happening::Message(TraceEventKind::Discarded(None) | TraceEventKind::SEGMENT) => event.text = text,
         _ => event.queue = text,
     }
     event

@@ -150,6 +150,7 @@ fn put_that_a_remote_queue_manager_refuses_can_be_sent_again() {
     let expired =
         http::call(&gateway, "POST queues/DEV.QUEUE.2@HQ", &["Mq-Properties: order=1", "Mq-Expiry: 1"], "1");
     assert_eq!(expired.status, 422, "{expired:?}");
+    succeeds(&gateway, "trace DEV1", "2085");
     for _ in 0..2 {
         assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1@HQ", "1"), 201);
     }

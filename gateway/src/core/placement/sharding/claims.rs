@@ -154,6 +154,6 @@ fn number_of(store: StoreTag) -> u32 {
 }
 
 /// Returns the entry for a note. Only the note is read, but an entry needs a queue.
-fn empty_entry() -> OutboxEntry {
+pub(super) fn empty_entry() -> OutboxEntry {
     to_entry(None, &DeviceMessage::new(redrive_queue(), Bytes::new()))
 }

@@ -76,7 +76,11 @@ impl Placement {
             }
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
-            Routed::LetterRecords | Routed::FreeClaims { .. } => return Ok(Some(false)),
+            Routed::LetterRecords
+            | Routed::FreeClaims { .. }
+            | Routed::Duplicate { .. }
+            | Routed::Scheduled { .. }
+            | Routed::TakenClaims { .. } => return Ok(Some(false)),
             Routed::Cancel { subject, is_operators, .. } => {
                 let note = Routed::Cancel { subject, is_operators, stub: None };
                 topology

@@ -239,6 +239,14 @@ impl Placement {
                 unit.change_claims(claims, ClaimChange::Undelivered);
                 return Ok(Disposition::Moved);
             }
+            (_, Routed::Duplicate { device, subject, why }) => {
+                unit.stores.area.note_discarded_by_exit(
+                    DeviceName::new(device).ok().as_ref(),
+                    &subject.0,
+                    why,
+                );
+                return Ok(Disposition::Moved);
+            }
             (_, Routed::Scheduled { device, due_ms, trail }) => {
                 self.watch_if_unknown(device, *due_ms, trail, unit);
                 return Ok(Disposition::Moved);

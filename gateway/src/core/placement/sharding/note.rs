@@ -50,6 +50,8 @@ pub(crate) enum Routed {
     LetterRecords,
     /// The keys of a put that has not reached its queue.
     FreeClaims { claims: Vec<Claim> },
+    /// A put that only the hub has found to be a duplicate, for its device's history.
+    Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
     Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
     /// The keys of parked messages that other messages have taken.
@@ -155,6 +157,7 @@ impl Routed {
             | Self::Parked
             | Self::LetterRecords
             | Self::FreeClaims { .. }
+            | Self::Duplicate { .. }
             | Self::Scheduled { .. }
             | Self::TakenClaims { .. } => None,
         }

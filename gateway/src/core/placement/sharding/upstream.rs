@@ -10,9 +10,10 @@ use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome};
 use store::DiskSpace;
 
+use super::claims::empty_entry;
 use super::member::send_to_hub;
 use super::merge::Answer;
-use super::note::{Routed, Upstream};
+use super::note::{Routed, Subject, Upstream};
 use super::queues::{HUB_QUEUE, Refused};
 use super::route::{Sender, to_entry};
 use super::topology::{MemberName, StoreTag};
@@ -281,9 +282,14 @@ impl Placement {
 
                 // The member knows neither the other members' puts nor the retries of dead letters.
                 let trail = trail_of(message, None);
-                if unit.discards_as_duplicate(&trail, message.descriptor.msg_id) {
+                if let Some(why) =
+                    unit.stores.exit_state.find_duplicate(&trail, Some(unit.id), unit.turn.now.wall_ms)
+                {
                     self.keep_duplicate_put(device, message, &trail, unit)?;
                     self.free_claims(Some(&trail), unit);
+                    let subject = Subject(message.descriptor.msg_id);
+                    let note = Routed::Duplicate { device: device.to_string(), subject, why };
+                    self.add_routed((member, false), &empty_entry(), &note, unit);
                     return Ok(());
                 }
 

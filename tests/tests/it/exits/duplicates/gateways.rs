@@ -34,6 +34,9 @@ fn members_share_the_keys_of_puts() {
     let hub = &shards[0];
     assert_eq!(arrivals(&shards[2], &devices[2], &["1", "3"], hub), ["3"]);
     wait_for_keys(&shards[2], &["d:3"]);
+    wait::until("the discard", TIMEOUT, || {
+        run_tool(hub, &["trace", &devices[2]]).contains("key d:1").then_some(())
+    });
     assert_eq!(hub.status()["exits"][1]["state_bytes"], 0, "the members' keys must not fill the hub's limit");
     assert_eq!(arrivals(hub, &devices[0], &["3", "4"], hub), ["4"]);
 

@@ -58,6 +58,9 @@ impl TraceEventKind {
     /// It was parked, and an operator gave it to another device.
     #[doc(hidden)]
     pub const REDIRECTED: Self = Self::Ended(Counter::Returned, NonZeroU16::new(1));
+    /// It is a segment, and was taken to be joined.
+    #[doc(hidden)]
+    pub const SEGMENT: Self = Self::Ended(Counter::Returned, NonZeroU16::new(2));
 
     /// Converts a reason code to the 16-bit form used in events, which fits all of MQ's codes.
     pub fn reason(reason: Reason) -> Option<NonZeroU16> {

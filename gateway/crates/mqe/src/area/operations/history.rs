@@ -27,6 +27,12 @@ impl Area {
         self.note_undelivered_to(device, msg_id, TraceEventKind::Discarded(None));
     }
 
+    /// Records that a segment was taken to be joined.
+    #[doc(hidden)]
+    pub fn note_segment(&mut self, msg_id: &MsgId, text: &str) {
+        self.messages.note_unstored_for(DeviceNumber::NONE, msg_id, TraceEventKind::SEGMENT, text);
+    }
+
     /// Records that an exit discarded a message, with its explanation.
     #[doc(hidden)]
     pub fn note_discarded_by_exit(&mut self, sender: Option<&DeviceName>, msg_id: &MsgId, why: &str) {
