@@ -377,6 +377,12 @@ impl QueueManager {
         })
     }
 
+    /// Returns the number of expired messages that have left their queues, but are still in the store.
+    #[doc(hidden)]
+    pub fn undeleted_expired_count(&self) -> usize {
+        self.expired.count()
+    }
+
     /// Returns the status of every queue, in name order.
     pub fn queues(&self) -> impl Iterator<Item = QueueView> {
         self.directory.iter().map(|object| {

@@ -316,6 +316,10 @@ impl ExpiredMessages {
         self.to_delete.is_empty()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.to_delete.len() + self.unread.len()
+    }
+
     /// Removes the expired messages at `keys` from the queue, and schedules their deletion.
     pub(crate) fn expire(&mut self, number: u64, local: &mut LocalQueue, keys: &[Key]) {
         for key in keys {

@@ -133,7 +133,8 @@ impl Core {
         totals.add("pending reports".to_owned(), self.stores.area.pending_report_count() as u64);
         totals.add(
             "messages on queues".to_owned(),
-            self.stores.queue_manager.queues().map(|queue| queue.depth).sum(),
+            self.stores.queue_manager.queues().map(|queue| queue.depth).sum::<u64>()
+                + self.stores.queue_manager.undeleted_expired_count() as u64,
         );
         totals
     }
