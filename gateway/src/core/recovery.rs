@@ -398,6 +398,7 @@ impl Core {
                 segments: state.segments,
                 watched: state.watched,
 
+                ended_parts: Default::default(),
                 incidents: Vec::new(),
                 tokens: state.tokens,
                 seal,

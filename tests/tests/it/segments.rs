@@ -284,13 +284,13 @@ fn expiry_is_reported_only_if_it_leaves_a_part() {
     wait::until("the expiry", TIMEOUT, || {
         (gateway.device("DEV_1")?["counters"]["expired"] == 4).then_some(())
     });
-    assert!(!gateway.status().to_string().contains("only a part"));
-    gateway.stop();
+    put_group(gateway, 3, [-1, 20]);
+    gateway.wait_until_problem("0303: number 2 at offset 0");
+    assert_eq!(gateway.stop().stderr.matches("only a part").count(), 1);
+
     gateway.restart();
     take(gateway);
     gateway.wait_until_problem("0202: its first part has expired");
-    put_group(gateway, 3, [-1, 20]);
-    gateway.wait_until_problem("number 2 at offset 0");
 
     move_device(gateway, "DEV_1 --to GATE2").assert_success();
     gateway.wait_until_problem("0404: its first part has expired");

@@ -1,6 +1,7 @@
 //! Reports a device that is left with only some of a message's segments, or of a group's members.
 
 use std::fmt::Display;
+use std::time::{Duration, Instant};
 
 use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
 use mqe::DeviceName;
@@ -11,6 +12,9 @@ use crate::core::incidents::IncidentKind;
 use crate::core::turn::Turn;
 
 const DAY_S: u64 = 86_400;
+/// How long a later part waits for the expiry of the first, because their records are read in any order.
+const FIRST_PART_WAIT: Duration = Duration::from_secs(2);
+const WAITING_PARTS_MAX: usize = 100_000;
 const FIRST_HAS_EXPIRED: &str = "its first part has expired";
 
 /// The state of a group whose first part has expired. If all of the others expire too, the device has no part.
@@ -19,6 +23,23 @@ enum ExpiredGroup {
     LastPartWaits = 0,
     LastPartExpired = 1,
     Forgotten = 2,
+}
+
+/// A part other than the first that has been delivered or has expired.
+#[derive(Debug)]
+pub(in crate::core) struct EndedPart {
+    at: Instant,
+    device: DeviceName,
+    group: GroupId,
+    is_last: bool,
+    /// Its description, if it has expired.
+    expired: Option<String>,
+}
+
+impl EndedPart {
+    fn new(device: DeviceName, md: &Mqmd, expired: Option<String>, turn: &Turn) -> Self {
+        Self { at: turn.now.instant, device, group: md.group_id, is_last: is_last(md), expired }
+    }
 }
 
 impl Stores {
@@ -36,15 +57,11 @@ impl Stores {
         if !is_part(md) {
             return;
         }
-        let key = key_of(device, &md.group_id.0);
-        let is_remembered = match is_first(md) {
-            true => self.set_expired_group(&key, ExpiredGroup::LastPartWaits, turn),
-            false => self.exit_state.has_note(NoteTable::ExpiredGroups, &key),
-        };
-        if !is_remembered {
-            self.report_part(device, md.group_id, format!("{} has expired", describe(md)));
-        } else if is_last(md) {
-            self.set_expired_group(&key, ExpiredGroup::LastPartExpired, turn);
+        if !is_first(md) {
+            self.add_ended_part(EndedPart::new(device, md, Some(describe(md)), turn), turn);
+        } else if !self.set_expired_group(&key_of(device, &md.group_id.0), ExpiredGroup::LastPartWaits, turn)
+        {
+            self.report_part(device, md.group_id, FIRST_HAS_EXPIRED);
         }
     }
 
@@ -52,12 +69,20 @@ impl Stores {
         if !is_part(md) {
             return;
         }
-        let key = key_of(device, &md.group_id.0);
-        if self.exit_state.has_note(NoteTable::ExpiredGroups, &key) {
+        if !is_first(md) {
+            self.add_ended_part(EndedPart::new(device, md, None, turn), turn);
+        } else if let Some(key) = self.expired_group(device, md.group_id) {
             self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
-            if !is_first(md) {
-                self.report_part(device, md.group_id, FIRST_HAS_EXPIRED);
-            }
+        }
+    }
+
+    /// Checks the parts that have waited long enough, or all if the core `is_stopping`.
+    pub(in crate::core) fn check_ended_parts(&mut self, is_stopping: bool, turn: &mut Turn) {
+        let now = turn.now.instant;
+        while let Some(part) =
+            self.ended_parts.pop_front_if(|it| is_stopping || it.at + FIRST_PART_WAIT <= now)
+        {
+            self.check_part(part, turn);
         }
     }
 
@@ -72,6 +97,37 @@ impl Stores {
                 FIRST_HAS_EXPIRED,
             );
         }
+    }
+
+    fn add_ended_part(&mut self, part: EndedPart, turn: &mut Turn) {
+        if self.expired_group(part.device, part.group).is_some()
+            || self.ended_parts.len() == WAITING_PARTS_MAX
+        {
+            self.check_part(part, turn);
+        } else {
+            self.ended_parts.push_back(part);
+        }
+    }
+
+    /// Reports a part whose outcome differs from that of the first.
+    fn check_part(&mut self, EndedPart { device, group, is_last, expired, .. }: EndedPart, turn: &mut Turn) {
+        match (self.expired_group(device, group), expired) {
+            (None, Some(part)) => self.report_part(device, group, format!("{part} has expired")),
+            (Some(key), None) => {
+                self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
+                self.report_part(device, group, FIRST_HAS_EXPIRED);
+            }
+            (Some(key), Some(_)) if is_last => {
+                self.set_expired_group(&key, ExpiredGroup::LastPartExpired, turn);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the key of a group, if its first part has expired.
+    fn expired_group(&self, device: DeviceName, group: GroupId) -> Option<Vec<u8>> {
+        let key = key_of(device, &group.0);
+        self.exit_state.has_note(NoteTable::ExpiredGroups, &key).then_some(key)
     }
 
     /// Returns `false` if too many groups are stored.

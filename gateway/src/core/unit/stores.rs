@@ -1,5 +1,6 @@
 //! The state that a unit changes.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mq_wire::{MsgId, Reason};
@@ -10,6 +11,7 @@ use qmgr::QueueManager;
 use store::{Commit, Id, UnitId};
 
 use super::dropped_reports::DroppedReports;
+use super::parts::EndedPart;
 use super::readers::OutboxReaders;
 use super::tokens::ReplyTokens;
 use crate::core::exit_state::{ExitState, Holder, StateUse, WatchedMessages};
@@ -30,6 +32,7 @@ pub(crate) struct Stores {
     pub(in crate::core) exit_state: ExitState,
     pub(in crate::core) watched: WatchedMessages,
     pub(in crate::core) segments: SegmentStore,
+    pub(in crate::core) ended_parts: VecDeque<EndedPart>,
     /// The incidents of the current turn.
     pub(in crate::core) incidents: Vec<(IncidentKind, String)>,
     pub(in crate::core) tokens: ReplyTokens,
