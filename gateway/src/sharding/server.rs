@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use mqe::DeviceName;
+use mqe::outbox::OutboxEntry;
 use mqe_tls::Acceptor;
 use serde::Serialize;
 
@@ -149,18 +150,27 @@ async fn serve_pull(
             pull = Pull { applied: Vec::new(), deferred: Vec::new(), waits: false, ..pull };
             continue;
         }
+        let mut next = Pull { applied: Vec::new(), deferred: Vec::new(), ..pull };
         let read = system::blocking(move || {
             let mut data = Vec::new();
             let mut damaged = None;
             for entry in entries {
                 match entry.body.clone().read() {
+                    Ok(record) if next.omits(OutboxEntry::split_note(&record.envelope).0) => {
+                        next.applied.push((entry.id.as_u64(), None));
+                    }
                     Ok(record) => wire::encode_entry(&entry, &record, &mut data),
                     Err(error) => damaged = Some((entry.id, error)),
                 }
             }
-            (data, damaged)
+            (data, damaged, next)
         });
-        let (data, damaged) = read.await.map_err(|_| CallError::Stopped)?;
+        let (data, damaged, next) = read.await.map_err(|_| CallError::Stopped)?;
+        if !next.applied.is_empty() {
+            pull = next;
+            continue;
+        }
+
         core.wait_durable(Some(after_durable)).await.map_err(|_| CallError::Stopped)?;
         // As at a source, an unreadable message does not block the others.
         let Some((id, error)) = damaged else { return Ok(data) };

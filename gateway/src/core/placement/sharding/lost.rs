@@ -76,11 +76,8 @@ impl Placement {
             }
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
-            Routed::LetterRecords
-            | Routed::FreeClaims { .. }
-            | Routed::Duplicate { .. }
-            | Routed::Scheduled { .. }
-            | Routed::TakenClaims { .. } => return Ok(Some(false)),
+            Routed::LetterRecords => return Ok(Some(false)),
+            note if note.is_about_claims() => return Ok(Some(false)),
             Routed::Cancel { subject, is_operators, .. } => {
                 let note = Routed::Cancel { subject, is_operators, stub: None };
                 topology

@@ -145,6 +145,16 @@ impl Routed {
         if *self == Self::Plain { Vec::new() } else { to_json(self) }
     }
 
+    pub(super) fn is_about_claims(&self) -> bool {
+        matches!(
+            self,
+            Self::FreeClaims { .. }
+                | Self::Duplicate { .. }
+                | Self::Scheduled { .. }
+                | Self::TakenClaims { .. }
+        )
+    }
+
     pub(super) fn stub(&self) -> Option<Stub> {
         match self {
             Self::Direct { stub, .. } | Self::Cancel { stub, .. } => *stub,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use store::{Commit, Id, Recovered};
 use tokio::sync::oneshot;
 
+use super::note::{Routed, Upstream, parse_note};
 use super::resize::ShardingError;
 use super::topology::{MemberName, Phase, StoreTag};
 use crate::core::placement::Placement;
@@ -61,6 +62,9 @@ pub(crate) struct Pull {
     pub(crate) wants_only_cancellations: bool,
     /// Whether the response should wait a while for an entry.
     pub(crate) waits: bool,
+    /// Whether the receiver can read the notes about claimed keys. Version 0.1.14 would refuse their whole batch.
+    #[serde(default)]
+    pub(crate) knows_claims: bool,
 }
 
 #[derive(Debug)]
@@ -75,6 +79,13 @@ pub(crate) struct PullOutcome {
 pub(super) struct AppliedEntries(BTreeMap<Vec<u8>, Vec<Refused>>);
 
 impl Pull {
+    /// Returns whether an entry with this note must be deleted instead of being sent.
+    pub(crate) fn omits(&self, note: &[u8]) -> bool {
+        !self.knows_claims
+            && (parse_note(note).is_ok_and(|note: Routed| note.is_about_claims())
+                || matches!(parse_note(note), Ok(Upstream::Claims { .. })))
+    }
+
     pub(crate) fn senders_store(&self) -> StoreTag {
         self.stores[1]
     }
@@ -173,6 +184,7 @@ impl Placement {
             version: topology.version,
             has_slots: topology.member(sharding.name).is_some_and(|own| !own.slots.is_empty()),
             applied: sharding.applied.0.get(&AppliedEntries::key(sender)).cloned().unwrap_or_default(),
+            knows_claims: true,
             ..Pull::default()
         })
     }
@@ -251,4 +263,27 @@ fn delete_applied(queue: &str, applied: &[Refused], stores: &mut Stores, turn: &
         }
     }
     turn.batch.commit(commit);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::exit_state::ClaimChange;
+
+    #[test]
+    fn older_receiver_gets_no_notes_about_claims() {
+        let new = Pull { knows_claims: true, ..Pull::default() };
+        let mut fields = serde_json::to_value(&new).unwrap();
+        fields.as_object_mut().unwrap().remove("knows_claims");
+        let old: Pull = serde_json::from_value(fields).unwrap();
+
+        for (note, is_omitted) in [
+            (Routed::Plain.to_bytes(), false),
+            (Upstream::Event.to_bytes(), false),
+            (Routed::TakenClaims { claims: Vec::new() }.to_bytes(), true),
+            (Upstream::Claims { trail: Box::default(), change: ClaimChange::Parked }.to_bytes(), true),
+        ] {
+            assert_eq!([old.omits(&note), new.omits(&note)], [is_omitted, false]);
+        }
+    }
 }
