@@ -202,7 +202,7 @@ impl ReceiveExit for Deduplicate {
 
 #[cfg(test)]
 mod tests {
-    use mq_wire::MsgId;
+    use mq_wire::{MsgId, Reason};
 
     use super::*;
     use crate::testing::{Harness, TestMessage};
@@ -294,6 +294,19 @@ mod tests {
             let mut message = order("DEV1", "7").descriptor(|md| md.msg_id = MsgId([own_id; 24])).build();
             message.descriptor_mut().msg_id = MsgId([transmission_id; 24]);
             assert_eq!(passes(&mut harness, message).await, expected, "{own_id} {transmission_id}");
+        }
+    }
+
+    #[tokio::test]
+    async fn letter_from_an_older_member_is_no_duplicate_of_itself() {
+        let mut harness = harness("");
+        let with_id = |id| order("DEV1", "7").descriptor(|md| md.msg_id = MsgId([id; 24])).build();
+        assert!(passes(&mut harness, with_id(1)).await);
+        for (id, is_from_source, expected) in [(2, false, false), (1, true, false), (1, false, true)] {
+            let mut letter = with_id(id);
+            let trail = if is_from_source { letter.trail_for_letter() } else { crate::Trail::default() };
+            letter.set_retry(trail, Reason::Q_FULL);
+            assert_eq!(passes(&mut harness, letter).await, expected, "{id} {is_from_source}");
         }
     }
 

@@ -366,6 +366,7 @@ impl<E: ReceiveExit> Harness<E> {
         let name = self.init.exit_name();
         self.context.retries = self.attempts.counts(std::slice::from_ref(&original))[0].of(name);
         self.context.stable_id = StableId::of(&original);
+        self.context.earlier_attempt = original.earlier_attempt.as_deref().copied();
         let run = Run::new(Some(Arc::clone(&self.state) as _), PendingWrites::default(), true);
         let is_copy = self.context.is_copy();
         self.context.state.begin(Call { run: Arc::clone(&run), input: 0, is_copy, is_out_of_turn: false });

@@ -116,7 +116,14 @@ impl ExitContext {
             if self.state.has_written(&claim.key)? {
                 return Ok(None);
             }
-            if let Some(owner) = claim.owner_in(&stored) {
+            // A member of version 0.1.14 makes letters without their claims. One that was refused before it had any has an id.
+            let is_own_letter = |owner: &KeyOwner| {
+                self.direction() == Direction::FromMq
+                    && self
+                        .retry_of()
+                        .is_some_and(|it| it.stable_id.is_none() && owner.msg_id == Some(it.msg_id))
+            };
+            if let Some(owner) = claim.owner_in(&stored).filter(|owner| !is_own_letter(owner)) {
                 return Ok(Some(owner));
             }
         }
