@@ -80,6 +80,9 @@ pub struct Trail {
     /// Whether it is a discarded message on its way to the queue that keeps it. No further exit sees it, and it never waits.
     #[serde(skip_serializing_if = "is_default")]
     pub is_kept: bool,
+    /// Whether it is a segment that may belong to either of two messages, and so must never be joined.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_stray_segment: bool,
     /// The keys that it owns.
     #[serde(skip_serializing_if = "is_default")]
     pub claims: Vec<Claim>,
@@ -215,11 +218,6 @@ impl ExitMessage {
         }
         self.earlier_attempt = Some(Arc::new(EarlierAttempt { msg_id, stable_id, reason }));
         self.trail = Some(Arc::new(trail));
-    }
-
-    /// Returns the reason in the dead letter of which this is the retry.
-    pub fn retry_reason(&self) -> Option<Reason> {
-        self.earlier_attempt.as_ref().map(|attempt| attempt.reason)
     }
 
     /// Makes this message another form of a retried one.

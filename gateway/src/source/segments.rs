@@ -69,23 +69,17 @@ impl Joiner {
         fetched: &mut SourceMessage,
         budget: Option<&IncomingBudget>,
     ) -> Result<(), Interruption> {
-        let retry_reason = fetched.message.retry_reason();
-        if let Some(reason) = retry_reason.filter(|reason| *reason == SegmentFault::Ambiguous.reason()) {
-            let detail = format!("{}; discard this letter", SegmentFault::Ambiguous);
-            fetched.routed = Some(Delivery::Undeliverable { reason, detail });
-            return Ok(());
-        }
-
         let mut message = address::to_parkable(&fetched.message, origin);
         message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
         let span = span_of(&message);
         let own_id = id_of(&message);
         let own = self.load(core, own_id).await?;
         let is_ahead = own.coverage.fault().is_none() && own.coverage.is_ahead(span);
-        let separation = match own.earlier_use {
-            Some(_) if retry_reason.is_some() => Some(Separation::Retried),
-            Some(EarlierUse::Joined) if is_ahead => Some(Separation::Stray),
-            Some(EarlierUse::Abandoned) if is_ahead => Some(Separation::Late),
+        let separation = match (own.earlier_use, fetched.message.trail()) {
+            (_, Some(letter)) if letter.is_stray_segment => Some(Separation::Stray),
+            (Some(earlier), Some(_)) if earlier.has_joined() => Some(Separation::Retried),
+            (Some(EarlierUse::Joined), None) if is_ahead => Some(Separation::Stray),
+            (Some(_), None) if is_ahead => Some(Separation::Late),
             _ => None,
         };
         let id = separation.map_or(own_id, |separation| own_id.separated(separation));
@@ -184,7 +178,9 @@ impl Assembly {
         let mut expiry_ms = first.expiry_ms;
         for offset in self.coverage.offsets().skip(1) {
             let segment = take_segment(offset, &mut self.fetched, &mut stored).await?;
-            if self.earlier_use.is_some() && put_time_of(&segment) < put_time_of(&first) {
+            if self.earlier_use.is_some_and(EarlierUse::has_joined)
+                && put_time_of(&segment) < put_time_of(&first)
+            {
                 return Err(JoinError::Fault(SegmentFault::Ambiguous));
             }
             let (coding, data) = data_of(&segment);

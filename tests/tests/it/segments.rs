@@ -118,7 +118,7 @@ fn segment_of_another_message_with_the_same_group_id_is_never_joined() {
         gateway.restart();
 
         // Neither a retried repeat nor the rest of a message without its start may shift the later ones.
-        succeeds(hq.unwrap_or(gateway), "dead-letters retry --all --yes || true", "");
+        succeeds(hq.unwrap_or(gateway), "dead-letters retry --all --yes", "");
         send(gateway, &[(6, "33"), (0, "total="), (6, "44"), (0, "total="), (6, "44")]);
         assert_eq!([take(gateway).body, take(gateway).body], ["total=44", "total=44"]);
         gateway.wait_until_problem("an earlier message has had its GroupId");
@@ -139,8 +139,27 @@ fn retry_joins_only_the_right_segments_of_a_reused_group_id() {
     succeeds(&gateway, "sources start", "");
     wait_for_letters(&gateway, 3);
 
-    crate::groups::fails(&gateway, "dead-letters retry --all --yes", "discard this letter");
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
     assert_eq!([take(&gateway).body, take(&gateway).body], ["south=22", "north=11"]);
+    wait_for_letters(&gateway, 1);
+    succeeds(&gateway, "dead-letters list", "2258");
+}
+
+#[test]
+fn retried_segment_joins_the_missing_one_in_either_order() {
+    let mut gateway = start(&[JOIN, "segment_wait_seconds_max = 1\n"]);
+    put(&mut app(&gateway), part(1, 1, LAST), "b");
+    put(&mut app(&gateway), part(2, 0, MORE), "c");
+    wait_for_letters(&gateway, 2);
+    gateway.stop();
+    let config = std::fs::read_to_string(gateway.config_file()).unwrap();
+    std::fs::write(gateway.config_file(), config.replace("segment_wait_seconds_max = 1\n", "")).unwrap();
+    gateway.restart();
+
+    put(&mut app(&gateway), part(1, 0, MORE), "a");
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    put(&mut app(&gateway), part(2, 1, LAST), "d");
+    assert_eq!([take(&gateway).body, take(&gateway).body], ["ab", "cd"]);
 }
 
 /// Leaves one message joined and another incomplete.

@@ -13,6 +13,7 @@ use crate::core::segments::reuse::EarlierUse;
 use crate::core::segments::{SegmentedId, StoredSegments};
 use crate::core::turn::{LockReply, Turn};
 use crate::core::undelivered::letter::DeadLetter;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 
 impl Core {
@@ -61,7 +62,7 @@ impl Core {
         turn: &mut Turn,
     ) -> bool {
         let Some(fault) = self.stores.segments.fault_of_first(id, record) else { return false };
-        let message = match read {
+        let mut message = match read {
             Ok(message) => message,
             Err(error) => {
                 // The record stays in the store, for a salvage.
@@ -71,6 +72,11 @@ impl Core {
             }
         };
 
+        if fault == SegmentFault::Ambiguous {
+            let mut trail = trail_of(&message, None);
+            trail.is_stray_segment = true;
+            set_trail(&mut message, Some(&trail));
+        }
         let letter = DeadLetter::of_segment(&message, fault.reason(), turn.now.wall_ms)
             .explained(Some(format!("the message cannot be joined: {fault}")));
         let mut unit = Unit::begin(&mut self.stores, turn);

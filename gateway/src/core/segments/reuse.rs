@@ -12,7 +12,9 @@ const SEPARATION_BITS: u32 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EarlierUse {
     Joined = 0,
+    /// None has been joined, so further segments are probably those of the same message.
     Abandoned = 1,
+    JoinedThenAbandoned = 2,
 }
 
 /// Why a segment with a reused id is kept apart from those of the current message.
@@ -26,6 +28,12 @@ pub(crate) enum Separation {
     Late = 3,
 }
 
+impl EarlierUse {
+    pub(crate) fn has_joined(self) -> bool {
+        self != Self::Abandoned
+    }
+}
+
 impl SegmentedId {
     pub(crate) fn separated(self, separation: Separation) -> Self {
         Self(self.0 ^ separation as u64)
@@ -33,16 +41,21 @@ impl SegmentedId {
 
     pub(in crate::core) fn earlier_use(self, state: &ExitState) -> Option<EarlierUse> {
         let note = state.note(NoteTable::SegmentedIds, &self.note_key())?;
-        Some(if *note == [EarlierUse::Abandoned as u8] { EarlierUse::Abandoned } else { EarlierUse::Joined })
+        [EarlierUse::Joined, EarlierUse::Abandoned, EarlierUse::JoinedThenAbandoned]
+            .into_iter()
+            .find(|known| *note == [*known as u8])
     }
 
     pub(in crate::core) fn record_use(
         self,
-        outcome: EarlierUse,
+        mut outcome: EarlierUse,
         state: &mut ExitState,
         unit: UnitId,
         now_ms: u64,
     ) {
+        if outcome == EarlierUse::Abandoned && self.earlier_use(state).is_some_and(EarlierUse::has_joined) {
+            outcome = EarlierUse::JoinedThenAbandoned;
+        }
         let key = &self.note_key();
         let note = Note { table: NoteTable::SegmentedIds, key, value: &[outcome as u8], ttl_s: REMEMBERED_S };
         state.stage_note(&note, unit, now_ms);
