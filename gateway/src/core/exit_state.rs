@@ -199,6 +199,11 @@ impl ExitState {
         commit.changes.extend(self.lock_and_store(Holder::Entry(entry), queue, writes));
     }
 
+    /// Leaves the writes of such a put in its unit, so that a refusal must make it a dead letter.
+    pub(super) fn commit_put_early(&mut self, entry: Id, commit: &mut Commit) {
+        self.overdue.mark_committed(entry, commit);
+    }
+
     /// Returns whether writes of a put are committed although its outbox entry has no outcome yet.
     pub(super) fn has_committed(&self, entry: Id) -> bool {
         self.overdue.is_committed(entry)

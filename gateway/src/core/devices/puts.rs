@@ -158,9 +158,15 @@ impl Devices {
                     options.correlation.take(),
                     &mut unit.record,
                 );
-                // The device may still be told of a refusal, after which it must be able to send the put again.
-                if let Some(entry) = entry {
-                    unit.stores.exit_state.hold_put(unit.id, entry, to, &mut unit.record);
+                let is_atomic = options.exits.state.as_deref().is_some_and(StateUse::is_atomic);
+                match entry {
+                    // The emitted messages cannot be taken back.
+                    Some(entry) if is_atomic && !options.exits.emitted.is_empty() => {
+                        unit.stores.exit_state.commit_put_early(entry, &mut unit.record);
+                    }
+                    // The device may still be told of a refusal, after which it must be able to send the put again.
+                    Some(entry) => unit.stores.exit_state.hold_put(unit.id, entry, to, &mut unit.record),
+                    None => {}
                 }
                 self.record_put(device, &written, &mut unit);
                 unit.commit(placement);

@@ -65,10 +65,16 @@ impl OverduePuts {
     ) -> Writes {
         let is_overdue = |key: &&StateKey| self.keys.get(key).is_some_and(|slow| slow.contains(queue));
         let exits = BTreeSet::from_iter(writes.keys().filter(is_overdue).map(|key| Arc::clone(&key.exit)));
-        if !exits.is_empty() && self.committed.insert(entry) {
-            commit.set(key_of(entry), Bytes::new());
+        if !exits.is_empty() {
+            self.mark_committed(entry, commit);
         }
         writes.extract_if(.., |key, _| exits.contains(&key.exit)).collect()
+    }
+
+    pub(super) fn mark_committed(&mut self, entry: Id, commit: &mut Commit) {
+        if self.committed.insert(entry) {
+            commit.set(key_of(entry), Bytes::new());
+        }
     }
 
     pub(super) fn is_committed(&self, entry: Id) -> bool {

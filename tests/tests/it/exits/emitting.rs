@@ -192,3 +192,18 @@ fn atomic_section_stores_all_messages_or_none() {
     succeeds(&gateway, "devices enable DEV2 && gw dead-letters retry --all --yes", "");
     assert_eq!(get_texts(&mut app(&gateway), "AUDIT", 3), ["both", "without its copy", "only its copy"]);
 }
+
+#[test]
+fn awaited_put_of_an_atomic_section_is_not_refused_after_its_copy() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    hq.mqsc(AUDIT);
+    let config = copying("HQ", "'AUDIT'") + "atomic = true\n";
+    let mut gateway = remote::gateway(GATEWAY, &hq, "put_wait = true", &config).with_protocols();
+    gateway.restart();
+    gateway.wait_until_source("remote", "RUNNING");
+
+    assert_eq!(post(&gateway, "DEV1", "DEV.QUEUE.MISSING", "sale"), 201);
+    assert_eq!(get_texts(&mut app(&hq), "AUDIT", 1), ["sale"]);
+    assert_eq!(dead_letters(&hq, 1), [(Reason::UNKNOWN_OBJECT_NAME, "sale".into())]);
+}
