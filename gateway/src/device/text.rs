@@ -52,8 +52,13 @@ impl PayloadForm {
         } else {
             "it is not valid in"
         };
+        let fix = if ccsid.is_known() && is_segment(md) {
+            "set [gateway] segments = \"join\""
+        } else {
+            "correct the application"
+        };
         Some(format!(
-            "device {device} was sent the text of message {} as binary data, because {cause} CCSID {}: correct the application, \
+            "device {device} was sent the text of message {} as binary data, because {cause} CCSID {}: {fix}, \
              or set convert_text = false for devices that read the original bytes",
             md.msg_id, ccsid.0
         ))

@@ -144,7 +144,7 @@ impl Stores {
 
     fn report_part(&mut self, to: impl Display, group: GroupId, cause: impl Display) {
         let description = format!(
-            "{to} may have only a part of the message group or segmented message {group}: {cause}; retry any dead letter, or send the \
+            "{to} may have only a part of the message group or segmented message {group}: {cause}; if it still does, retry any dead letter, or send the \
              whole again, with a new key if it passes `deduplicate`; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack a part"
         );
         self.incidents.push((IncidentKind::MissingPart, description));
