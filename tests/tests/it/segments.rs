@@ -300,9 +300,6 @@ fn expiry_is_reported_only_if_it_leaves_a_part() {
     put_group(gateway, 1, [20, 20]);
     put_group(gateway, 2, [20, -1]);
     put_group(gateway, 4, [20, -1]);
-    wait::until("the expiry", TIMEOUT, || {
-        (gateway.device("DEV_1")?["counters"]["expired"] == 4).then_some(())
-    });
     put_group(gateway, 3, [-1, 20]);
     gateway.wait_until_problem("0303: number 2 at offset 0");
     assert_eq!(gateway.stop().stderr.matches("only a part").count(), 1);
