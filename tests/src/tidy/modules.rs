@@ -44,7 +44,8 @@ const CORE: &[&[&str]] = &[
     &["unit"],
     &["incidents"],
     &["messages", "turn", "jobs"],
-    &["undelivered", "exit_state", "segments", "bodies"],
+    &["segments"],
+    &["undelivered", "exit_state", "bodies"],
     &["lanes", "watch"],
 ];
 
