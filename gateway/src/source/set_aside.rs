@@ -53,6 +53,10 @@ impl<Q: TransmissionQueue> Listener<Q> {
         let mut fetched = fetched.clone();
         self.exits.read_record(core, &mut fetched);
         self.exits.join(core, self.queue.q_mgr(), &mut fetched, &mut Joiner::default()).await?;
+        // The first segment has the MsgId of its message, but only the whole can block.
+        if let Some(Delivery::Segment(_)) = fetched.routed {
+            return Ok(false);
+        }
         let Some(request) = self.control.blocking.take_request(|id| id == message_id(&fetched.message))
         else {
             return Ok(false);
