@@ -194,11 +194,7 @@ impl RemoteStates {
                 Delivery::DiscardedByExit => unit.stores.trace_undelivered(transfer, Disposition::Discarded),
                 Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
                     let letter = dead_letter(&transfer.original, None, reason);
-                    unit.stores.note_refused_part(
-                        transfer.reporter.unwrap_or(letter.q_mgr),
-                        &letter.md,
-                        reason,
-                    );
+                    unit.stores.note_refused_part(letter.recipient(transfer.reporter), &letter.md, reason);
                 }
                 _ => {}
             }

@@ -119,6 +119,14 @@ impl DeadLetter {
         self.trail.as_ref()
     }
 
+    /// Names its device for an operator, or else its address.
+    pub(in crate::core) fn recipient(&self, device: Option<QMgrName>) -> String {
+        device.map_or_else(
+            || format!("the recipient of {} at {}", self.queue, self.q_mgr),
+            |device| device.to_string(),
+        )
+    }
+
     pub(crate) fn needs_record(&self) -> bool {
         self.trail().is_some_and(Trail::is_essential)
     }

@@ -150,7 +150,7 @@ impl Stores {
 
         let letter = dead_letter(&transfer.original, None, reason);
         let msg_id = letter.md.msg_id;
-        self.note_refused_part(transfer.reporter.unwrap_or(letter.q_mgr), &letter.md, reason);
+        self.note_refused_part(letter.recipient(transfer.reporter), &letter.md, reason);
         match transfer.reporter.and_then(|device| DeviceName::try_from(device).ok()) {
             Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),
             None => self.area.note_undelivered(&msg_id, event),

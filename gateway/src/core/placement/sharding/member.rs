@@ -326,7 +326,7 @@ impl Placement {
             (Delivery::Discard(reason), _) => {
                 let letter = dead_letter(&transfer.original, None, *reason);
                 self.free_claims(letter.trail(), unit);
-                unit.stores.note_refused_part(transfer.reporter.unwrap_or(letter.q_mgr), &letter.md, *reason);
+                unit.stores.note_refused_part(letter.recipient(transfer.reporter), &letter.md, *reason);
                 send_report(*device, *origin, &RequestedReport::exception(&letter), unit);
                 (Disposition::Discarded, record_refused(CopyState::Discarded, unit))
             }
@@ -336,7 +336,7 @@ impl Placement {
                 let disposition = Disposition::for_dead_letter(&letter);
                 let state = letter.copy_state();
                 self.free_claims(letter.trail(), unit);
-                unit.stores.note_refused_part(transfer.reporter.unwrap_or(letter.q_mgr), &letter.md, *reason);
+                unit.stores.note_refused_part(letter.recipient(transfer.reporter), &letter.md, *reason);
                 // The hub has the queue, and its refusal must not hold up this member's other devices.
                 send_letter(*device, *origin, letter, unit);
                 (disposition, record_refused(state, unit))
