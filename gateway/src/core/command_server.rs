@@ -43,6 +43,8 @@ pub(crate) struct ReplaceMessages {
     pub(crate) puts: Vec<(TransactionalPut, Option<BodyFile>)>,
     /// Whether a refused put becomes a dead letter instead of failing the whole transaction.
     pub(crate) dead_letter_on_refusal: bool,
+    /// Whether each put is the deleted message with the same index.
+    pub(crate) is_move: bool,
 }
 
 /// Locks the next messages on `queue`, or the next command messages if it is `None`.
@@ -143,17 +145,30 @@ pub(super) fn replace_messages(
     stores: &mut Stores,
     turn: &mut Turn,
 ) -> Result<Position, Reason> {
-    let ReplaceMessages { lock_owner, to_delete, putter, requested_by, puts, dead_letter_on_refusal } =
-        exchange;
+    let ReplaceMessages {
+        lock_owner,
+        to_delete,
+        putter,
+        requested_by,
+        puts,
+        dead_letter_on_refusal,
+        is_move,
+    } = exchange;
     let mut unit = Unit::begin(stores, turn);
 
     let mut outcome = Ok(());
-    for (put, file) in puts {
+    for (index, (put, file)) in puts.into_iter().enumerate() {
         let copy = put.clone();
+        let first_op = unit.turn.batch.ops().len();
         let manager = &mut unit.stores.queue_manager;
         let allowed = requested_by.map_or(Ok(()), |user| manager.may_put_for(user, put.queue, put.q_mgr));
         let result = allowed.and_then(|()| unit.put(&putter, put, file.clone()));
-        let Err(reason) = result else { continue };
+        let Err(reason) = result else {
+            if is_move {
+                unit.stores.watched.follow(to_delete[index], first_op, unit.id, &mut unit.turn.batch);
+            }
+            continue;
+        };
 
         outcome = match dead_letter_on_refusal {
             true => unit.put_dead_letter_only(DeadLetter::new(copy, file, reason)),

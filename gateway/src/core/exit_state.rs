@@ -42,7 +42,7 @@ pub(crate) use self::moving::MovingKeys;
 pub(super) use self::notes::{Note, NoteTable};
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;
-pub(super) use self::watched::{Risks, WatchedMessages};
+pub(super) use self::watched::{Risks, WatchedMessages, first_written};
 
 const LOG_PREFIX: &[u8] = b"gX";
 const HELD_PREFIX: &[u8] = b"gY";

@@ -18,7 +18,7 @@ use super::claims::ClaimChange;
 const PREFIX: &[u8] = b"gK";
 
 /// The ways in which a stored message can fail to arrive.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::core) struct Risks {
     pub(in crate::core) is_non_persistent: bool,
@@ -36,7 +36,7 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) group_slots: Option<usize>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Watched {
     trail: Trail,
     #[serde(flatten)]
@@ -106,6 +106,15 @@ impl WatchedMessages {
     /// Stops watching a parked or held message that continues as another record.
     pub(in crate::core) fn forget(&mut self, record: Id, commit: &mut Commit) {
         self.remove(record, commit);
+    }
+
+    /// Watches the record that was written in place of a watched one, since the batch had `first_op` operations.
+    pub(in crate::core) fn follow(&mut self, old: Id, first_op: usize, unit: UnitId, batch: &mut Batch) {
+        if let Some(Watched { trail, risks }) = self.messages.get(&old).cloned()
+            && let Some((new, _)) = first_written(&batch.ops()[first_op..])
+        {
+            self.add(new, trail, risks, unit, batch);
+        }
     }
 
     /// Returns the trail of a put that is on a transmission queue.
@@ -263,6 +272,14 @@ impl Watched {
     fn device(&self) -> Option<DeviceName> {
         DeviceName::new(self.risks.parked_for.as_ref()?).ok()
     }
+}
+
+/// Returns the first record that these operations write, and whether it is persistent.
+pub(in crate::core) fn first_written(ops: &[Op]) -> Option<(Id, bool)> {
+    ops.iter().find_map(|op| match op {
+        Op::Message(stored, written) => Some((stored.id, written.persistent)),
+        _ => None,
+    })
 }
 
 /// Returns whether a device has a group's message, may yet get it, or has a newer version instead.

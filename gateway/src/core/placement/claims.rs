@@ -6,10 +6,10 @@ use mqe::slots::SLOTS;
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Stage, Trail};
 use qmgr::RouteOutcome;
-use store::{Commit, Op};
+use store::Commit;
 
 use super::Placement;
-use crate::core::exit_state::{ClaimChange, Risks};
+use crate::core::exit_state::{ClaimChange, Risks, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -90,7 +90,7 @@ impl Placement {
         slots: usize,
         unit: &mut Unit<'_>,
     ) {
-        if unit.turn.batch.ops()[first_op..].iter().any(|op| matches!(op, Op::Message(..))) {
+        if first_written(&unit.turn.batch.ops()[first_op..]).is_some() {
             self.watch_claims(message, first_op, Stay::Group { slots }, unit);
         } else if slots > 0 {
             self.change_claims(&trail_of(message, None), ClaimChange::Missed { slots }, unit);
@@ -133,11 +133,7 @@ impl Placement {
         if message.annotation().is_none() {
             return;
         }
-        let written = unit.turn.batch.ops()[first_op..].iter().find_map(|op| match op {
-            Op::Message(stored, written) => Some((stored.id, written.persistent)),
-            _ => None,
-        });
-        let Some((record, is_persistent)) = written else { return };
+        let Some((record, is_persistent)) = first_written(&unit.turn.batch.ops()[first_op..]) else { return };
         let mut risks = Risks { is_non_persistent: !is_persistent, ..Risks::default() };
         match stay {
             Stay::Parked(device) => risks.parked_for = Some(device.to_string()),

@@ -359,6 +359,7 @@ impl Responder<'_> {
             requested_by,
             puts,
             dead_letter_on_refusal,
+            is_move: false,
         });
         self.core
             .call(Lane::Completion, |responder| {

@@ -78,6 +78,7 @@ async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result
         },
         puts: Vec::with_capacity(locked.len()),
         dead_letter_on_refusal: false,
+        is_move: true,
     };
     for LockedBody { body, expiry_ms, .. } in locked {
         exchange.to_delete.push(body.id());

@@ -189,6 +189,27 @@ fn put_that_leaves_a_transmission_queue_unsent_frees_its_key() {
 }
 
 #[test]
+fn moved_put_frees_its_key_only_if_it_is_lost() {
+    let mut gateway = start(&[REWRITE, DEDUPLICATE]);
+    for queue in ["FAR", "DETOUR"] {
+        gateway.mqsc(&format!("DEFINE QLOCAL({queue}) USAGE(XMITQ)"));
+    }
+    gateway.mqsc("DEFINE QREMOTE(DEV.SALES) RNAME(DEV.QUEUE.1) RQMNAME(FAR)");
+    post_order(&gateway, "DEV1", "DEV.SALES", "cleared");
+    publish_at_qos_0(&gateway, "DEV1", "volatile");
+    wait_for_depth(&gateway, "DEV.QUEUE.1", 1);
+    gateway.mqsc("MOVE QLOCAL(FAR) TOQLOCAL(DETOUR)");
+    gateway.mqsc("MOVE QLOCAL(DEV.QUEUE.1) TOQLOCAL(DEV.QUEUE.2)");
+    assert_eq!(keys(&gateway, "deduplicate"), ["d:cleared", "d:volatile"]);
+
+    gateway.stop();
+    gateway.restart();
+    wait_for_keys(&gateway, &["d:cleared"]);
+    gateway.mqsc("CLEAR QLOCAL(DETOUR)");
+    wait_for_keys(&gateway, &[]);
+}
+
+#[test]
 fn scheduled_message_for_a_misspelt_device_can_be_sent_again() {
     with_and_without_members(LISTED, |hub, member, [_, device]| {
         put(hub, "ORDERS%TYPO", "early", &format!("--property order=1 {IN_AN_HOUR}"));
