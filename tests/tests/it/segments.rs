@@ -239,6 +239,66 @@ fn retried_letters_of_segments_are_joined() {
     assert_eq!(take(&gateway).body, "too late");
 }
 
+/// Replaces a part of the configuration, and applies that.
+fn reconfigure(gateway: &Service, old: &str, new: &str) {
+    let config = std::fs::read_to_string(gateway.config_file()).unwrap();
+    std::fs::write(gateway.config_file(), config.replace(old, new)).unwrap();
+    succeeds(gateway, "reload", "");
+}
+
+/// Puts a text that its queue manager may split, and returns it.
+fn put_splittable(queue_manager: &Service, lines: usize) -> String {
+    let text = String::from_iter((0..lines).map(|number| format!("{number:09}\n")));
+    let md = part(0, 0, MessageFlags::SEGMENTATION_ALLOWED);
+    put(&mut app(queue_manager), md, &text);
+    text
+}
+
+#[test]
+fn retry_does_not_split_a_full_segment_again() {
+    with_each_source("[devices]\nmessage_bytes_max = 2000\n", |gateway, hq| {
+        let queue_manager = hq.unwrap_or(gateway);
+        queue_manager.mqsc("ALTER QLOCAL(GATE1) MAXMSGL(90000)");
+        let text = put_splittable(queue_manager, 20_000);
+        wait_for_letters(queue_manager, 3);
+        reconfigure(gateway, "bytes_max = 2000", "bytes_max = 900000");
+        succeeds(queue_manager, "re-drive", "3 put");
+        assert!(take(gateway).body == text);
+    });
+}
+
+#[test]
+fn dead_letter_queue_never_splits_a_letter() {
+    let gateway = start(&[JOIN, "[devices]\nmessage_bytes_max = 100000\n"]);
+    gateway.mqsc(&format!("ALTER QLOCAL({DEAD_LETTERS}) MAXMSGL(80000)"));
+    gateway.mqsc("ALTER QLOCAL(GATE1) MAXMSGL(90000)");
+    let text = put_splittable(&gateway, 20_000);
+    wait_for_letters(&gateway, 1);
+    gateway.wait_until_problem("2 messages are parked");
+    reconfigure(&gateway, "bytes_max = 100000", "bytes_max = 900000");
+    succeeds(&gateway, "park release GATE1 && gw dead-letters retry --all --yes", "");
+    assert!(take(&gateway).body == text);
+}
+
+#[test]
+fn messages_behind_an_unfinished_one_with_their_group_id_can_be_retried() {
+    let gateway = start(&[JOIN]);
+    let mut sender = app(&gateway);
+    succeeds(&gateway, "sources pause --all --yes", "");
+    let unfinished = sender.put_md("Q%DEV_1", "GATE1", part(1, 0, MORE), "north=").unwrap().msg_id;
+    for (shop, total) in [("south=", "22"), ("west =", "33")] {
+        put(&mut sender, part(1, 0, MORE), shop);
+        put(&mut sender, part(1, 6, LAST), total);
+    }
+    succeeds(&gateway, "sources start", "");
+    wait_for_letters(&gateway, 5);
+    gateway.wait_until_problem("discard the letters of any unfinished one");
+
+    succeeds(&gateway, &format!("dead-letters discard {unfinished} --yes"), "");
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    assert_eq!([take(&gateway).body, take(&gateway).body], ["south=22", "west =33"]);
+}
+
 #[test]
 fn refused_message_is_one_letter_even_if_its_source_cannot_hold_that() {
     with_each_source(
@@ -266,9 +326,7 @@ fn refused_message_is_one_letter_even_if_its_source_cannot_hold_that() {
 #[test]
 fn joining_follows_a_reloaded_limit() {
     let gateway = start(&[JOIN, "[devices]\nmessage_bytes_max = 2000\n"]);
-    let config = std::fs::read_to_string(gateway.config_file()).unwrap();
-    std::fs::write(gateway.config_file(), config.replace("bytes_max = 2000", "bytes_max = 900000")).unwrap();
-    succeeds(&gateway, "reload", "");
+    reconfigure(&gateway, "bytes_max = 2000", "bytes_max = 900000");
     put(&mut app(&gateway), part(1, 0, MORE), "a".repeat(400_000));
     put(&mut app(&gateway), part(1, 400_000, LAST), "b");
     assert_eq!(take(&gateway).body.len(), 400_001);

@@ -26,7 +26,10 @@ pub(crate) enum SegmentFault {
     Crowded,
     #[error("its earlier segments have become dead letters")]
     Late,
-    #[error("its segments overlap, or continue after the last one")]
+    #[error(
+        "its segments overlap, or continue after the last one; if several messages share its GroupId, discard the letters of \
+         any unfinished one, and retry the others"
+    )]
     Overlap,
     #[error(
         "an earlier message has had its GroupId, and a segment that is out of order may belong to that one"

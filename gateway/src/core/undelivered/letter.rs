@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Chars, Coding, DataDescription, Encoding, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, PropertyHeaders,
-    QMgrName, QName, Reader, Reason, ReportOptions, Writer,
+    Chars, Coding, DataDescription, Encoding, FormatName, MessageFlags, Mqdlh, Mqmd, Mqmde, Mqxqh,
+    PropertyHeaders, QMgrName, QName, Reader, Reason, ReportOptions, Writer,
 };
 use mqe::area::CopyState;
 use mqe::outbox::{EntryKind, OutboxEntry};
@@ -19,6 +19,8 @@ use crate::refusal::is_too_long;
 
 /// The longest headers that stay in the journal when the data after them is in a file.
 const INLINE_HEADER_BYTES_MAX: usize = 64 << 10;
+/// The default MAXMSGL of a queue.
+const DEFAULT_QUEUE_BYTES_MAX: usize = 4 << 20;
 /// The expiry passed on from a message that has already expired, in tenths of a second. It is one minute, so
 /// that the report does not expire immediately.
 pub(crate) const FALLBACK_EXPIRY: i32 = 600;
@@ -155,7 +157,7 @@ impl DeadLetter {
     /// Returns the descriptor and data of its message, behind the gateway's header.
     pub(in crate::core) fn with_gateway_header(&self, seal: Option<&Seal>) -> (Mqmd, Bytes) {
         let (description, header) = gateway_header(self, seal);
-        let mut md = self.md.clone();
+        let mut md = self.descriptor_for(header.len() + self.body.len());
         description.apply_to(&mut md);
         (md, [&header[..], &self.body].concat().into())
     }
@@ -166,6 +168,18 @@ impl DeadLetter {
         let mut message = message.with_via(self.queue, self.q_mgr).with_file(self.file.clone());
         set_trail(&mut message, self.trail());
         message
+    }
+
+    /// Returns its descriptor for a put of this length, without the permission to split it. Only the first piece would have the
+    /// headers, and the offsets of the others would count them. A device's put may need that permission at its destination, so
+    /// it keeps it while it fits an ordinary queue.
+    fn descriptor_for(&self, length: usize) -> Mqmd {
+        let mut md = self.md.clone();
+        let is_put = self.trail().is_some_and(|trail| trail.sender().is_some());
+        if !is_put || length > DEFAULT_QUEUE_BYTES_MAX {
+            md.msg_flags.remove(MessageFlags::SEGMENTATION_ALLOWED);
+        }
+        md
     }
 }
 
@@ -283,7 +297,7 @@ pub(crate) fn dead_letter_message_with_appl_name(
     seal: Option<&Seal>,
     wall_ms: u64,
 ) -> (Mqmd, Bytes) {
-    let DeadLetter { reason, queue, q_mgr, md, body, .. } = letter;
+    let DeadLetter { reason, queue, q_mgr, body, .. } = letter;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
     let (DataDescription { format, encoding, ccsid }, explanation) = gateway_header(letter, seal);
     let header = Mqdlh {
@@ -305,5 +319,6 @@ pub(crate) fn dead_letter_message_with_appl_name(
     header.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
     bytes.extend_from_slice(&explanation);
     bytes.extend_from_slice(body);
-    (Mqmd { format, encoding: Encoding::NATIVE, ccsid: Coding::NATIVE.ccsid, ..md.clone() }, bytes.freeze())
+    let md = letter.descriptor_for(bytes.len());
+    (Mqmd { format, encoding: Encoding::NATIVE, ccsid: Coding::NATIVE.ccsid, ..md }, bytes.freeze())
 }
