@@ -181,8 +181,12 @@ impl TransmissionQueue for HubQueue {
     }
 
     async fn browse(&mut self) -> Result<BrowseStep<SourceMessage>, Interruption> {
-        let cancellations = self.pull(false, true).await?.into_iter();
-        Ok(BrowseStep { messages: cancellations.map(|it| (it.clone(), it.message)).collect(), is_last: true })
+        let overtaking = self.pull(false, true).await?.into_iter();
+        Ok(BrowseStep { messages: overtaking.map(|it| (it.clone(), it.message)).collect(), is_last: true })
+    }
+
+    fn is_unordered(&self, message: &SourceMessage) -> bool {
+        self.notes.get(&message.key.id).is_some_and(|it| matches!(it.note, Routed::FreeClaims { .. }))
     }
 
     async fn fetch_browsed(&mut self, message: SourceMessage) -> Result<Option<SourceMessage>, Interruption> {

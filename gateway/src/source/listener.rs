@@ -129,6 +129,11 @@ pub(crate) trait TransmissionQueue: Send {
     /// Browses the next messages, without fetching them. No batch may be open.
     fn browse(&mut self) -> impl Future<Output = Result<BrowseStep<Self::Bookmark>, Interruption>> + Send;
 
+    /// Returns whether a browsed message has no place in the order, and so need not wait behind a blocked one.
+    fn is_unordered(&self, _: &Self::Bookmark) -> bool {
+        false
+    }
+
     /// Fetches a browsed message as a batch of its own, unless it has left the queue.
     fn fetch_browsed(
         &mut self,

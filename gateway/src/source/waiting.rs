@@ -2,7 +2,7 @@
 //! which may free the space that it needs, and notices when there is room.
 //!
 //! A cancellation overtakes other messages only if its own message is stored already. Any other keeps its place,
-//! because its message may be among those ahead of it.
+//! because its message may be among those ahead of it. A hub's note that frees keys always overtakes.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -103,10 +103,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
         for (bookmark, message) in messages {
             let id = message.descriptor().msg_id;
             let is_new = !self.waiting.refused.contains(&id) && self.waiting.refused.len() < REFUSED_MAX;
-            if is_new
-                && self.may_overtake(&core, message).await?
-                && !self.cancel(&core, bookmark, pending_counts).await?
-            {
+            let may_overtake =
+                self.queue.is_unordered(&bookmark) || is_new && self.may_overtake(&core, message).await?;
+            if may_overtake && !self.apply_early(&core, bookmark, pending_counts).await? {
                 self.queue.release().await;
                 self.waiting.refused.insert(id);
             }
@@ -127,8 +126,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
     }
 
-    /// Fetches a cancellation, runs the exits and applies it. Returns `false` if it must wait for its turn.
-    async fn cancel(
+    /// Fetches a message that may overtake, runs the exits and applies it. Returns `false` if it must wait for its turn.
+    async fn apply_early(
         &mut self,
         core: &CoreHandle,
         bookmark: Q::Bookmark,
@@ -142,7 +141,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 .await
                 .deliveries;
             let is_cancellation = |delivery: &Delivery| matches!(delivery, Delivery::Queue { message } if is_cancel_queue(&message.queue));
-            if !transfers.first().is_some_and(|first| is_cancellation(&first.delivery)) {
+            let is_still_cancellation =
+                transfers.first().is_some_and(|first| is_cancellation(&first.delivery));
+            if !is_still_cancellation && !self.queue.is_unordered(&bookmark) {
                 return Ok(false);
             }
             let result = pending_counts.add(self.queue.transfer(transfers.into()).await?);

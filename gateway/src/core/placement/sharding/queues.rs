@@ -36,9 +36,17 @@ pub(super) struct Lane {
     pub(super) epoch: u64,
     /// Whether the entry waits for the end of that step.
     pub(super) is_held: bool,
-    pub(super) is_cancellation: bool,
-    /// Whether it is a parked message or a dead letter's record from the old owner.
-    pub(super) moves_with_slot: bool,
+    pub(super) content: LaneContent,
+}
+
+/// The kind of the entries in a lane. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LaneContent {
+    Messages = 0,
+    Cancellations = 1,
+    /// Parked messages and the records of dead letters from the old owner.
+    MovingWithSlot = 2,
+    FreedKeys = 3,
 }
 
 /// An entry that its receiver has applied, with the reason if that was to refuse it to its waiting device.
@@ -59,6 +67,7 @@ pub(crate) struct Pull {
     pub(crate) deferred: Vec<u64>,
     /// Whether the lanes that wait should be sent again now.
     pub(crate) ends_delays: bool,
+    /// Whether the receiver is blocked, and takes only the entries that may overtake: cancellations and freed keys.
     pub(crate) wants_only_cancellations: bool,
     /// Whether the response should wait a while for an entry.
     pub(crate) waits: bool,
@@ -107,19 +116,13 @@ impl Queue {
 
 impl Lane {
     pub(super) fn from_key(key: u64) -> Self {
-        Self {
-            epoch: key >> 3,
-            is_held: key & 1 != 0,
-            is_cancellation: key & 2 != 0,
-            moves_with_slot: key & 4 != 0,
-        }
+        use LaneContent::{Cancellations, FreedKeys, Messages, MovingWithSlot};
+        let content = [Messages, Cancellations, MovingWithSlot, FreedKeys][(key >> 1 & 3) as usize];
+        Self { epoch: key >> 3, is_held: key & 1 != 0, content }
     }
 
     pub(super) fn key(self) -> u64 {
-        self.epoch << 3
-            | u64::from(self.is_held)
-            | u64::from(self.is_cancellation) << 1
-            | u64::from(self.moves_with_slot) << 2
+        self.epoch << 3 | (self.content as u64) << 1 | u64::from(self.is_held)
     }
 }
 
@@ -226,13 +229,14 @@ impl Placement {
             .as_ref()
             .is_some_and(|step| step.phase != Phase::Opening || pull.version < step.since);
         // A group message may have a second entry in a held lane, which its cancellation must not overtake.
-        let may_overtake = pull.wants_only_cancellations
+        let cancellations_overtake = pull.wants_only_cancellations
             && !stores.outbox.lanes(&name).any(|key| Lane::from_key(key).is_held);
         let is_selected = |key| {
             let lane = Lane::from_key(key);
             let is_held = lane.is_held && lane.epoch == topology.epoch && is_holding;
-            queue == Queue::ToHub
-                || (!is_held && (!pull.wants_only_cancellations || lane.is_cancellation && may_overtake))
+            let may_overtake = lane.content == LaneContent::FreedKeys
+                || lane.content == LaneContent::Cancellations && cancellations_overtake;
+            queue == Queue::ToHub || (!is_held && (!pull.wants_only_cancellations || may_overtake))
         };
         let entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected).into_iter();
         let entries = entries.map(|(id, location)| {

@@ -13,7 +13,7 @@ use super::Sharding;
 use super::merge::{Answer, Ticket};
 use super::note::{Routed, Subject};
 use super::original::Original;
-use super::queues::{Lane, Queue};
+use super::queues::{Lane, LaneContent, Queue};
 use super::resize::MemberStatus;
 use super::route::{Sender, check_route, to_entry};
 use super::topology::{Destination, MemberName, Topology};
@@ -119,7 +119,10 @@ impl Placement {
     /// members may have applied theirs, so a release would come after it.
     pub(in crate::core) fn may_change_soon(&self, kept: &KeptMessage, stores: &Stores) -> bool {
         let has_cancellation = |(hub, _): Destination| {
-            stores.outbox.lanes(&Queue::To(hub).name()).any(|key| Lane::from_key(key).is_cancellation)
+            stores
+                .outbox
+                .lanes(&Queue::To(hub).name())
+                .any(|key| Lane::from_key(key).content == LaneContent::Cancellations)
         };
         self.own_queue().is_some_and(has_cancellation)
             || self.is_hub_behind(|subject, ticket| {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use store::{Commit, DiskSpace};
 
 use super::note::Upstream;
-use super::queues::{AppliedEntries, HUB_QUEUE, Lane, Queue};
+use super::queues::{AppliedEntries, HUB_QUEUE, Lane, LaneContent, Queue};
 use super::releases::running_reports;
 use super::topology::{Endpoints, Member, MemberName, Phase, Step, StoreTag, Topology};
 use super::{Sharding, TOPOLOGY, to_json};
@@ -411,7 +411,9 @@ fn has_phase_ended(sharding: &Sharding, step: &Step, stores: &Stores) -> bool {
     let have_version = members.iter().all(|member| sharding.status_since(*member, step.since).is_some());
     match step.phase {
         Phase::Closing => have_version && members.into_iter().all(is_settled),
-        Phase::Moving => step.is_vacated && !has_lane(step.to, &|lane| lane.moves_with_slot),
+        Phase::Moving => {
+            step.is_vacated && !has_lane(step.to, &|lane| lane.content == LaneContent::MovingWithSlot)
+        }
         Phase::Opening => have_version && step.is_announced,
     }
 }

@@ -12,7 +12,7 @@ use super::member::empty_message;
 use super::merge::{Answer, Ticket};
 use super::note::{Routed, Stub, Subject};
 use super::original::Original;
-use super::queues::{Lane, Queue};
+use super::queues::{Lane, LaneContent, Queue};
 use super::releases::ticket_for;
 use super::topology::{Destination, MemberName, Phase};
 use crate::core::placement::Placement;
@@ -168,8 +168,12 @@ impl Placement {
 
     /// Returns whether a member has yet to apply a cancellation.
     pub(crate) fn has_routed_cancellations(&self, stores: &Stores) -> bool {
-        let has_one =
-            |queue: Queue| stores.outbox.lanes(&queue.name()).any(|key| Lane::from_key(key).is_cancellation);
+        let has_one = |queue: Queue| {
+            stores
+                .outbox
+                .lanes(&queue.name())
+                .any(|key| Lane::from_key(key).content == LaneContent::Cancellations)
+        };
         self.topology().members.iter().any(|member| has_one(Queue::To(member.name)))
     }
 
@@ -221,12 +225,13 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> Option<store::Id> {
         let (member, is_held) = destination;
-        let lane = Lane {
-            epoch: self.sharding.as_ref()?.topology.epoch,
-            is_held,
-            is_cancellation: matches!(note, Routed::Cancel { .. }),
-            moves_with_slot: matches!(note, Routed::Parked | Routed::LetterRecords),
+        let content = match note {
+            Routed::Cancel { .. } => LaneContent::Cancellations,
+            Routed::Parked | Routed::LetterRecords => LaneContent::MovingWithSlot,
+            Routed::FreeClaims { .. } => LaneContent::FreedKeys,
+            _ => LaneContent::Messages,
         };
+        let lane = Lane { epoch: self.sharding.as_ref()?.topology.epoch, is_held, content };
         let queue = Queue::To(member).name();
         unit.stores
             .outbox
