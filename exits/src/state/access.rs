@@ -77,6 +77,11 @@ pub trait StateReader: Debug + Send + Sync + 'static {
 
     /// Returns the size of an exit's state.
     fn bytes(&self, exit: &str) -> u64;
+
+    /// Returns the current term. Keys that were claimed in an earlier one are free.
+    fn term(&self) -> u8 {
+        0
+    }
 }
 
 /// The writes of the messages that have passed the exits, and that the caller will commit in the same order.

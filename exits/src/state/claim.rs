@@ -20,6 +20,8 @@ const PLAIN_KEY_BYTES_MAX: usize = 38;
 const DEVICE_KEY_BYTES_MAX: usize = 1_024;
 /// Starts the value of a key that another gateway has checked first. That gateway's number follows.
 const FOREIGN_MARK: &[u8] = b"\xF7gw:";
+/// Starts the value of a key that was claimed in a term other than the first. That term follows.
+const TERM_MARK: u8 = 0xF8;
 /// Starts an owner's name that has both a MsgId and a device.
 const BOTH_NAMES: u8 = 0;
 const NAME_BYTES_MAX: usize = 1 + 24 + 48;
@@ -55,7 +57,10 @@ pub struct Claim {
     /// The queue for duplicates, if the message is a device's put and the exit's section has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_on: Option<String>,
-    /// The number of the member's store that has the key too, if the message is a put on its way through the hub.
+    /// The term in which it was made. See [`StateReader::term`](super::StateReader::term).
+    #[serde(default, skip_serializing_if = "crate::trail::is_default")]
+    pub term: u8,
+    /// The number of the member's store and term that have the key too, if the message is a put on its way through the hub.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked_by: Option<u32>,
 }
@@ -78,6 +83,7 @@ pub struct ClaimValue {
     pub state: ClaimState,
     /// The other gateway whose exits have claimed the key, if any.
     pub checked_by: Option<u32>,
+    term: u8,
     id: u64,
     name: Vec<u8>,
 }
@@ -105,13 +111,16 @@ impl ExitContext {
             key: key.to_owned(),
             id,
             ttl_s: time_to_live.as_secs().max(1),
+            term: self.state.call.as_ref().map_or(0, |call| call.run.term()),
             ..Claim::default()
         };
 
         let stored;
         (claim.key, stored) = claim.locate(|key| self.state.read(key))?;
         self.state.require_outcome();
-        if let Some(stored) = stored {
+        let is_of_this_term =
+            |stored: &Bytes| ClaimValue::split(stored).is_none_or(|(value, _)| value.term == claim.term);
+        if let Some(stored) = stored.filter(is_of_this_term) {
             // An earlier exit may have emitted clones of one message.
             if self.state.has_written(&claim.key)? {
                 return Ok(None);
@@ -129,7 +138,7 @@ impl ExitContext {
         }
 
         let sender = (self.direction() == Direction::FromDevice).then(|| self.source());
-        let value = claim.value(header.msg_desc.msg_id, sender);
+        let value = ClaimValue { term: claim.term, ..claim.value(header.msg_desc.msg_id, sender) };
         self.state.set(&claim.key, value.encode(), time_to_live)?;
         self.state.claims.push(claim);
         Ok(None)
@@ -242,7 +251,7 @@ impl Claim {
             Some(device) if device.len() == msg_id.0.len() => format!("{device} ").into_bytes(),
             device => device.unwrap_or_default().into(),
         };
-        ClaimValue { state: ClaimState::Held, checked_by: self.checked_by, id: self.id, name }
+        ClaimValue { state: ClaimState::Held, checked_by: self.checked_by, term: 0, id: self.id, name }
     }
 
     /// Decodes the key's value, if this claim has written it.
@@ -279,10 +288,12 @@ impl ClaimValue {
     }
 
     pub fn encode(&self) -> Bytes {
-        let foreign = self.checked_by.map(|gateway| [FOREIGN_MARK, &gateway.to_be_bytes()].concat());
-        [&foreign.unwrap_or_default()[..], &[self.state as u8], &self.id.to_be_bytes(), &self.name]
-            .concat()
-            .into()
+        let origin = match self.checked_by {
+            Some(gateway) => [FOREIGN_MARK, &gateway.to_be_bytes()].concat(),
+            None if self.term > 0 => vec![TERM_MARK, self.term],
+            None => Vec::new(),
+        };
+        [&origin[..], &[self.state as u8], &self.id.to_be_bytes(), &self.name].concat().into()
     }
 
     /// Returns `None` for a value that was set, and not claimed.
@@ -299,8 +310,12 @@ impl ClaimValue {
     /// Decodes a value up to its name, without an allocation.
     fn split(mut stored: &[u8]) -> Option<(Self, &[u8])> {
         let mut checked_by = None;
+        let mut term = 0;
         if let Some((gateway, rest)) = stored.strip_prefix(FOREIGN_MARK).and_then(<[u8]>::split_first_chunk) {
             checked_by = Some(u32::from_be_bytes(*gateway));
+            stored = rest;
+        } else if let [TERM_MARK, number, rest @ ..] = stored {
+            term = *number;
             stored = rest;
         }
 
@@ -308,7 +323,7 @@ impl ClaimValue {
         let state =
             [ClaimState::Held, ClaimState::Parked].into_iter().find(|known| *known as u8 == *state)?;
         let (id, name) = rest.split_first_chunk()?;
-        let head = Self { state, checked_by, id: u64::from_be_bytes(*id), name: Vec::new() };
+        let head = Self { state, checked_by, term, id: u64::from_be_bytes(*id), name: Vec::new() };
         (name.len() <= NAME_BYTES_MAX).then_some((head, name))
     }
 

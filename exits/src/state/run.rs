@@ -74,6 +74,10 @@ impl Run {
         self.committed.is_some()
     }
 
+    pub(super) fn term(&self) -> u8 {
+        self.committed.as_ref().map_or(0, |committed| committed.term())
+    }
+
     pub(super) fn read(&self, call: &Call, key: StateKey) -> Result<Option<Bytes>, StateError> {
         let committed = self.committed.as_deref().ok_or(StateError::Unavailable)?;
         let mut collected = lock(&self.collected);

@@ -147,6 +147,7 @@ impl ExitState {
             overdue: OverduePuts::recover(recovered),
             taken_claims: Vec::new(),
         };
+        state.recover_term();
         let prepared = recovered.prepared.iter().flat_map(|unit| &unit.changes);
         let prepared = prepared.filter_map(|change| Some((&change.key, change.value.as_ref()?)));
         for (key, value) in recovered.keyed.iter().map(|(key, value)| (key, value)).chain(prepared) {

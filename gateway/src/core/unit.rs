@@ -92,7 +92,7 @@ impl<'a> Unit<'a> {
 
     /// Returns whether another message has taken a key of one that has passed the exits earlier, and records that for `trace`.
     pub(super) fn discards_as_duplicate(&mut self, trail: &Trail, msg_id: MsgId) -> bool {
-        let why = self.stores.exit_state.find_duplicate(trail, Some(self.id), self.turn.now.wall_ms);
+        let why = self.stores.exit_state.discard_duplicate(trail, self.id, self.turn.now.wall_ms);
         why.inspect(|why| self.stores.area.note_discarded_by_exit(None, &msg_id, why)).is_some()
     }
 

@@ -1,15 +1,18 @@
 //! Keeps the keys that a message has claimed in step with what becomes of it (exactly-once.md#claimed-keys).
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use mq_wire::MsgId;
 use mqe::slots::SLOTS;
-use mqe_exits::{Claim, ClaimState, ClaimValue, StateKey, Trail};
+use mqe_exits::{Claim, ClaimState, ClaimValue, KeyOwner, StateKey, StateReader, Trail};
 use serde::{Deserialize, Serialize};
-use store::UnitId;
+use store::{Batch, UnitId};
 
-use super::{ExitState, Write};
+use super::{ExitState, Note, NoteTable, Write};
+
+const TERM_KEY: &[u8] = b"current";
 
 /// The outcome of a message that owns keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,13 +36,35 @@ impl ExitState {
         unit: Option<UnitId>,
         now_ms: u64,
     ) -> Option<String> {
-        trail.claims.iter().find_map(|claim| {
-            let stored = self.locate(claim, unit, now_ms).1?;
-            if claim.own_value(&stored).is_some() {
-                return None;
-            }
-            Some(format!("exit {}: another message has its {}", claim.exit, claim.owner_in(&stored)?))
-        })
+        self.find_taken(trail, unit, now_ms).map(|(claim, owner)| explain(claim, &owner))
+    }
+
+    /// Like [`Self::find_duplicate`], and counts the message as discarded by its exit.
+    pub(in crate::core) fn discard_duplicate(
+        &self,
+        trail: &Trail,
+        unit: UnitId,
+        now_ms: u64,
+    ) -> Option<String> {
+        let (claim, owner) = self.find_taken(trail, Some(unit), now_ms)?;
+        self.shared.count_late_discard(&claim.exit);
+        Some(explain(claim, &owner))
+    }
+
+    /// Frees all claimed keys at once. They stay stored until they expire or are claimed again.
+    pub(in crate::core) fn begin_term(&mut self, now_ms: u64, batch: &mut Batch) {
+        if self.shared.usage().is_empty() {
+            return;
+        }
+        let term = self.shared.term().wrapping_add(1);
+        let note = Note { table: NoteTable::Term, key: TERM_KEY, value: &[term], ttl_s: u64::MAX };
+        self.commit_note(&note, now_ms, batch);
+        self.shared.term.store(term, Ordering::Relaxed);
+    }
+
+    pub(super) fn recover_term(&self) {
+        let stored = self.note(NoteTable::Term, TERM_KEY).and_then(|note| note.first().copied());
+        self.shared.term.store(stored.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Returns whether another message has one of a message's keys, even if only for now.
@@ -112,6 +137,22 @@ impl ExitState {
         open
     }
 
+    fn find_taken<'a>(
+        &self,
+        trail: &'a Trail,
+        unit: Option<UnitId>,
+        now_ms: u64,
+    ) -> Option<(&'a Claim, KeyOwner)> {
+        trail.claims.iter().find_map(|claim| {
+            let stored = self.locate(claim, unit, now_ms).1?;
+            // A restored member gives its puts the ids of earlier ones, so only its number tells whether a key is theirs.
+            if claim.checked_by.is_none() && claim.own_value(&stored).is_some() {
+                return None;
+            }
+            Some((claim, claim.owner_in(&stored)?))
+        })
+    }
+
     fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
         claim.own_value(&self.locate(claim, Some(unit), now_ms).1?)
     }
@@ -144,4 +185,8 @@ impl ExitState {
         }
         self.staged.entry(unit).or_default().insert(key, write);
     }
+}
+
+fn explain(claim: &Claim, owner: &KeyOwner) -> String {
+    format!("exit {}: another message has its {owner}", claim.exit)
 }

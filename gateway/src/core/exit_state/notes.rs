@@ -17,6 +17,10 @@ pub(in crate::core) enum NoteTable {
     ExpiredGroups,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
     OldScopes,
+    /// The term of a member's claimed keys.
+    Term,
+    /// The latest incident of each kind that outlasts a restart.
+    Incidents,
 }
 
 #[derive(Debug)]
@@ -30,7 +34,9 @@ pub(in crate::core) struct Note<'a> {
 
 impl NoteTable {
     pub(super) fn is_name(name: &str) -> bool {
-        [Self::SegmentedIds, Self::ExpiredGroups, Self::OldScopes].map(Self::name).contains(&name)
+        [Self::SegmentedIds, Self::ExpiredGroups, Self::OldScopes, Self::Term, Self::Incidents]
+            .map(Self::name)
+            .contains(&name)
     }
 
     fn name(self) -> &'static str {
@@ -38,6 +44,8 @@ impl NoteTable {
             Self::SegmentedIds => "(segmented ids)",
             Self::ExpiredGroups => "(expired groups)",
             Self::OldScopes => StateKey::OLD_SCOPES,
+            Self::Term => "(term)",
+            Self::Incidents => "(incidents)",
         }
     }
 

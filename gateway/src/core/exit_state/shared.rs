@@ -1,6 +1,7 @@
 //! The committed state, which the core changes and which exits and operators read from their own threads.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -17,6 +18,9 @@ use crate::clock;
 pub(crate) struct SharedState {
     tables: Mutex<BTreeMap<Arc<str>, Table>>,
     pub(super) reservations: Reservations,
+    pub(super) term: AtomicU8,
+    /// For each exit, the number of duplicates that the gateway has found after their calls.
+    late_discards: Mutex<BTreeMap<String, u64>>,
 }
 
 /// The size of an exit's state, including expired keys that have not been removed yet.
@@ -41,6 +45,16 @@ impl SharedState {
         let tables = self.tables();
         let all = tables.iter().map(|(exit, table)| (exit.to_string(), usage(table.pages())));
         all.filter(|(exit, usage)| usage.keys > 0 && !NoteTable::is_name(exit)).collect()
+    }
+
+    /// Returns the number of messages that were discarded for one of an exit's keys, but not by that exit.
+    pub(crate) fn late_discards(&self, exit: &str) -> u64 {
+        self.late_discards.lock().unwrap_or_else(PoisonError::into_inner).get(exit).copied().unwrap_or(0)
+    }
+
+    pub(super) fn count_late_discard(&self, exit: &str) {
+        let mut counts = self.late_discards.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts.entry(exit.to_owned()).or_default() += 1;
     }
 
     /// Returns the first keys of an exit in a range.
@@ -71,5 +85,9 @@ impl StateReader for SharedState {
 
     fn bytes(&self, exit: &str) -> u64 {
         self.tables().get(exit).map_or(0, |table| table.pages().counted_bytes())
+    }
+
+    fn term(&self) -> u8 {
+        self.term.load(Ordering::Relaxed)
     }
 }

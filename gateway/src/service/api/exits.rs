@@ -40,6 +40,7 @@ pub(super) fn reports(backend: &Backend) -> Vec<ExitReport> {
     let report = |activity: ExitActivity| {
         let ExitActivity { status, retries, discarded, emitted, device_wait_reason, .. } = activity;
         let state = usage.get(&status.name).copied().unwrap_or_default();
+        let discarded = discarded + backend.core.exit_state().late_discards(&status.name);
         ExitReport {
             name: status.name,
             calls: status.calls,

@@ -263,9 +263,17 @@ async fn accept(
             )
         })
         .await?;
-    let lines = Vec::from_iter(
+    let mut lines = Vec::from_iter(
         changed.iter().map(|name| format!("the gateway continues with the store that {name} has now")),
     );
+    if changed.iter().any(|name| *name != shard.hub) {
+        lines.extend(core.exit_state().usage().into_keys().map(|exit| {
+            format!(
+                "exit {exit} keeps its state for the messages that a member has lost, and may discard their resends; \
+                 give those new keys, or remove theirs with `mqe-gateway exits state clear {exit} KEY`"
+            )
+        }));
+    }
     Ok(if lines.is_empty() { vec!["no store has changed".to_owned()] } else { lines })
 }
 

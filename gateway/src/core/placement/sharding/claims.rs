@@ -10,10 +10,11 @@ use qmgr::Rights;
 use store::Id;
 use twox_hash::XxHash64;
 
+use super::Sharding;
 use super::member::{lane_of, send_to_hub};
 use super::note::{Routed, Upstream};
 use super::route::to_entry;
-use super::topology::StoreTag;
+use super::topology::{Member, MemberName, StoreTag, Topology};
 use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
@@ -61,12 +62,36 @@ impl Placement {
 
         // A member may free a key that the hub keeps, because the hub checks every put again.
         if matches!(change, ClaimChange::Undelivered | ClaimChange::Missed { .. })
-            && let Some(store) = trail.claims.iter().find_map(|claim| claim.checked_by)
-            && let Some(member) = sharding.topology.members.iter().find(|it| number_of(it.store) == store)
+            && let Some(number) = trail.claims.iter().find_map(|claim| claim.checked_by)
+            && let Some(member) = member_with(number, &sharding.topology)
             && sharding.topology.serving().any(|name| name == member.name)
         {
             let note = Routed::FreeClaims { claims: trail.claims.clone() };
             self.add_routed((member.name, false), &empty_entry(), &note, unit);
+        }
+    }
+
+    /// Returns the trail of a member's put. One that a restore has brought back gets the number of the new store, because the hub
+    /// may have applied it under the old one.
+    pub(super) fn trail_of_put(&self, put: &DeviceMessage, sender: MemberName) -> Trail {
+        let mut trail = trail_of(put, None);
+        let Some(Sharding { topology, .. }) = &self.sharding else { return trail };
+        for claim in &mut trail.claims {
+            if claim.checked_by.is_some_and(|number| member_with(number, topology).is_none())
+                && let Some(member) = topology.member(sender)
+            {
+                claim.checked_by = Some(number_of(member.store, claim.term));
+            }
+        }
+        trail
+    }
+
+    /// Frees the keys of a put that the hub has found to be a duplicate, at the gateway whose exits have claimed them.
+    pub(super) fn free_claims_of_duplicate(&self, trail: &Trail, unit: &mut Unit<'_>) {
+        if trail.claims.iter().any(|claim| claim.checked_by.is_some()) {
+            self.share_claim_change(trail, ClaimChange::Undelivered, unit);
+        } else {
+            self.free_claims(Some(trail), unit);
         }
     }
 
@@ -78,7 +103,7 @@ impl Placement {
             return;
         }
         for claim in &mut trail.claims {
-            claim.checked_by = Some(number_of(sharding.store));
+            claim.checked_by = Some(number_of(sharding.store, claim.term));
         }
         set_trail(put, Some(&trail));
     }
@@ -149,8 +174,20 @@ impl Placement {
     }
 }
 
-fn number_of(store: StoreTag) -> u32 {
-    XxHash64::oneshot(0, &store.0) as u32
+/// Returns whether a member may miss, or have missed, that the hub frees keys. Its own must then give way to the hub's.
+pub(super) fn ends_term(member: MemberName, old: &Topology, new: &Topology) -> bool {
+    let stores = |topology: &Topology| [topology.hub(), topology.member(member)].map(|it| Some(it?.store));
+    let has_slots = |topology: &Topology| topology.member(member).is_some_and(|own| !own.slots.is_empty());
+    stores(old) != stores(new) || has_slots(old) && !has_slots(new)
+}
+
+/// Returns the member whose present store has a number, in any term.
+fn member_with(number: u32, topology: &Topology) -> Option<&Member> {
+    topology.members.iter().find(|member| number_of(member.store, number as u8) == number)
+}
+
+fn number_of(store: StoreTag, term: u8) -> u32 {
+    (XxHash64::oneshot(0, &store.0) as u32) << u8::BITS | u32::from(term)
 }
 
 /// Returns the entry for a note. Only the note is read, but an entry needs a queue.

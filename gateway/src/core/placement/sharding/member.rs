@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use store::{Commit, Id, UnitId};
 
 use super::Sharding;
+use super::claims::ends_term;
 use super::note::{Part, Routed, Stub, Upstream};
 use super::original::{Original, to_trailer};
 use super::queues::{AppliedEntries, HUB_QUEUE, Refused};
@@ -106,6 +107,9 @@ impl Placement {
             new.member(sharding.name).is_some_and(|member| member.store == sharding.store);
         if new.version <= sharding.topology.version || !is_for_this_store {
             return;
+        }
+        if ends_term(sharding.name, &sharding.topology, &new) {
+            stores.exit_state.begin_term(turn.now.wall_ms, &mut turn.batch);
         }
         let hub_store = |topology: &Topology| topology.hub().map(|hub| hub.store);
         if hub_store(&new) != hub_store(&sharding.topology) {

@@ -23,7 +23,6 @@ use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::policy::{Custody, Verdict, refusal_of_expired};
-use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::{RequestedReport, reporter};
 use crate::core::unit::stores::Stores;
@@ -281,12 +280,12 @@ impl Placement {
                 }
 
                 // The member knows neither the other members' puts nor the retries of dead letters.
-                let trail = trail_of(message, None);
+                let trail = self.trail_of_put(message, member);
                 if let Some(why) =
-                    unit.stores.exit_state.find_duplicate(&trail, Some(unit.id), unit.turn.now.wall_ms)
+                    unit.stores.exit_state.discard_duplicate(&trail, unit.id, unit.turn.now.wall_ms)
                 {
                     self.keep_duplicate_put(device, message, &trail, unit)?;
-                    self.free_claims(Some(&trail), unit);
+                    self.free_claims_of_duplicate(&trail, unit);
                     let subject = Subject(message.descriptor.msg_id);
                     let note = Routed::Duplicate { device: device.to_string(), subject, why };
                     self.add_routed((member, false), &empty_entry(), &note, unit);

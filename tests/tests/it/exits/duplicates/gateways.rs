@@ -38,6 +38,7 @@ fn members_share_the_keys_of_puts() {
         run_tool(hub, &["trace", &devices[2]]).contains("key d:1").then_some(())
     });
     assert_eq!(hub.status()["exits"][1]["state_bytes"], 0, "the members' keys must not fill the hub's limit");
+    assert_eq!(hub.status()["exits"][1]["discarded"], 1);
     assert_eq!(arrivals(hub, &devices[0], &["3", "4"], hub), ["4"]);
 
     succeeds(&shards[1], "exits state clear deduplicate d:2 --yes", "");
@@ -49,6 +50,95 @@ fn members_share_the_keys_of_puts() {
 
     shards.members("drain M1").assert_success();
     assert_eq!(arrivals(&shards[shards.owner(&devices[1])], &devices[1], &["1", "2", "3"], hub), ["1", "3"]);
+}
+
+/// Starts a hub and a member, and returns them with a device of the member.
+fn hub_and_member(settings: &str) -> (Shards, String) {
+    let config = [settings, REWRITE, DEDUPLICATE].concat();
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+    shards.add(1);
+    let device = device_of(&shards, 1);
+    (shards, device)
+}
+
+/// Returns a gateway to its backup. Returns the output of `members accept`.
+fn restore(shards: &mut Shards, index: usize, device: &str) -> String {
+    shards[index].destroy();
+    succeeds(&shards[index], "restore copy", "");
+    shards.restart(index);
+    let accepted = shards.members("accept").assert_success();
+    // The member takes orders only after it has learnt of that.
+    put(&shards[0], &format!("ORDERS%{device}"), "accepted", "");
+    assert_eq!(pull(&shards[1], device, 1), ["accepted"]);
+    accepted.stdout
+}
+
+#[test]
+fn member_frees_a_key_while_its_orders_are_blocked() {
+    let (shards, device) = hub_and_member("[devices]\ntotal_messages_max = 2\n");
+    let [hub, member] = [&shards[0], &shards[1]];
+    for order in ["1", "2", "3"] {
+        put(hub, &format!("ORDERS%{device}"), order, "");
+    }
+    hub.wait_until_problem("total_messages_max");
+    for key in ["1", "2"] {
+        assert_eq!(post_order(member, &device, "DEV.MISSING", key), 201);
+    }
+    wait_for_depth(hub, DEAD_LETTERS, 2);
+    wait_for_keys(member, &[]);
+    assert_eq!(arrivals(member, &device, &["1", "2"], hub), ["1", "2"]);
+    assert_eq!(pull(member, &device, 3), ["1", "2", "3"]);
+}
+
+#[test]
+fn put_that_a_restored_hub_has_lost_can_be_sent_again() {
+    let (mut shards, device) = hub_and_member("");
+    assert_eq!(arrivals(&shards[1], &device, &["saved"], &shards[0]), ["saved"]);
+    succeeds(&shards[0], "backup copy", "");
+    assert_eq!(arrivals(&shards[1], &device, &["lost"], &shards[0]), ["lost"]);
+    restore(&mut shards, 0, &device);
+    shards[1].kill();
+    shards.restart(1);
+    assert_eq!(arrivals(&shards[1], &device, &["saved", "lost", "lost"], &shards[0]), ["lost"]);
+}
+
+#[test]
+fn hub_decides_on_the_puts_of_a_restored_member() {
+    let (mut shards, device) = hub_and_member("");
+    assert_eq!(arrivals(&shards[1], &device, &["1", "2"], &shards[0]), ["1", "2"]);
+    wait::until("an empty queue", TIMEOUT, || {
+        (shards.report()["members"][1]["queued_at_member"] == 0).then_some(())
+    });
+    succeeds(&shards[1], "backup copy", "");
+    assert_eq!(arrivals(&shards[1], &device, &["3"], &shards[0]), ["3"]);
+    succeeds(&shards[0], "exits state clear deduplicate d:1 --yes", "");
+    let advice = restore(&mut shards, 1, &device);
+    assert_eq!(arrivals(&shards[1], &device, &["3", "1", "2", "3"], &shards[0]), ["1"]);
+    assert!(advice.contains("exits state clear deduplicate"), "{advice}");
+}
+
+#[test]
+fn puts_that_waited_in_a_members_backup_arrive_once() {
+    let (mut shards, device) = hub_and_member("");
+    shards[0].stop();
+    assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.1", "1"), 201);
+    succeeds(&shards[1], "backup copy", "");
+    shards.restart(0);
+    assert_eq!(arrivals(&shards[1], &device, &["2"], &shards[0]), ["1", "2"]);
+    restore(&mut shards, 1, &device);
+    assert_eq!(arrivals(&shards[1], &device, &["1", "3"], &shards[0]), ["3"]);
+}
+
+#[test]
+fn member_that_returns_lacks_the_keys_that_were_freed_meanwhile() {
+    let (shards, device) = hub_and_member("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    assert_eq!(arrivals(member, &device, &["1", "2"], hub), ["1", "2"]);
+    shards.members("drain M1").assert_success();
+    succeeds(hub, "exits state clear deduplicate d:1 --yes", "");
+    shards.add(1);
+    assert_eq!(shards.owner(&device), 1);
+    assert_eq!(arrivals(member, &device, &["1", "2", "1"], hub), ["1"]);
 }
 
 #[test]
