@@ -369,7 +369,7 @@ impl Core {
         let process = process.unwrap_or_else(|| ProcessState {
             generations: watch::channel(Arc::clone(&generation)).0,
             started: clock::instant(),
-            incidents: Default::default(),
+            incidents: Incidents::recover(&state.exit_state),
             recoveries: RecoveryStats::default(),
             apply_us: store::Histogram::default(),
         });

@@ -399,7 +399,7 @@ fn carried_parts_have_their_fields() {
 #[test]
 fn full_queue_reports_a_missing_member() {
     for (policy, missing) in [("reject", 3), ("drop-oldest", 1)] {
-        let gateway = start(&[&format!("[devices]\nmessages_max = 2\nwhen_full = '{policy}'\n")]);
+        let mut gateway = start(&[&format!("[devices]\nmessages_max = 2\nwhen_full = '{policy}'\n")]);
         for msg_seq_number in 1..=3 {
             put(
                 &mut app(&gateway),
@@ -408,6 +408,8 @@ fn full_queue_reports_a_missing_member() {
             );
         }
         gateway.wait_until_problem("DEV_1 may have only a part");
+        gateway.stop();
+        gateway.restart();
         gateway.wait_until_problem(&format!("number {missing} "));
     }
 }
