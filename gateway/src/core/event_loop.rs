@@ -265,7 +265,7 @@ impl Core {
         self.stores.dropped_reports.collect(&mut self.stores.queue_manager, &mut batch);
         self.devices.handle_notices(&mut batch, &self.placement, &mut self.stores);
         collect_incidents(&mut self.devices, &mut self.process.incidents, &mut self.stores);
-        self.process.incidents.save(&mut self.stores.exit_state, &mut batch);
+        self.process.incidents.save(self.stopped, &mut self.stores.exit_state, &mut batch);
         let position = batch.position();
         let latest = self.storage.submit(batch, &self.stores.area, now.wall_ms);
         self.devices.reply_to_links(now.instant, latest, &self.storage, &self.stores);

@@ -14,7 +14,7 @@ use crate::core::turn::format_time;
 /// How long `status` reports an incident.
 const REPORTED_FOR: Duration = Duration::from_secs(3_600);
 /// The shortest time between two stored incidents of a kind, because one can occur for every message.
-const STORING_INTERVAL: Duration = Duration::from_secs(60);
+const STORING_INTERVAL: Duration = Duration::from_secs(1);
 /// The kinds that concern what a device has received, and that a restart therefore does not end, with their stored keys.
 const LASTING: [(IncidentKind, &[u8]); 4] = [
     (IncidentKind::UnconvertedText, b"text"),
@@ -90,12 +90,12 @@ impl Incidents {
         self.0.insert(kind, latest);
     }
 
-    /// Stores the new incidents of the lasting kinds.
-    pub(super) fn save(&mut self, state: &mut ExitState, batch: &mut Batch) {
+    /// Stores the new incidents of the lasting kinds that are due, or all if the core `is_stopping`.
+    pub(super) fn save(&mut self, is_stopping: bool, state: &mut ExitState, batch: &mut Batch) {
         for (kind, key) in LASTING {
             let Some(latest) = self.0.get_mut(&kind).filter(|latest| !latest.is_stored) else { continue };
             let now = clock::now();
-            if now.instant < latest.next_storing {
+            if now.instant < latest.next_storing && !is_stopping {
                 continue;
             }
             let value = &serde_json::to_vec(&latest.incident).unwrap_or_default();

@@ -398,18 +398,19 @@ fn carried_parts_have_their_fields() {
 
 #[test]
 fn full_queue_reports_a_missing_member() {
-    for (policy, missing) in [("reject", 3), ("drop-oldest", 1)] {
+    for (policy, missing) in [("reject", 4), ("drop-oldest", 2)] {
         let mut gateway = start(&[&format!("[devices]\nmessages_max = 2\nwhen_full = '{policy}'\n")]);
-        for msg_seq_number in 1..=3 {
+        for msg_seq_number in 1..=4 {
             put(
                 &mut app(&gateway),
                 Mqmd { msg_seq_number, ..part(1, 0, MessageFlags::MSG_IN_GROUP) },
                 "member",
             );
         }
-        gateway.wait_until_problem("DEV_1 may have only a part");
+        gateway.wait_until_problem("the last of 2 such cases");
         gateway.stop();
         gateway.restart();
+        gateway.wait_until_problem("DEV_1 may have only a part");
         gateway.wait_until_problem(&format!("number {missing} "));
     }
 }
