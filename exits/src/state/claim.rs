@@ -83,7 +83,7 @@ pub struct ClaimValue {
     pub state: ClaimState,
     /// The other gateway whose exits have claimed the key, if any.
     pub checked_by: Option<u32>,
-    term: u8,
+    pub term: u8,
     id: u64,
     name: Vec<u8>,
 }

@@ -1,6 +1,6 @@
 //! The routes with which an operator inspects and clears the state of exits.
 
-use mqe_exits::ClaimValue;
+use mqe_exits::{ClaimValue, StateReader};
 use serde_json::json;
 
 use super::backend::Backend;
@@ -58,11 +58,16 @@ async fn show(context: Context, query: StateQuery) -> Result<StatePage, Problem>
         let core = context.backend.core.live_connection().await?;
         let listed = core.exit_state().list(&exit, &range, limit + 1);
         core.update_durably(|_, _| ()).await?;
+        let term = core.exit_state().term();
         let entries = Vec::from_iter(listed.iter().take(limit).map(|listed| StateEntry {
             key: escape(&listed.key),
             value: ClaimValue::decode(&listed.value).map_or_else(
                 || escape(&listed.value[..listed.value.len().min(SHOWN_BYTES_MAX)]),
-                |owner| escape(owner.to_string().as_bytes()),
+                |owner| {
+                    let note =
+                        if owner.term == term { "" } else { "; only the hub's copy of this key counts" };
+                    escape(format!("{owner}{note}").as_bytes())
+                },
             ),
             value_bytes: listed.value.len(),
             expires_ms: listed.expires_ms,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use mqe_exits::Deduplicate;
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -185,7 +186,9 @@ pub(crate) async fn change(backend: &Backend, request: MemberChange) -> Result<O
             .await??;
             vec![format!("{name} gives up its slots")]
         }
-        MemberChange::Accept { addresses } => accept(shard, &core, addresses).await?,
+        MemberChange::Accept { addresses } => {
+            accept(shard, &core, addresses, &deduplicating_exits(backend)).await?
+        }
     };
     done.iter().for_each(|line| tracing::info!(what = line, "operator action"));
     Ok(OperationReport { done })
@@ -215,6 +218,7 @@ async fn accept(
     shard: &Arc<Shard>,
     core: &CoreHandle,
     addresses: BTreeMap<String, String>,
+    deduplicating: &[String],
 ) -> Result<Vec<String>, Problem> {
     let addresses = addresses.into_iter().map(|(name, address)| Ok((parse_name(&name)?, address)));
     let addresses: BTreeMap<_, _> = addresses.collect::<Result<_, Problem>>()?;
@@ -267,14 +271,27 @@ async fn accept(
         changed.iter().map(|name| format!("the gateway continues with the store that {name} has now")),
     );
     if changed.iter().any(|name| *name != shard.hub) {
-        lines.extend(core.exit_state().usage().into_keys().map(|exit| {
+        lines.extend(deduplicating.iter().map(|exit| {
             format!(
-                "exit {exit} keeps its state for the messages that a member has lost, and may discard their resends; \
+                "exit {exit} has the keys of the messages that a member has lost, and discards their resends; \
                  give those new keys, or remove theirs with `mqe-gateway exits state clear {exit} KEY`"
             )
         }));
     }
+    if changed.contains(&shard.hub) {
+        lines.extend(deduplicating.iter().map(|exit| {
+            format!(
+                "exit {exit} has lost its keys from after the hub's backup, so a resend of such a message now arrives even if \
+                 the first did; until now, the members have discarded resends of the puts that the hub has lost"
+            )
+        }));
+    }
     Ok(if lines.is_empty() { vec!["no store has changed".to_owned()] } else { lines })
+}
+
+fn deduplicating_exits(backend: &Backend) -> Vec<String> {
+    let exits = backend.chain.status().exits.into_iter();
+    exits.filter(|exit| exit.kind == Deduplicate::KIND).map(|exit| exit.name).collect()
 }
 
 fn client_at(shard: &Arc<Shard>, name: MemberName, address: &str) -> Result<Client, Problem> {

@@ -96,7 +96,9 @@ fn put_that_a_restored_hub_has_lost_can_be_sent_again() {
     assert_eq!(arrivals(&shards[1], &device, &["saved"], &shards[0]), ["saved"]);
     succeeds(&shards[0], "backup copy", "");
     assert_eq!(arrivals(&shards[1], &device, &["lost"], &shards[0]), ["lost"]);
-    restore(&mut shards, 0, &device);
+    let advice = restore(&mut shards, 0, &device);
+    assert!(advice.contains("exit deduplicate has lost its keys"), "{advice}");
+    succeeds(&shards[1], "exits state show deduplicate", "only the hub's copy");
     shards[1].kill();
     shards.restart(1);
     assert_eq!(arrivals(&shards[1], &device, &["saved", "lost", "lost"], &shards[0]), ["lost"]);
