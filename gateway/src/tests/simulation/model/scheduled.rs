@@ -9,7 +9,7 @@ use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::schema::Blocked;
 use crate::tests::simulation::application::id;
 use crate::tests::simulation::feature::Feature::*;
-use crate::tests::simulation::history::{Event, Location};
+use crate::tests::simulation::history::{Entry, Event, Location};
 use crate::tests::simulation::scenario::ROAMING_DEVICE;
 use crate::tests::simulation::workload::Message;
 use crate::tests::simulation::world::FAULT_MS_MAX;
@@ -118,12 +118,21 @@ impl Model<'_> {
     pub(super) fn is_left_behind(&self, scheduled: &Message, other: &Message) -> bool {
         let Some(due) = scheduled.not_before else { return false };
         let is_at_peer = |event: &Event| matches!(event, Event::Written { host: "east", .. });
-        if !self.has_event(scheduled, is_at_peer) || self.has_event(other, is_at_peer) {
+        let taken = self.timeline(scheduled).taken;
+        let entered = self.timeline(other).taken.max(self.put_time(other));
+        // Both may reach the peer again in a later move.
+        let is_back = |entry: &&Entry| {
+            entry.at >= entered && matches!(entry.event, Event::Written { host: "gateway", .. })
+        };
+        let back = self.entries[scheduled.number]
+            .iter()
+            .copied()
+            .find(is_back)
+            .map_or(Duration::MAX, |entry| entry.at);
+        if self.entries[other.number].iter().any(|entry| entry.at < back && is_at_peer(&entry.event)) {
             return false;
         }
 
-        let taken = self.timeline(scheduled).taken;
-        let entered = self.timeline(other).taken.max(self.put_time(other));
         let last_write = self.history.iter().rfind(|entry| {
             entry.message == Some(scheduled.number)
                 && entry.at < entered
