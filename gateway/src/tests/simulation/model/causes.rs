@@ -118,7 +118,8 @@ impl Model<'_> {
         // A hub passes a scheduled message through its own outbox.
         let in_outbox =
             timeline.periods_in(Location::Outbox).filter(|stay| Some(stay.start) < message.not_before);
-        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox);
+        let mut stays =
+            timeline.periods_in(Location::DeviceStore).chain(in_outbox).chain(timeline.in_doubt());
         stays.any(|stay| {
             self.applied_in(stay.widened(SYNC_TIME_MAX), &Event::Purge { device }, &Event::OperationEnded)
         })

@@ -78,6 +78,13 @@ impl Timeline {
         }
     }
 
+    /// Returns the time in which only a prepared batch had the message, whose records appear when its outcome is known.
+    pub(super) fn in_doubt(&self) -> Option<Period> {
+        let committed = self.periods_in(Location::Queue).next()?.end;
+        (committed < self.taken && self.taken < Duration::MAX)
+            .then_some(Period { start: committed, end: self.taken })
+    }
+
     pub(super) fn periods_in(&self, location: Location) -> impl Iterator<Item = Period> {
         self.stays.iter().filter(move |stay| stay.location == location).map(|stay| stay.period)
     }

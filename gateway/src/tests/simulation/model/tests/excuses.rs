@@ -41,6 +41,17 @@ fn purge_excuses_only_what_waits_for_its_device() {
 }
 
 #[test]
+fn purge_excuses_a_batch_in_doubt_but_not_the_transmission_queue() {
+    let purged = |left_queue| {
+        let case = dropped(&[], device_message()).counters(Counters { purged: 1, ..Counters::default() });
+        let case = case.stays_in("hq", Location::Queue, 0, 1..left_queue);
+        case.global(5, Purge { device: Some(0) }).global(5, OperationEnded)
+    };
+    purged(3).accepts();
+    purged(7).rejects("lost");
+}
+
+#[test]
 fn restart_excuses_only_what_is_in_the_system() {
     let message = Message { is_non_persistent: true, ..device_message() };
     let restarted = |at| dropped(&[], message.clone()).global(at, Restart { host: "gateway".to_owned() });

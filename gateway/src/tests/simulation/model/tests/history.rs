@@ -37,8 +37,18 @@ impl Case {
     }
 
     pub(super) fn stays_at(self, host: &'static str, message: usize, period: Range<u64>) -> Self {
+        self.stays_in(host, Location::DeviceStore, message, period)
+    }
+
+    pub(super) fn stays_in(
+        self,
+        host: &'static str,
+        location: Location,
+        message: usize,
+        period: Range<u64>,
+    ) -> Self {
         let id = store::Id::from_u64(self.history.len() as u64);
-        let written = Event::Written { host, id, location: Location::DeviceStore };
+        let written = Event::Written { host, id, location };
         self.event(message, period.start, written).event(message, period.end, Event::Deleted { host, id })
     }
 
