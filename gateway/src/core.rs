@@ -127,6 +127,7 @@ pub(crate) use undelivered::policy::{
 };
 pub(crate) use undelivered::seal::{LetterRecord, Seal, without_record};
 pub(crate) use undelivered::trail::{rename_gateway, set_trail, trail_of};
+pub(crate) use unit::parts::is_later_part;
 pub(crate) use unit::readers::OutboxShared;
 pub(crate) use unit::redrive_queue::redrive_queue;
 pub(crate) use unit::reports::{entry_reporter, report_entry, reporter};

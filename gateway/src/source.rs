@@ -2,9 +2,11 @@
 //!
 //! `listener` is the shared loop, supported by `segments`, `exits` and `undelivered`. `local` and `remote` implement the
 //! trait. `headers` and `address` convert a transmission queue message to a device message, and `control` is the interface
-//! for administration. `blocking`, `set_aside` and `waiting` handle a message that holds up the others. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
+//! for administration. `blocking`, `blocked_part`, `set_aside` and `waiting` handle a message that holds up the others.
+//! `fallback` suspends an optimisation of a remote source or its outbox that has failed.
 
 mod address;
+mod blocked_part;
 mod blocking;
 mod control;
 mod exits;

@@ -24,6 +24,7 @@ use store::{BodyFile, DiskSpace, Position, SharedBody};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::blocked_part::BlockedPart;
 use super::control::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
 use super::exits::{Exits, ResolvedChunk};
 use super::segments::Joiner;
@@ -309,7 +310,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 return interruption;
             }
             if !self.undelivered.is_waiting() {
-                self.set_running();
+                self.set_running(core).await;
             }
             let mut limits = self.limits;
             limits.messages_max = next_max.take().unwrap_or(limits.messages_max).min(contended_max);
@@ -370,6 +371,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                                 && refused.refused_by == RefusalSource::Destination;
                             self.waiting.needed = is_at_limit.then(|| needed_capacity(&parts));
                             self.report_blocking(&first.original, reason, refused.detail);
+                            self.set_blocked_part(core, BlockedPart::of(&first.original, reason)).await;
                         }
                         return cause;
                     }
@@ -385,13 +387,15 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 {
                     self.waiting.needed = None;
                     self.report_blocking(held, STOPPED_BY_MSG_EXIT, detail.clone());
+                    self.set_blocked_part(core, BlockedPart::of(held, STOPPED_BY_MSG_EXIT)).await;
                 }
                 return interruption;
             }
         }
     }
 
-    fn set_running(&mut self) {
+    async fn set_running(&mut self, core: &CoreHandle) {
+        self.set_blocked_part(core, None).await;
         self.waiting = Waiting::default();
         self.control.set(State::Running, None, None);
         self.control.blocking.clear();
@@ -412,7 +416,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             }
             // The blocked message was removed from the queue, or its batch turned out to be committed.
             self.undelivered.reset();
-            self.set_running();
+            self.set_running(core).await;
             if let Some(request) = self.control.blocking.take_request(|_| true) {
                 request.refuse("it is no longer on the transmission queue");
             }

@@ -12,6 +12,7 @@ use mqe::area::Usage;
 use mqe_exits::ExitMessage;
 
 use super::address::{original_destination, resolve_delivery};
+use super::blocked_part::BlockedPart;
 use super::listener::{Interruption, Listener, PendingCounts, TransmissionQueue};
 use super::segments::Joiner;
 use crate::clock;
@@ -43,6 +44,7 @@ pub(crate) struct Waiting {
     pub(super) has_followers: bool,
     /// The capacity that the blocked message needs, if it waits for a gateway-wide limit.
     pub(super) needed: Option<Usage>,
+    pub(super) blocked_part: Option<BlockedPart>,
     next_step: Option<Instant>,
     /// The cancellations that the exits did not pass. They are not offered to them again before their turn.
     refused: HashSet<MsgId>,

@@ -415,6 +415,19 @@ fn full_queue_reports_a_missing_member() {
     }
 }
 
+#[suite::long]
+#[test]
+fn member_that_expires_while_it_blocks_its_source_is_reported() {
+    with_each_source("undelivered = 'compat'\n[devices]\nmessages_max = 1\n", |gateway, hq| {
+        let mut sender = app(hq.unwrap_or(gateway));
+        put(&mut sender, part(1, 0, MessageFlags::MSG_IN_GROUP), "first");
+        assert_eq!(call(gateway, "GET messages/next?wait=30", &[], "").body, "first");
+        let last = part(1, 0, MessageFlags::LAST_MSG_IN_GROUP);
+        put(&mut sender, Mqmd { msg_seq_number: 2, expiry: 60, ..last }, "last");
+        gateway.wait_until_problem("may have only a part");
+    });
+}
+
 #[suite::java]
 #[test]
 fn java_client_sends_50_mb_to_each_protocol_through_kills() {

@@ -122,7 +122,7 @@ impl DeadLetter {
     }
 
     /// Names its device for an operator, or else its address.
-    pub(in crate::core) fn recipient(&self, device: Option<QMgrName>) -> String {
+    pub(crate) fn recipient(&self, device: Option<QMgrName>) -> String {
         device.map_or_else(
             || format!("the recipient of {} at {}", self.queue, self.q_mgr),
             |device| device.to_string(),

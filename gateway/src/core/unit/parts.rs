@@ -43,7 +43,7 @@ impl EndedPart {
 }
 
 impl Stores {
-    pub(in crate::core) fn note_refused_part(&mut self, to: impl Display, md: &Mqmd, reason: Reason) {
+    pub(crate) fn note_refused_part(&mut self, to: impl Display, md: &Mqmd, reason: Reason) {
         if is_part(md) && reason != Reason::SEGMENTS_NOT_SUPPORTED {
             self.report_part(
                 to,
@@ -149,6 +149,11 @@ impl Stores {
         );
         self.incidents.push((IncidentKind::MissingPart, description));
     }
+}
+
+/// Returns whether a message continues a group or a segmented message.
+pub(crate) fn is_later_part(md: &Mqmd) -> bool {
+    is_part(md) && !is_first(md)
 }
 
 fn key_of(device: DeviceName, group_id: &[u8]) -> Vec<u8> {
