@@ -19,8 +19,6 @@ use crate::refusal::is_too_long;
 
 /// The longest headers that stay in the journal when the data after them is in a file.
 const INLINE_HEADER_BYTES_MAX: usize = 64 << 10;
-/// The default MAXMSGL of a queue.
-const DEFAULT_QUEUE_BYTES_MAX: usize = 4 << 20;
 /// The expiry passed on from a message that has already expired, in tenths of a second. It is one minute, so
 /// that the report does not expire immediately.
 pub(crate) const FALLBACK_EXPIRY: i32 = 600;
@@ -157,7 +155,8 @@ impl DeadLetter {
     /// Returns the descriptor and data of its message, behind the gateway's header.
     pub(in crate::core) fn with_gateway_header(&self, seal: Option<&Seal>) -> (Mqmd, Bytes) {
         let (description, header) = gateway_header(self, seal);
-        let mut md = self.descriptor_for(header.len() + self.body.len());
+        let may_be_split = header.is_empty() && self.is_splittable_put();
+        let mut md = if may_be_split { self.md.clone() } else { self.unsplittable_descriptor() };
         description.apply_to(&mut md);
         (md, [&header[..], &self.body].concat().into())
     }
@@ -170,15 +169,17 @@ impl DeadLetter {
         message
     }
 
-    /// Returns its descriptor for a put of this length, without the permission to split it. Only the first piece would have the
-    /// headers, and the offsets of the others would count them. A device's put may need that permission at its destination, so
-    /// it keeps it while it fits an ordinary queue.
-    fn descriptor_for(&self, length: usize) -> Mqmd {
+    /// Returns whether it is a device's put that may need to be split at its destination.
+    pub(super) fn is_splittable_put(&self) -> bool {
+        self.md.msg_flags.contains(MessageFlags::SEGMENTATION_ALLOWED)
+            && self.trail().is_some_and(|trail| trail.sender().is_some())
+    }
+
+    /// Returns its descriptor without the permission to split it. Only the first piece would have the letter's headers, and the
+    /// offsets of the others would count them.
+    fn unsplittable_descriptor(&self) -> Mqmd {
         let mut md = self.md.clone();
-        let is_put = self.trail().is_some_and(|trail| trail.sender().is_some());
-        if !is_put || length > DEFAULT_QUEUE_BYTES_MAX {
-            md.msg_flags.remove(MessageFlags::SEGMENTATION_ALLOWED);
-        }
+        md.msg_flags.remove(MessageFlags::SEGMENTATION_ALLOWED);
         md
     }
 }
@@ -319,6 +320,6 @@ pub(crate) fn dead_letter_message_with_appl_name(
     header.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
     bytes.extend_from_slice(&explanation);
     bytes.extend_from_slice(body);
-    let md = letter.descriptor_for(bytes.len());
+    let md = letter.unsplittable_descriptor();
     (Mqmd { format, encoding: Encoding::NATIVE, ccsid: Coding::NATIVE.ccsid, ..md }, bytes.freeze())
 }

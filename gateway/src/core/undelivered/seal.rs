@@ -10,8 +10,8 @@ use std::sync::{PoisonError, RwLock};
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use mq_wire::{
-    Ccsid, Coding, DataDescription, Mqmd, Mqrfh2, Properties, PropertyHeaders, PropertyValue, QMgrName,
-    Reader, parse_properties, without_properties,
+    Ccsid, Coding, DataDescription, MessageFlags, Mqmd, Mqrfh2, Properties, PropertyHeaders, PropertyValue,
+    QMgrName, Reader, parse_properties, without_properties,
 };
 use mqe_exits::Trail;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub(crate) struct LetterRecord {
     pub(crate) q_mgr: String,
     /// Whether the signature covers the MsgId. A message without one gets it from the dead-letter queue.
     has_id: bool,
+    /// Whether the message gets MQMF_SEGMENTATION_ALLOWED back when the record is removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_be_split: bool,
     #[serde(flatten)]
     pub(crate) trail: Trail,
 }
@@ -102,6 +105,7 @@ impl Seal {
             queue: letter.queue.to_string(),
             q_mgr: letter.q_mgr.to_string(),
             has_id: !letter.md.msg_id.is_none(),
+            may_be_split: letter.is_splittable_put(),
             trail: letter.trail()?.clone(),
         };
         let text = serde_json::to_string(&record).ok()?;
@@ -123,11 +127,15 @@ impl fmt::Debug for Seal {
     }
 }
 
-/// Removes the properties that the gateway has added to a message's dead letter.
+/// Undoes what the gateway has done to a message for its dead letter.
 pub(crate) fn without_record(mut md: Mqmd, body: Bytes) -> (Mqmd, Bytes) {
     let mut headers = PropertyHeaders::parse(DataDescription::from_md(&md), &body);
     if !OWN_PROPERTIES.map(|name| headers.remove(name)).contains(&true) {
         return (md, body);
+    }
+    if LetterRecord::read(DataDescription::from_md(&md), &body).is_some_and(|record| record.may_be_split) {
+        md.version = md.version.max(2);
+        md.msg_flags |= MessageFlags::SEGMENTATION_ALLOWED;
     }
 
     let data = body.slice(headers.data_offset..);
@@ -180,6 +188,7 @@ mod tests {
 
     use super::*;
     use crate::core::undelivered::explanation::gateway_header;
+    use crate::core::undelivered::letter::dead_letter_message;
 
     fn seal(own: &str, peer: &str) -> Seal {
         Seal::new(own.into(), [(QMgrName::new(peer).unwrap(), b"shared".to_vec())].into())
@@ -232,6 +241,27 @@ mod tests {
                 without_record(md, [header, letter.body.clone()].concat().into()),
                 (letter.md, letter.body)
             );
+        }
+    }
+
+    #[test]
+    fn only_a_put_may_be_split_and_only_after_its_retry() {
+        let is_splittable = |md: &Mqmd| md.msg_flags.contains(MessageFlags::SEGMENTATION_ALLOWED);
+        for is_put in [true, false] {
+            let mut message = DeviceMessage::new(QName::new("Q").unwrap(), "data".into());
+            message.descriptor.msg_flags = MessageFlags::SEGMENTATION_ALLOWED;
+            let mut letter =
+                DeadLetter::of_message(&message, message.queue, QMgrName::BLANK, Reason::Q_FULL, 0);
+            if is_put {
+                letter.set_sender(mqe::DeviceName::new("DEV1").unwrap(), mqe_exits::Stage::CheckedPut);
+            }
+            let seal = seal("one", "GATE2");
+            assert!(!is_splittable(&dead_letter_message(&letter, Some(&seal), 0).0));
+
+            let (md, body) = letter.with_gateway_header(Some(&seal));
+            assert!(!is_splittable(&md));
+            assert_eq!(is_splittable(&without_record(md, body).0), is_put);
+            assert_eq!(is_splittable(&letter.with_gateway_header(None).0), is_put);
         }
     }
 
