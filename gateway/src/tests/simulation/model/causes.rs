@@ -8,7 +8,7 @@ use super::blocked::{BACKLOG_BYTES_MAX, COPY_OVERHEAD_BYTES};
 use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Entry, Event, Location};
-use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, UNKNOWN_DEVICE};
+use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE};
 use crate::tests::simulation::workload::{EXIT_EXPIRY, ExitAction, Message};
 
 /// The time that an expiry may lose, because each hop rounds it to tenths of a second.
@@ -118,8 +118,9 @@ impl Model<'_> {
         // A hub passes a scheduled message through its own outbox.
         let in_outbox =
             timeline.periods_in(Location::Outbox).filter(|stay| Some(stay.start) < message.not_before);
-        let mut stays =
-            timeline.periods_in(Location::DeviceStore).chain(in_outbox).chain(timeline.in_doubt());
+        // Only the removal of a device also purges what a prepared batch has for it.
+        let in_doubt = timeline.in_doubt().filter(|_| device == Some(REMOVED_DEVICE));
+        let mut stays = timeline.periods_in(Location::DeviceStore).chain(in_outbox).chain(in_doubt);
         stays.any(|stay| {
             self.applied_in(stay.widened(SYNC_TIME_MAX), &Event::Purge { device }, &Event::OperationEnded)
         })

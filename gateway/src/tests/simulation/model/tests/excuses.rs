@@ -2,6 +2,7 @@
 
 use super::history::{Case, case};
 use super::*;
+use crate::tests::simulation::scenario::REMOVED_DEVICE;
 use Event::*;
 use Feature::*;
 
@@ -41,14 +42,16 @@ fn purge_excuses_only_what_waits_for_its_device() {
 }
 
 #[test]
-fn purge_excuses_a_batch_in_doubt_but_not_the_transmission_queue() {
-    let purged = |left_queue| {
-        let case = dropped(&[], device_message()).counters(Counters { purged: 1, ..Counters::default() });
+fn removal_excuses_a_batch_in_doubt_but_not_the_transmission_queue() {
+    let purged = |device, left_queue| {
+        let message = Message { route: Route::ToDevice(device), ..device_message() };
+        let case = dropped(&[], message).counters(Counters { purged: 1, ..Counters::default() });
         let case = case.stays_in("hq", Location::Queue, 0, 1..left_queue);
-        case.global(5, Purge { device: Some(0) }).global(5, OperationEnded)
+        case.global(5, Purge { device: Some(device) }).global(5, OperationEnded)
     };
-    purged(3).accepts();
-    purged(7).rejects("lost");
+    purged(REMOVED_DEVICE, 3).accepts();
+    purged(REMOVED_DEVICE, 7).rejects("lost");
+    purged(0, 3).rejects("lost");
 }
 
 #[test]
