@@ -341,7 +341,6 @@ impl Core {
         let maintain = now >= self.storage.next_maintenance();
         if maintain || self.stopped {
             self.stores.area.save_last_seen(&mut turn.batch);
-            self.stores.check_ended_parts(self.stopped, turn);
         }
         if maintain {
             // The copying may be blocked for a long time.

@@ -39,7 +39,7 @@ use crate::settings::QueueAddress;
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
 pub(crate) use self::moving::MovingKeys;
-pub(super) use self::notes::{Note, NoteTable};
+pub(super) use self::notes::{DeviceKey, Note, NoteTable};
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;
 pub(super) use self::watched::{Risks, WatchedMessages, first_written};

@@ -12,7 +12,7 @@ use crate::core::exit_state::{ExitState, Note, NoteTable};
 use crate::core::turn::format_time;
 
 /// How long `status` reports an incident.
-const REPORTED_FOR: Duration = Duration::from_secs(3_600);
+pub(super) const REPORTED_FOR: Duration = Duration::from_secs(3_600);
 /// The shortest time between two stored incidents of a kind, because one can occur for every message.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 /// The kinds that concern what a device has received, and that a restart therefore does not end, with their stored keys.

@@ -397,8 +397,7 @@ impl Core {
                 exit_state: state.exit_state,
                 segments: state.segments,
                 watched: state.watched,
-
-                ended_parts: Default::default(),
+                partial_groups: Default::default(),
                 incidents: Vec::new(),
                 tokens: state.tokens,
                 seal,

@@ -164,9 +164,8 @@ impl PendingReports {
             PendingReport::DeadLetter(reason) => {
                 stores.note_refused_part(device, &message.descriptor, reason);
             }
-            PendingReport::Expired => stores.note_expired_part(device, &message.descriptor, turn),
-            PendingReport::Delivered => stores.note_delivered_part(device, &message.descriptor, turn),
-            PendingReport::Again | PendingReport::Copies => {}
+            PendingReport::Expired => stores.note_expired_part(device, &message, turn),
+            PendingReport::Delivered | PendingReport::Again | PendingReport::Copies => {}
         }
         // The outcome is known now, even if the letter or the exception report has to wait.
         if let PendingReport::DeadLetter(reason) = pending {
@@ -180,7 +179,9 @@ impl PendingReports {
         }
 
         let mut unit = Unit::begin(stores, turn);
-
+        if pending == PendingReport::Delivered {
+            unit.note_delivered_part(device, &message);
+        }
         if let Err(reason) = put_pending_report(&device, message, pending, placement, &mut unit) {
             tracing::warn!(%device, %id, owed = ?pending, %reason, "cannot put a pending report or dead letter yet");
             unit.back_out(placement);

@@ -1,5 +1,7 @@
 //! Segmented and grouped messages: joined, carried with their fields, or reported when a part is missing.
 
+mod missing_parts;
+
 use std::time::Duration;
 
 use integration_tests::device::Device;
@@ -359,16 +361,15 @@ fn expiry_is_reported_only_if_it_leaves_a_part() {
     put_group(gateway, 2, [20, -1]);
     put_group(gateway, 4, [20, -1]);
     put_group(gateway, 3, [-1, 20]);
-    gateway.wait_until_problem("0303: number 2 at offset 0");
+    gateway.wait_until_problem("0303: number 2 at offset 0 has expired");
     assert_eq!(gateway.stop().stderr.matches("only a part").count(), 1);
 
     gateway.restart();
     take(gateway);
-    gateway.wait_until_problem("0202: its first part has expired");
+    gateway.wait_until_problem("0202: number 1 at offset 0 has expired");
 
     move_device(gateway, "DEV_1 --to GATE2").assert_success();
-    gateway.wait_until_problem("0404: its first part has expired");
-    assert!(!gateway.log().contains("0101: "));
+    assert!(peers.gateways.iter().all(|gateway| !gateway.log().contains("0101: ")));
 }
 
 #[test]

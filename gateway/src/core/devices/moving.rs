@@ -93,9 +93,6 @@ impl Devices {
                     if answer == Response::Ended && placement.has_whole_fleet() {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
                     }
-                    if answer == Response::Ended {
-                        stores.note_moved_parts(device, turn);
-                    }
                     placement.departures.on_response(&device, holds_scheduled);
                     stores.area.peer_answered(now, peer, &device, answer, &mut turn.batch);
                 }

@@ -15,10 +15,12 @@ use crate::core::turn::{LockReply, Turn};
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
+use crate::core::unit::parts::EndWait;
 
 impl Core {
-    pub(crate) fn has_segments(&self) -> bool {
-        !self.stores.segments.is_empty()
+    /// Returns whether any message or group is incomplete.
+    pub(crate) fn has_parts(&self) -> bool {
+        !self.stores.segments.is_empty() || self.stores.has_open_groups()
     }
 
     /// Returns the number of messages that wait for further segments.
@@ -39,14 +41,16 @@ impl Core {
         offsets
     }
 
-    /// Returns the messages of the next segments that must become dead letters, and sends their bodies to `bodies`.
-    pub(crate) fn abandoned_segments(
+    /// Checks some of the incomplete groups and messages. Returns the messages of the next segments that must become dead
+    /// letters, and sends their bodies to `bodies`.
+    pub(crate) fn check_parts(
         &mut self,
         wait_max: Duration,
         idle_sources: &[String],
         bodies: LockReply,
         turn: &mut Turn,
     ) -> Vec<SegmentedId> {
+        self.stores.check_open_groups(EndWait { wait_max, have_sources_run: idle_sources.is_empty() }, turn);
         self.stores.segments.abandon_overdue(wait_max, idle_sources);
         let (ids, records) = self.stores.segments.next_abandoned().unzip();
         self.storage.reply_with_locked_messages(Ok(records), bodies, turn);

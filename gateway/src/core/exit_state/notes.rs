@@ -4,6 +4,7 @@ use bytes::Bytes;
 use mqe_exits::{StateKey, StateReader};
 use store::{Batch, Commit, UnitId};
 
+use super::shared::ListedKey;
 use super::{ExitState, KeyRange, Write};
 
 /// The size beyond which a table takes no new keys.
@@ -13,8 +14,10 @@ const TABLE_BYTES_MAX: u64 = 32 << 20;
 pub(in crate::core) enum NoteTable {
     /// The ids that segmented messages have had.
     SegmentedIds,
-    /// The message groups whose first part has expired, by device.
-    ExpiredGroups,
+    /// What devices have received of incomplete message groups, by [`DeviceKey`]. These notes move with their devices.
+    Parts,
+    /// For each queue, whether the message groups for it have a marked last member.
+    EndMarks,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
     OldScopes,
     /// The term of a member's claimed keys.
@@ -32,17 +35,36 @@ pub(in crate::core) struct Note<'a> {
     pub(in crate::core) ttl_s: u64,
 }
 
+/// The key of a note about a device.
+#[derive(Debug)]
+pub(in crate::core) struct DeviceKey<'a> {
+    pub(in crate::core) device: &'a str,
+    pub(in crate::core) rest: &'a [u8],
+}
+
+impl<'a> DeviceKey<'a> {
+    pub(in crate::core) fn parse(key: &'a [u8]) -> Option<Self> {
+        let (device, rest) = key.split_at(memchr::memchr(b' ', key)?);
+        Some(Self { device: str::from_utf8(device).ok()?, rest: &rest[1..] })
+    }
+
+    pub(in crate::core) fn to_bytes(&self) -> Vec<u8> {
+        [self.device.as_bytes(), b" ", self.rest].concat()
+    }
+}
+
 impl NoteTable {
     pub(super) fn is_name(name: &str) -> bool {
-        [Self::SegmentedIds, Self::ExpiredGroups, Self::OldScopes, Self::Term, Self::Incidents]
+        [Self::SegmentedIds, Self::Parts, Self::EndMarks, Self::OldScopes, Self::Term, Self::Incidents]
             .map(Self::name)
             .contains(&name)
     }
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::SegmentedIds => "(segmented ids)",
-            Self::ExpiredGroups => "(expired groups)",
+            Self::Parts => "(parts)",
+            Self::EndMarks => "(end marks)",
             Self::OldScopes => StateKey::OLD_SCOPES,
             Self::Term => "(term)",
             Self::Incidents => "(incidents)",
@@ -63,15 +85,17 @@ impl ExitState {
         self.shared.get(&table.key(key))
     }
 
-    /// Returns the keys that have a prefix and a value.
-    pub(in crate::core) fn find_notes(
+    pub(in crate::core) fn has_notes(&self, table: NoteTable) -> bool {
+        self.shared.bytes(table.name()) > 0
+    }
+
+    pub(in crate::core) fn notes_from(
         &self,
         table: NoteTable,
-        prefix: Vec<u8>,
-        value: &[u8],
-    ) -> Vec<Vec<u8>> {
-        let notes = self.shared.list(table.name(), &KeyRange { prefix, ..KeyRange::default() }, usize::MAX);
-        notes.into_iter().filter(|note| note.value == value).map(|note| note.key).collect()
+        start: Vec<u8>,
+        count: usize,
+    ) -> Vec<ListedKey> {
+        self.shared.list(table.name(), &KeyRange { start, ..KeyRange::default() }, count)
     }
 
     /// Adds a note to a unit, unless its table is full.

@@ -201,6 +201,7 @@ impl Core {
         report.add_problems(ProblemKind::Queue, self.devices.refusals.describe_blocked_put());
         report.problems.extend(self.process.incidents.problems());
         report.problems.extend(self.stores.segments.problems());
+        report.problems.extend(self.stores.partial_groups.problem());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.stores.queue_manager.unmatchable_rules());
         report

@@ -46,7 +46,7 @@ impl Placement {
 
         Ok(match outcome {
             EnqueueOutcome::Expired => {
-                unit.stores.note_expired_part(device, &message.descriptor, unit.turn);
+                unit.stores.note_expired_part(device, message, unit.turn);
                 requested_report(ReportKind::Expiration, message, unit.turn)
             }
             // It has not arrived yet, so it gets its report when it is put again.

@@ -1,179 +1,268 @@
-//! Reports a device that is left with only some of a message's segments, or of a group's members.
+//! Reports a device that is left with only some of a message's segments, or of a group's members (exactly-once.md#parts).
+//!
+//! A refusal is an incident at once, wherever it occurs. Everything else is derived from a stored record of what the device has
+//! received.
 
+mod record;
+
+use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
-use mqe::DeviceName;
+use mq_wire::{GroupId, Mqmd, Reason};
+use mqe::area::Role;
+use mqe::{DeviceMessage, DeviceName};
+use serde::{Deserialize, Serialize};
 
+use self::record::{Lack, Part, PartsRecord};
+use super::Unit;
 use super::stores::Stores;
-use crate::core::exit_state::{Note, NoteTable};
-use crate::core::incidents::IncidentKind;
+use crate::core::exit_state::{DeviceKey, Note, NoteTable};
+use crate::core::incidents::{IncidentKind, REPORTED_FOR};
 use crate::core::turn::Turn;
 
-const DAY_S: u64 = 86_400;
-/// How long a later part waits for the expiry of the first, because their records are read in any order.
-const FIRST_PART_WAIT: Duration = Duration::from_secs(2);
-const WAITING_PARTS_MAX: usize = 100_000;
-const FIRST_HAS_EXPIRED: &str = "its first part has expired";
+const HOUR_S: u64 = 3_600;
+const WEEK_S: u64 = 7 * 24 * HOUR_S;
+const YEAR_S: u64 = 365 * 24 * HOUR_S;
+/// How long a record must be unchanged before it is judged, because further parts may be about to be read.
+const QUIET_MS: u64 = 2_000;
+/// The number of records that one step checks.
+const STEP_RECORDS: usize = 1_000;
+/// The properties in which JMS sends a message's type and group.
+const JMS_PROPERTIES: [&str; 2] = ["mcd.Msd", "jms.Gid"];
 
-/// The state of a group whose first part has expired. If all of the others expire too, the device has no part.
+#[derive(Debug, Default)]
+pub(in crate::core) struct PartialGroups {
+    /// The problems for `status`, by the key of their record.
+    reported: BTreeMap<Vec<u8>, String>,
+    /// The key with which the next step starts.
+    cursor: Vec<u8>,
+}
+
+/// The conditions under which the end of a group counts as missing.
 #[derive(Debug, Clone, Copy)]
-enum ExpiredGroup {
-    LastPartWaits = 0,
-    LastPartExpired = 1,
-    Forgotten = 2,
+pub(in crate::core) struct EndWait {
+    pub(in crate::core) wait_max: Duration,
+    /// Whether all sources have been running for that time. Otherwise the rest may be on a transmission queue.
+    pub(in crate::core) have_sources_run: bool,
 }
 
-/// A part other than the first that has been delivered or has expired.
-#[derive(Debug)]
-pub(in crate::core) struct EndedPart {
-    at: Instant,
-    device: DeviceName,
-    group: GroupId,
-    is_last: bool,
-    /// Its description, if it has expired.
-    expired: Option<String>,
+/// The value of a note about one device and GroupId, as JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct OpenGroup {
+    parts: PartsRecord,
+    queue: String,
+    /// Whether JMS has put it, whose applications often mark no last member.
+    is_jms: bool,
+    changed_ms: u64,
+    state: GroupState,
 }
 
-impl EndedPart {
-    fn new(device: DeviceName, md: &Mqmd, expired: Option<String>, turn: &Turn) -> Self {
-        Self { at: turn.now.instant, device, group: md.group_id, is_last: is_last(md), expired }
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum GroupState {
+    #[default]
+    Unchecked,
+    Reported {
+        until_ms: u64,
+    },
+    /// It is kept only in case a further part follows.
+    Closed,
+}
+
+impl PartialGroups {
+    pub(in crate::core) fn problem(&self) -> Option<String> {
+        let (_, first) = self.reported.first_key_value()?;
+        Some(match self.reported.len() {
+            1 => first.clone(),
+            count => format!("{first} (one of {count} such groups in the log)"),
+        })
+    }
+}
+
+impl Unit<'_> {
+    /// Records a delivery in the unit that ends its message, so that it counts once.
+    pub(in crate::core) fn note_delivered_part(&mut self, device: DeviceName, message: &DeviceMessage) {
+        let Some((key, part, mut group)) = self.stores.open_group(device, message, self.turn) else { return };
+        group.parts.add_received(part);
+        let ttl_s = if group.parts.is_complete() { 0 } else { YEAR_S };
+        let note = Note { table: NoteTable::Parts, key: &key, value: &group.to_json(), ttl_s };
+        self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
     }
 }
 
 impl Stores {
     pub(crate) fn note_refused_part(&mut self, to: impl Display, md: &Mqmd, reason: Reason) {
-        if is_part(md) && reason != Reason::SEGMENTS_NOT_SUPPORTED {
-            self.report_part(
-                to,
-                md.group_id,
-                format!("{} was not delivered, with reason {reason}", describe(md)),
-            );
-        }
-    }
-
-    pub(in crate::core) fn note_expired_part(&mut self, device: DeviceName, md: &Mqmd, turn: &mut Turn) {
-        if !is_part(md) {
-            return;
-        }
-        if !is_first(md) {
-            self.add_ended_part(EndedPart::new(device, md, Some(describe(md)), turn), turn);
-        } else if !self.set_expired_group(&key_of(device, &md.group_id.0), ExpiredGroup::LastPartWaits, turn)
+        if let Some(part) = Part::of(md, 0)
+            && reason != Reason::SEGMENTS_NOT_SUPPORTED
         {
-            self.report_part(device, md.group_id, FIRST_HAS_EXPIRED);
+            let cause =
+                format!("{} (message {}) was not delivered, with reason {reason}", part.start, md.msg_id);
+            self.incidents.push((IncidentKind::MissingPart, describe(to, md.group_id, cause)));
         }
     }
 
-    pub(in crate::core) fn note_delivered_part(&mut self, device: DeviceName, md: &Mqmd, turn: &mut Turn) {
-        if !is_part(md) {
-            return;
-        }
-        if !is_first(md) {
-            self.add_ended_part(EndedPart::new(device, md, None, turn), turn);
-        } else if let Some(key) = self.expired_group(device, md.group_id) {
-            self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
-        }
-    }
-
-    /// Checks the parts that have waited long enough, or all if the core `is_stopping`.
-    pub(in crate::core) fn check_ended_parts(&mut self, is_stopping: bool, turn: &mut Turn) {
-        let now = turn.now.instant;
-        while let Some(part) =
-            self.ended_parts.pop_front_if(|it| is_stopping || it.at + FIRST_PART_WAIT <= now)
-        {
-            self.check_part(part, turn);
+    pub(in crate::core) fn note_expired_part(
+        &mut self,
+        device: DeviceName,
+        message: &DeviceMessage,
+        turn: &mut Turn,
+    ) {
+        let Some((key, part, mut group)) = self.open_group(device, message, turn) else { return };
+        group.parts.add_expired(part);
+        if !self.store_group(&key, &group, YEAR_S, turn) {
+            let description = describe(device, message.descriptor.group_id, Lack::Expired(part.start));
+            self.incidents.push((IncidentKind::MissingPart, description));
         }
     }
 
-    /// Reports the incomplete groups of a device that has left, because its new gateway does not know of them.
-    pub(in crate::core) fn note_moved_parts(&mut self, device: DeviceName, turn: &mut Turn) {
-        let state = [ExpiredGroup::LastPartWaits as u8];
-        for key in self.exit_state.find_notes(NoteTable::ExpiredGroups, key_of(device, &[]), &state) {
-            self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
-            self.report_part(
-                device,
-                GroupId(key.last_chunk().copied().unwrap_or_default()),
-                FIRST_HAS_EXPIRED,
-            );
-        }
+    pub(in crate::core) fn has_open_groups(&self) -> bool {
+        self.exit_state.has_notes(NoteTable::Parts) || !self.partial_groups.reported.is_empty()
     }
 
-    fn add_ended_part(&mut self, part: EndedPart, turn: &mut Turn) {
-        if self.expired_group(part.device, part.group).is_some()
-            || self.ended_parts.len() == WAITING_PARTS_MAX
-        {
-            self.check_part(part, turn);
-        } else {
-            self.ended_parts.push_back(part);
-        }
-    }
+    /// Checks the next records, and updates the problem in `status`.
+    pub(in crate::core) fn check_open_groups(&mut self, wait: EndWait, turn: &mut Turn) {
+        let start = std::mem::take(&mut self.partial_groups.cursor);
+        let notes = self.exit_state.notes_from(NoteTable::Parts, start.clone(), STEP_RECORDS);
+        let end = notes.get(STEP_RECORDS - 1).map(|last| [&last.key[..], &[0]].concat());
+        let is_in_step = |key: &Vec<u8>| *key >= start && end.as_ref().is_none_or(|end| key < end);
+        self.partial_groups.reported.retain(|key, _| !is_in_step(key));
+        self.partial_groups.cursor = end.unwrap_or_default();
 
-    /// Reports a part whose outcome differs from that of the first.
-    fn check_part(&mut self, EndedPart { device, group, is_last, expired, .. }: EndedPart, turn: &mut Turn) {
-        match (self.expired_group(device, group), expired) {
-            (None, Some(part)) => self.report_part(device, group, format!("{part} has expired")),
-            (Some(key), None) => {
-                self.set_expired_group(&key, ExpiredGroup::Forgotten, turn);
-                self.report_part(device, group, FIRST_HAS_EXPIRED);
+        for note in notes {
+            if let Ok(group) = serde_json::from_slice(&note.value)
+                && let Some(problem) = self.check_group(&note.key, group, wait, turn)
+            {
+                self.partial_groups.reported.insert(note.key, problem);
             }
-            (Some(key), Some(_)) if is_last => {
-                self.set_expired_group(&key, ExpiredGroup::LastPartExpired, turn);
-            }
-            _ => {}
         }
     }
 
-    /// Returns the key of a group, if its first part has expired.
-    fn expired_group(&self, device: DeviceName, group: GroupId) -> Option<Vec<u8>> {
-        let key = key_of(device, &group.0);
-        self.exit_state.has_note(NoteTable::ExpiredGroups, &key).then_some(key)
+    /// Advances a record's state, and returns its problem.
+    fn check_group(
+        &mut self,
+        key: &[u8],
+        mut group: OpenGroup,
+        wait: EndWait,
+        turn: &mut Turn,
+    ) -> Option<String> {
+        let now_ms = turn.now.wall_ms;
+        let quiet_ms = now_ms.saturating_sub(group.changed_ms);
+        if group.state == GroupState::Closed || quiet_ms < QUIET_MS {
+            return None;
+        }
+        let DeviceKey { device, rest } = DeviceKey::parse(key)?;
+        let device = DeviceName::parse_name_or_class(device).ok()?;
+        let view = self.area.device(&device);
+        let role = view.as_ref().and_then(|view| Some(view.moving.as_ref()?.role)).unwrap_or_default();
+        // The device has been removed, or has taken its records to another gateway.
+        if role == Role::Away || view.is_none() && group.parts.has_received() {
+            self.store_group(key, &group, 0, turn);
+            return None;
+        }
+
+        let lack = group.parts.lack();
+        let problem = |lack: Lack| describe(device, GroupId(rest.try_into().unwrap_or_default()), lack);
+        if let GroupState::Reported { until_ms } = group.state {
+            if now_ms < until_ms {
+                return lack.map(problem);
+            }
+            // A letter that is retried later must not look like a new group without its start.
+            group.state = GroupState::Closed;
+            self.store_group(key, &group, WEEK_S, turn);
+            return None;
+        }
+
+        let may_get_more = role != Role::Home
+            || view.is_some_and(|it| it.waiting + it.away + it.in_doubt + it.arriving > 0)
+            || self.area.has_pending_reports(&device);
+        let is_overdue = quiet_ms >= wait.wait_max.as_millis() as u64
+            && (wait.have_sources_run || quiet_ms >= HOUR_S * 1_000);
+        let marks_end = self.marks_end(&group.queue);
+        let is_incomplete = match lack {
+            Some(Lack::Expired(_)) => true,
+            _ if may_get_more => return None,
+            Some(Lack::Gap(at)) if at.is_inside_member() || group.parts.has_end_mark => true,
+            Some(Lack::Gap(_)) if marks_end == Some(true) => true,
+            _ if !is_overdue => return None,
+            Some(Lack::End(at)) if at.is_inside_member() || group.parts.has_end_mark => true,
+            // Only the first group that looks endless is reported for a queue whose sender has never marked an end.
+            Some(_) => marks_end.unwrap_or_else(|| {
+                self.set_marks_end(&group.queue, false, turn);
+                !group.is_jms
+            }),
+            None => false,
+        };
+
+        let Some(problem) = lack.filter(|_| is_incomplete).map(problem) else {
+            group.state = GroupState::Closed;
+            self.store_group(key, &group, HOUR_S, turn);
+            return None;
+        };
+        tracing::warn!(kind = ?IncidentKind::MissingPart, what = problem, "incident");
+        group.state = GroupState::Reported { until_ms: now_ms + REPORTED_FOR.as_millis() as u64 };
+        self.store_group(key, &group, YEAR_S, turn);
+        Some(problem)
+    }
+
+    /// Returns a part with the key and record of its group, which must then be checked again.
+    fn open_group(
+        &mut self,
+        device: DeviceName,
+        message: &DeviceMessage,
+        turn: &mut Turn,
+    ) -> Option<(Vec<u8>, Part, OpenGroup)> {
+        let md = &message.descriptor;
+        let part = Part::of(md, message.payload.len())?;
+        let key = DeviceKey { device: device.as_str(), rest: &md.group_id.0 }.to_bytes();
+        let stored = self.exit_state.note(NoteTable::Parts, &key);
+        let mut group = stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_else(|| OpenGroup {
+            queue: message.queue.to_string(),
+            is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
+            ..OpenGroup::default()
+        });
+        if part.is_member && part.is_last() {
+            self.set_marks_end(&group.queue, true, turn);
+        }
+        group.changed_ms = turn.now.wall_ms;
+        group.state = GroupState::Unchecked;
+        Some((key, part, group))
     }
 
     /// Returns `false` if too many groups are stored.
-    fn set_expired_group(&mut self, key: &[u8], state: ExpiredGroup, turn: &mut Turn) -> bool {
-        let ttl_s = match state {
-            ExpiredGroup::LastPartWaits => 365 * DAY_S,
-            // A part between the two may still wait.
-            ExpiredGroup::LastPartExpired => 7 * DAY_S,
-            ExpiredGroup::Forgotten => 0,
-        };
-        let note = Note { table: NoteTable::ExpiredGroups, key, value: &[state as u8], ttl_s };
+    fn store_group(&mut self, key: &[u8], group: &OpenGroup, ttl_s: u64, turn: &mut Turn) -> bool {
+        let note = Note { table: NoteTable::Parts, key, value: &group.to_json(), ttl_s };
         self.exit_state.commit_note(&note, turn.now.wall_ms, &mut turn.batch)
     }
 
-    fn report_part(&mut self, to: impl Display, group: GroupId, cause: impl Display) {
-        let description = format!(
-            "{to} may have only a part of the message group or segmented message {group}: {cause}; if it still does, retry any dead letter, or send the \
-             whole again, with a new key if it passes `deduplicate`; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack a part"
-        );
-        self.incidents.push((IncidentKind::MissingPart, description));
+    /// Returns whether the groups for a queue have a marked last member, if that is known.
+    fn marks_end(&self, queue: &str) -> Option<bool> {
+        Some(*self.exit_state.note(NoteTable::EndMarks, queue.as_bytes())? == [1])
+    }
+
+    fn set_marks_end(&mut self, queue: &str, marks_end: bool, turn: &mut Turn) {
+        if self.marks_end(queue) != Some(marks_end) {
+            let value = &[marks_end.into()];
+            let note = Note { table: NoteTable::EndMarks, key: queue.as_bytes(), value, ttl_s: YEAR_S };
+            self.exit_state.commit_note(&note, turn.now.wall_ms, &mut turn.batch);
+        }
+    }
+}
+
+impl OpenGroup {
+    fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
 /// Returns whether a message continues a group or a segmented message.
 pub(crate) fn is_later_part(md: &Mqmd) -> bool {
-    is_part(md) && !is_first(md)
+    Part::of(md, 0).is_some_and(|part| !part.start.is_first())
 }
 
-fn key_of(device: DeviceName, group_id: &[u8]) -> Vec<u8> {
-    [device.trimmed(), b" ", group_id].concat()
-}
-
-fn is_part(md: &Mqmd) -> bool {
-    md.msg_flags.is_partial() && md.msg_type != MsgType::REPORT && !(is_first(md) && is_last(md))
-}
-
-fn is_last(md: &Mqmd) -> bool {
-    let has = |flags| md.msg_flags.contains(flags);
-    (!has(MessageFlags::MSG_IN_GROUP) || has(MessageFlags::LAST_MSG_IN_GROUP))
-        && (!has(MessageFlags::SEGMENT) || has(MessageFlags::LAST_SEGMENT))
-}
-
-fn is_first(md: &Mqmd) -> bool {
-    md.msg_seq_number <= 1 && md.offset == 0
-}
-
-fn describe(md: &Mqmd) -> String {
-    format!("number {} at offset {} (message {})", md.msg_seq_number, md.offset, md.msg_id)
+fn describe(to: impl Display, group: GroupId, cause: impl Display) -> String {
+    format!(
+        "{to} may have only a part of the message group or segmented message {group}: {cause}; if it still does, retry any dead letter, or send the \
+         whole again, with a new key if it passes `deduplicate`; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack a part"
+    )
 }

@@ -1,6 +1,5 @@
 //! The state that a unit changes.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mq_wire::{MsgId, Reason};
@@ -11,7 +10,7 @@ use qmgr::QueueManager;
 use store::{Commit, Id, UnitId};
 
 use super::dropped_reports::DroppedReports;
-use super::parts::EndedPart;
+use super::parts::PartialGroups;
 use super::readers::OutboxReaders;
 use super::tokens::ReplyTokens;
 use crate::core::exit_state::{ExitState, Holder, StateUse, WatchedMessages};
@@ -32,7 +31,7 @@ pub(crate) struct Stores {
     pub(in crate::core) exit_state: ExitState,
     pub(in crate::core) watched: WatchedMessages,
     pub(in crate::core) segments: SegmentStore,
-    pub(in crate::core) ended_parts: VecDeque<EndedPart>,
+    pub(in crate::core) partial_groups: PartialGroups,
     /// The incidents of the current turn.
     pub(in crate::core) incidents: Vec<(IncidentKind, String)>,
     pub(in crate::core) tokens: ReplyTokens,

@@ -1,4 +1,4 @@
-//! The task that reads the segments of abandoned messages, for their dead letters.
+//! The task that has incomplete messages and groups checked, and reads the segments of abandoned ones for their dead letters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,13 +32,12 @@ pub(crate) async fn sweep_segments(core: CoreHandle, sources: Vec<Arc<SourceCont
 
 /// Makes some dead letters, and returns whether there may be more to make now.
 async fn step(core: &CoreHandle, wait_max: Duration, idle_sources: Vec<String>) -> Result<bool, Stopped> {
-    if !core.query(Core::has_segments).await? {
+    if !core.query(Core::has_parts).await? {
         return Ok(false);
     }
     let (responder, bodies) = oneshot::channel();
-    let (ids, _) = core
-        .update(move |core, turn| core.abandoned_segments(wait_max, &idle_sources, responder, turn))
-        .await?;
+    let (ids, _) =
+        core.update(move |core, turn| core.check_parts(wait_max, &idle_sources, responder, turn)).await?;
     let bodies = bodies.await.map_err(|_| Stopped)?.unwrap_or_default();
 
     let mut has_progressed = false;

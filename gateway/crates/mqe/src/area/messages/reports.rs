@@ -140,7 +140,7 @@ impl PendingReports {
         Some(entry)
     }
 
-    pub(super) fn has_any_for(&self, device: &DeviceName) -> bool {
+    pub(crate) fn has_any_for(&self, device: &DeviceName) -> bool {
         self.ids_for(device).next().is_some()
     }
 

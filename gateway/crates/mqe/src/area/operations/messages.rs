@@ -137,6 +137,12 @@ impl Area {
         self.messages.reports().len()
     }
 
+    /// Returns whether one of a device's completed messages has a pending action.
+    #[doc(hidden)]
+    pub fn has_pending_reports(&self, device: &DeviceName) -> bool {
+        self.messages.reports().has_any_for(device)
+    }
+
     /// Returns the action that is pending for a completed message.
     #[doc(hidden)]
     pub fn pending_report(&self, id: Id) -> Option<PendingReport> {

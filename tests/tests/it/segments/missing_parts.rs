@@ -1,0 +1,72 @@
+//! `status` names a device that is left with a part of a group, whatever has removed the rest.
+
+use mq_wire::{DataDescription, MsgId, Properties, prepend_properties};
+
+use super::*;
+use crate::written_bytes::pull;
+
+const MEMBER: MessageFlags = MessageFlags::MSG_IN_GROUP;
+const LAST_MEMBER: MessageFlags = MessageFlags::LAST_MSG_IN_GROUP;
+
+/// Returns the descriptor of a member of a group of three.
+fn member(group: u8, msg_seq_number: i32) -> Mqmd {
+    Mqmd { msg_seq_number, ..part(group, 0, if msg_seq_number == 3 { LAST_MEMBER } else { MEMBER }) }
+}
+
+fn put_to(queue_manager: &Service, address: &str, md: Mqmd) -> MsgId {
+    app(queue_manager).put_md(address, "GATE1", md, "member").unwrap().msg_id
+}
+
+fn reports(gateway: &Service) -> Vec<String> {
+    let problems = gateway.status()["problems"].as_array().cloned().unwrap_or_default();
+    problems.iter().map(ToString::to_string).filter(|problem| problem.contains("only a part")).collect()
+}
+
+#[track_caller]
+fn wait_for_only_report(gateway: &Service, text: &str) {
+    gateway.wait_until_problem(text);
+    assert!(!reports(gateway)[0].contains("such groups"), "{:?}", reports(gateway));
+}
+
+#[test]
+fn gap_is_reported_until_the_device_has_the_rest() {
+    with_each_source("", |gateway, hq| {
+        let queue_manager = hq.unwrap_or(gateway);
+        let ids = [1, 2, 3].map(|number| put_to(queue_manager, "Q%DEV_1", member(1, number)));
+        for number in [3, 1, 2] {
+            put_to(queue_manager, "Q%DEV_1", member(2, number));
+        }
+        take(gateway);
+        wait::until("the members", TIMEOUT, || (queue_manager.depth("GATE1") == 0).then_some(()));
+        succeeds(gateway, &format!("deliveries cancel {} --yes", ids[1]), "");
+        for _ in 0..4 {
+            take(gateway);
+        }
+        wait_for_only_report(gateway, "0101: it lacks number 2 at offset 0");
+
+        gateway.kill();
+        gateway.restart();
+        wait_for_only_report(gateway, "0101: it lacks number 2 at offset 0");
+        put_to(hq.unwrap_or(gateway), "Q%DEV_1", member(1, 2));
+        take(gateway);
+        wait::until("the end of the report", TIMEOUT, || reports(gateway).is_empty().then_some(()));
+    });
+}
+
+#[test]
+fn missing_end_is_reported_unless_the_sender_marks_none() {
+    with_each_source("segment_wait_seconds_max = 1\n", |gateway, hq| {
+        let queue_manager = hq.unwrap_or(gateway);
+        let mut properties = Properties::default();
+        properties.set("jms.Gid", "north".into()).unwrap();
+        let mut md = member(1, 1);
+        let (description, data) =
+            prepend_properties(&properties, DataDescription::from_md(&md), &"JMS".into());
+        description.apply_to(&mut md);
+        app(queue_manager).put_md("JMS%DEV_1", "GATE1", md, data).unwrap();
+        put_to(queue_manager, "Q%DEV_1", member(2, 1));
+        put_to(queue_manager, "Q%DEV_1", member(2, 2));
+        pull(gateway, "DEV_1", 3);
+        wait_for_only_report(gateway, "0202: it lacks number 3 at offset 0");
+    });
+}
