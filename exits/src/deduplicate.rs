@@ -311,6 +311,15 @@ mod tests {
     }
 
     #[test]
+    fn key_counts_in_its_term_and_one_from_before_the_first_in_all() {
+        for (claimed_in, term, expected) in [(0, 0, true), (0, 2, true), (1, 1, true), (1, 2, false)] {
+            let mut value = crate::Claim::default().value(MsgId::NONE, Some("DEV1"));
+            value.term = claimed_in;
+            assert_eq!(crate::ClaimValue::decode(&value.encode()).unwrap().counts_in(term), expected);
+        }
+    }
+
+    #[test]
     fn errors_name_the_option() {
         for (data, option) in [
             ("", "key"),

@@ -78,8 +78,13 @@ pub trait StateReader: Debug + Send + Sync + 'static {
     /// Returns the size of an exit's state.
     fn bytes(&self, exit: &str) -> u64;
 
-    /// Returns the current term. Keys that were claimed in an earlier one are free.
+    /// Returns a member's current term, or 0 before the first. Keys that were claimed in an earlier one are free.
     fn term(&self) -> u8 {
+        0
+    }
+
+    /// Returns the time by which keys expire, in milliseconds since the Unix epoch.
+    fn now_ms(&self) -> u64 {
         0
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use blake2::{Blake2b256, Digest};
 use bytes::Bytes;
-use mq_wire::MsgId;
+use mq_wire::{MsgId, Persistence};
 use serde::{Deserialize, Serialize};
 
 use super::StateKey;
@@ -22,6 +22,10 @@ const DEVICE_KEY_BYTES_MAX: usize = 1_024;
 const FOREIGN_MARK: &[u8] = b"\xF7gw:";
 /// Starts the value of a key that was claimed in a term other than the first. That term follows.
 const TERM_MARK: u8 = 0xF8;
+/// Follows those marks in the value of a key whose message is for one device. The digest of its name follows.
+const RECIPIENT_MARK: u8 = 0xF9;
+/// The bit of a claim's id that is set unless its message is persistent.
+const NON_PERSISTENT_BIT: u64 = 1;
 /// Starts an owner's name that has both a MsgId and a device.
 const BOTH_NAMES: u8 = 0;
 const NAME_BYTES_MAX: usize = 1 + 24 + 48;
@@ -45,9 +49,12 @@ pub struct KeyOwner {
 pub struct Claim {
     pub exit: String,
     pub key: String,
-    /// The digests of the scope (3 bytes), the message's address (2) and its stable id (3).
+    /// The digests of the scope (3 bytes), the message's address (2) and its stable id (3), and [`NON_PERSISTENT_BIT`].
     id: u64,
     pub ttl_s: u64,
+    /// When the key expires, in seconds since the Unix epoch, if the message is from MQ. A peer needs that.
+    #[serde(default, skip_serializing_if = "crate::trail::is_default")]
+    pub until_s: u64,
     /// The unshortened key, split after the device's name, if each device has its own keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     device_key: Option<[String; 2]>,
@@ -84,6 +91,8 @@ pub struct ClaimValue {
     /// The other gateway whose exits have claimed the key, if any.
     pub checked_by: Option<u32>,
     pub term: u8,
+    /// The digest of the device that a message from MQ is for.
+    recipient: Option<[u8; 4]>,
     id: u64,
     name: Vec<u8>,
 }
@@ -103,24 +112,38 @@ impl ExitContext {
         time_to_live: Duration,
     ) -> ExitResult<Option<KeyOwner>> {
         let header = message.xqh()?;
-        let address = [header.remote_q_name.trimmed(), header.remote_q_mgr_name.trimmed()].join(&0);
+        // The address must be the same at a peer.
+        let is_for_gateway = self.gateway_names().contains(&header.remote_q_mgr_name);
+        let q_mgr = if is_for_gateway { &[] } else { header.remote_q_mgr_name.trimmed() };
+        let address = [header.remote_q_name.trimmed(), q_mgr].join(&0);
         let scope_id = digest(scope.as_bytes(), 3);
-        let id = scope_id << 40 | digest(&address, 2) << 24 | digest(self.stable_id().as_ref(), 3);
+        let mut id = scope_id << 40 | digest(&address, 2) << 24 | digest(self.stable_id().as_ref(), 3);
+        id &= !NON_PERSISTENT_BIT;
+        if header.msg_desc.persistence != Persistence::PERSISTENT {
+            id |= NON_PERSISTENT_BIT;
+        }
+        let run = self.state.call.as_ref().map(|call| &call.run);
+        let ttl_s = time_to_live.as_secs().max(1);
+        let now_s = run.map_or(0, |run| run.now_ms() / 1_000);
         let mut claim = Claim {
             exit: self.state.exit.to_string(),
             key: key.to_owned(),
             id,
-            ttl_s: time_to_live.as_secs().max(1),
-            term: self.state.call.as_ref().map_or(0, |call| call.run.term()),
+            ttl_s,
+            until_s: if self.direction() == Direction::FromMq { now_s.saturating_add(ttl_s) } else { 0 },
+            term: run.map_or(0, |run| run.term()),
             ..Claim::default()
         };
 
         let stored;
         (claim.key, stored) = claim.locate(|key| self.state.read(key))?;
         self.state.require_outcome();
-        let is_of_this_term =
-            |stored: &Bytes| ClaimValue::split(stored).is_none_or(|(value, _)| value.term == claim.term);
-        if let Some(stored) = stored.filter(is_of_this_term) {
+        // If the address does not name the device yet, the gateway compares the key of a peer's order later.
+        let applies = |value: ClaimValue| {
+            value.counts_in(claim.term) && (!value.is_peers_order() || value.is_for(q_mgr))
+        };
+        let applies = |stored: &Bytes| ClaimValue::split(stored).is_none_or(|(value, _)| applies(value));
+        if let Some(stored) = stored.filter(applies) {
             // An earlier exit may have emitted clones of one message.
             if self.state.has_written(&claim.key)? {
                 return Ok(None);
@@ -251,7 +274,8 @@ impl Claim {
             Some(device) if device.len() == msg_id.0.len() => format!("{device} ").into_bytes(),
             device => device.unwrap_or_default().into(),
         };
-        ClaimValue { state: ClaimState::Held, checked_by: self.checked_by, term: 0, id: self.id, name }
+        let checked_by = self.checked_by;
+        ClaimValue { state: ClaimState::Held, checked_by, term: 0, recipient: None, id: self.id, name }
     }
 
     /// Decodes the key's value, if this claim has written it.
@@ -268,15 +292,57 @@ impl Claim {
         let is_free = match value.state {
             // The key has expired at that member, or an operator has removed it there.
             _ if self.checked_by.is_some() && self.checked_by == value.checked_by => true,
-            ClaimState::Held => false,
-            ClaimState::Parked => value.id >> 24 != self.id >> 24,
+            ClaimState::Held if !value.is_peers_order() => false,
+            ClaimState::Held | ClaimState::Parked => value.id >> 24 != self.id >> 24,
         };
-        let (msg_id, device) = value.owner();
-        (!is_free).then_some(KeyOwner { key, msg_id, device })
+        (!is_free).then(|| value.to_owner(key))
     }
 }
 
 impl ClaimValue {
+    /// Stands for any peer in [`Self::checked_by`].
+    pub const PEER: u32 = 0;
+
+    /// Returns whether the key counts in a term. One that was claimed before the first does in all, because the hub may lack it.
+    pub fn counts_in(&self, term: u8) -> bool {
+        self.term == 0 || self.term == term
+    }
+
+    /// Returns whether a peer has claimed the key for a message from MQ. It then applies only to that message's device, because
+    /// two gateways can use the same keys for different devices.
+    pub fn is_peers_order(&self) -> bool {
+        self.checked_by == Some(Self::PEER) && self.recipient.is_some()
+    }
+
+    pub fn is_for(&self, device: impl AsRef<[u8]>) -> bool {
+        self.recipient == Some(Self::digest_of(device))
+    }
+
+    #[must_use]
+    pub fn for_device(self, device: &str) -> Self {
+        Self { recipient: Some(Self::digest_of(device)), ..self }
+    }
+
+    /// Returns the form in which a value has the device that its message is for.
+    pub fn digest_of(device: impl AsRef<[u8]>) -> [u8; 4] {
+        (digest(device.as_ref(), 4) as u32).to_be_bytes()
+    }
+
+    pub fn recipient_in(stored: &[u8]) -> Option<[u8; 4]> {
+        Self::split(stored)?.0.recipient
+    }
+
+    /// Returns whether a value is that of a device's put which a restart may delete.
+    pub fn is_of_non_persistent_put(stored: &[u8]) -> bool {
+        Self::split(stored).is_some_and(|(value, _)| value.id & NON_PERSISTENT_BIT != 0)
+            && Self::sender_in(stored).is_some()
+    }
+
+    pub fn to_owner(&self, key: String) -> KeyOwner {
+        let (msg_id, device) = self.owner();
+        KeyOwner { key, msg_id, device }
+    }
+
     /// Returns how many of an entry's bytes count towards `state_bytes_max`. A limit that was chosen for 0.1.14 must still hold as
     /// many keys. There `deduplicate` had values of 6 bytes or none, and no keys of other gateways.
     pub fn counted_bytes(entry_bytes: usize, value: &[u8]) -> usize {
@@ -288,12 +354,16 @@ impl ClaimValue {
     }
 
     pub fn encode(&self) -> Bytes {
-        let origin = match self.checked_by {
+        let mut marks = match self.checked_by {
             Some(gateway) => [FOREIGN_MARK, &gateway.to_be_bytes()].concat(),
             None if self.term > 0 => vec![TERM_MARK, self.term],
             None => Vec::new(),
         };
-        [&origin[..], &[self.state as u8], &self.id.to_be_bytes(), &self.name].concat().into()
+        if let Some(recipient) = self.recipient {
+            marks.push(RECIPIENT_MARK);
+            marks.extend(recipient);
+        }
+        [&marks[..], &[self.state as u8], &self.id.to_be_bytes(), &self.name].concat().into()
     }
 
     /// Returns `None` for a value that was set, and not claimed.
@@ -318,12 +388,19 @@ impl ClaimValue {
             term = *number;
             stored = rest;
         }
+        let mut recipient = None;
+        if let Some((digest, rest)) =
+            stored.strip_prefix(&[RECIPIENT_MARK]).and_then(<[u8]>::split_first_chunk)
+        {
+            recipient = Some(*digest);
+            stored = rest;
+        }
 
         let (state, rest) = stored.split_first()?;
         let state =
             [ClaimState::Held, ClaimState::Parked].into_iter().find(|known| *known as u8 == *state)?;
         let (id, name) = rest.split_first_chunk()?;
-        let head = Self { state, checked_by, term, id: u64::from_be_bytes(*id), name: Vec::new() };
+        let head = Self { state, checked_by, term, recipient, id: u64::from_be_bytes(*id), name: Vec::new() };
         (name.len() <= NAME_BYTES_MAX).then_some((head, name))
     }
 

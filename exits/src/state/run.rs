@@ -74,6 +74,10 @@ impl Run {
         self.committed.is_some()
     }
 
+    pub(super) fn now_ms(&self) -> u64 {
+        self.committed.as_ref().map_or(0, |committed| committed.now_ms())
+    }
+
     pub(super) fn term(&self) -> u8 {
         self.committed.as_ref().map_or(0, |committed| committed.term())
     }

@@ -16,6 +16,7 @@ use store::DiskSpace;
 
 use self::puts::PlannedPut;
 
+use crate::core::exit_state::ExitState;
 use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer};
 use crate::core::placement::Placement;
 use crate::core::placement::control::is_control_queue;
@@ -43,16 +44,29 @@ pub(super) fn deliver(
     unit: &mut Unit<'_>,
 ) -> Result<Disposition, Refusal> {
     let trail = transfer.original.trail();
-    if trail.is_some_and(|trail| unit.discards_as_duplicate(trail, transfer.msg_id())) {
-        return Ok(Disposition::Discarded);
-    }
+    let state = transfer.state.as_deref();
+    let recipient = match transfer.delivery {
+        Delivery::Device { device, .. } | Delivery::Park { device, .. } => Some(device),
+        _ => None,
+    };
+    let duplicate = trail
+        .and_then(|trail| unit.find_duplicate(trail))
+        .or_else(|| ExitState::find_peers_order(state?, recipient?.as_str()));
 
-    let disposition = deliver_message(transfer, intake, placement, unit)?;
+    let disposition = match duplicate {
+        Some(_) => Disposition::Discarded,
+        None => deliver_message(transfer, intake, placement, unit)?,
+    };
     if let Some(used) = transfer.segments.as_ref().filter(|used| used.is_joined) {
         let will_be_prepared = unit.is_remote();
         unit.stores.segments.remove_joined(used.id, unit.id, will_be_prepared, &mut unit.turn.batch);
         used.id.record_use(EarlierUse::Joined, &mut unit.stores.exit_state, unit.id, unit.turn.now.wall_ms);
     }
+    if let Some(duplicate) = duplicate {
+        unit.discard_and_trace(&duplicate, transfer.msg_id());
+        return Ok(disposition);
+    }
+
     let is_undelivered = match &transfer.delivery {
         Delivery::DeadLetter(_) | Delivery::Discard(_) => true,
         // Unlike one that is parked for its device, such a message runs through the exits again.
@@ -67,7 +81,10 @@ pub(super) fn deliver(
     if let Some(trail) = trail {
         placement.reclaim(trail, transfer.msg_id(), unit);
     }
-    unit.stage_state(transfer.state.as_deref());
+    placement.stage_state(state, unit);
+    if let Some(device) = recipient {
+        placement.set_recipient(device, trail, state, unit);
+    }
     Ok(disposition)
 }
 

@@ -38,6 +38,7 @@ use crate::settings::QueueAddress;
 
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
+pub(super) use self::claims::Duplicate;
 pub(crate) use self::moving::MovingKeys;
 pub(super) use self::notes::{DeviceKey, Note, NoteTable};
 pub(crate) use self::pages::KeyRange;

@@ -3,6 +3,7 @@
 
 mod accept;
 pub(super) mod answers;
+mod arrivals;
 mod authorise;
 pub(super) mod claims;
 pub(super) mod control;
@@ -108,7 +109,7 @@ impl Placement {
     }
 
     /// Returns whether this store has all devices, groups and copies, so that its own answer is the gateway's.
-    pub(super) fn has_whole_fleet(&self) -> bool {
+    pub(crate) fn has_whole_fleet(&self) -> bool {
         self.sharding.is_none()
     }
 

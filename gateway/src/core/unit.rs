@@ -17,7 +17,7 @@ use qmgr::ReportMessage;
 use store::{Commit, Prepare, UnitId};
 
 use self::stores::Stores;
-use crate::core::exit_state::{ClaimChange, StateUse};
+use crate::core::exit_state::{ClaimChange, Duplicate, StateUse};
 use crate::core::turn::Turn;
 
 /// State outside the [`Stores`] that depends on the outcome of a unit.
@@ -90,10 +90,21 @@ impl<'a> Unit<'a> {
         Ok(())
     }
 
-    /// Returns whether another message has taken a key of one that has passed the exits earlier, and records that for `trace`.
-    pub(super) fn discards_as_duplicate(&mut self, trail: &Trail, msg_id: MsgId) -> bool {
-        let why = self.stores.exit_state.discard_duplicate(trail, self.id, self.turn.now.wall_ms);
-        why.inspect(|why| self.stores.area.note_discarded_by_exit(None, &msg_id, why)).is_some()
+    /// Finds the message that has taken a key of one that has passed the exits earlier.
+    pub(super) fn find_duplicate(&self, trail: &Trail) -> Option<Duplicate> {
+        self.stores.exit_state.find_duplicate(trail, Some(self.id), self.turn.now.wall_ms)
+    }
+
+    /// Discards a duplicate that its exit has accepted, and returns the explanation for `trace`.
+    pub(super) fn discard(&mut self, duplicate: &Duplicate) -> String {
+        self.change_claims(duplicate.non_persistent_first().as_slice(), ClaimChange::Repeated);
+        self.stores.exit_state.discard(duplicate)
+    }
+
+    /// Does that, and records it for `trace`.
+    pub(super) fn discard_and_trace(&mut self, duplicate: &Duplicate, msg_id: MsgId) {
+        let why = self.discard(duplicate);
+        self.stores.area.note_discarded_by_exit(None, &msg_id, &why);
     }
 
     /// Counts a further attempt to get a message with these keys to its devices.
@@ -104,7 +115,13 @@ impl<'a> Unit<'a> {
     }
 
     pub(super) fn change_claims(&mut self, claims: &[Claim], change: ClaimChange) {
-        self.claim_changes.extend(claims.iter().map(|claim| (claim.clone(), change)));
+        for claim in claims {
+            if change == ClaimChange::Repeated {
+                self.stores.watched.keep(claim, &mut self.stores.queue_manager, &mut self.turn.batch);
+            } else {
+                self.claim_changes.push((claim.clone(), change));
+            }
+        }
     }
 
     /// Adds the state that the exits wrote for an accepted message, and then the changes to claimed keys so far.

@@ -77,19 +77,28 @@ pub(super) async fn serve(
             link.holds_scheduled || !core.is_store_upgraded(),
             "the peer must reconnect to learn of `ha upgrade`"
         );
-        if let Some(keys) = bytes.strip_prefix(KEYS_FRAME) {
-            let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
-            core.call(Lane::Request, |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder }))
-                .await?;
-            continue;
+        if let Some(response) = respond(core, link.peer, &bytes).await? {
+            link.send(pipe, &response).await?;
         }
-        link.send(pipe, &respond(core, link.peer, &bytes).await?).await?;
     }
     Ok(())
 }
 
-/// Applies a batch of requests, and returns the responses once they are durable. `core` must be the link's own handle.
-pub(crate) async fn respond(core: &CoreHandle, peer: QMgrName, batch: &Bytes) -> anyhow::Result<Vec<u8>> {
+/// Applies a frame, and returns any response once it is durable. `core` must be the link's own handle.
+pub(crate) async fn respond(
+    core: &CoreHandle,
+    peer: QMgrName,
+    frame: &Bytes,
+) -> anyhow::Result<Option<Vec<u8>>> {
+    let Some(keys) = frame.strip_prefix(KEYS_FRAME) else {
+        return apply_requests(core, peer, frame).await.map(Some);
+    };
+    let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
+    core.call(Lane::Request, |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder })).await?;
+    Ok(None)
+}
+
+async fn apply_requests(core: &CoreHandle, peer: QMgrName, batch: &Bytes) -> anyhow::Result<Vec<u8>> {
     let mut records = MovedRecords::new();
     let mut requests = peer::decode_requests_with_records(batch, &mut records)?;
     for (device, request) in &mut requests {
@@ -237,7 +246,7 @@ async fn send_request_batches(
     Ok(())
 }
 
-/// Sends the keys that the puts of frozen devices have claimed. Members need none, because their hub has them.
+/// Sends the keys and notes of frozen devices.
 async fn send_keys(
     core: &CoreHandle,
     devices: BTreeSet<String>,
@@ -248,7 +257,8 @@ async fn send_keys(
         return Ok(());
     }
     let state = Arc::clone(core.exit_state());
-    for keys in system::blocking(move || MovingKeys::find(&devices, &state)).await? {
+    let is_for_peer = core.query(|core| core.placement.has_whole_fleet()).await?;
+    for keys in system::blocking(move || MovingKeys::find(&devices, is_for_peer, &state)).await? {
         let export = |responder| Command::Peer(PeerCommand::ExportKeys { keys, responder });
         let keys = core.call(Lane::Completion, export).await?;
         link.send(pipe, &[KEYS_FRAME, &keys.encode()].concat()).await?;

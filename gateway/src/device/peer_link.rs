@@ -272,7 +272,7 @@ impl Link {
         let Decoded::Frame(frame @ Frame::Peer { gateway, .. }) = Frame::decode(&first)?.1 else {
             anyhow::bail!("the caller is not a member");
         };
-        Self::accept(template.own_name, Some(template.for_gateway(gateway, "")), gateway, &frame, false, pipe)
+        Self::accept(template.own_name, Some(template.for_gateway(gateway, "")), gateway, &frame, true, pipe)
             .await
             .map(Some)
     }

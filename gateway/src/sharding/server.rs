@@ -52,11 +52,13 @@ async fn serve_link(shard: &Shard, link: &mut Link, pipe: &mut Pipe) -> anyhow::
     while let Some(frame) = link.receive_with_budget(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(frame.len());
         let response = if frame.first() == Some(&wire::TAG) {
-            respond(shard, &core, MemberName(link.peer), frame).await?
+            Some(respond(shard, &core, MemberName(link.peer), frame).await?)
         } else {
             mover::respond(&core, link.peer, &frame).await?
         };
-        link.send(pipe, &response).await?;
+        if let Some(response) = response {
+            link.send(pipe, &response).await?;
+        }
     }
     Ok(())
 }

@@ -369,6 +369,10 @@ fn expiry_is_reported_only_if_it_leaves_a_part() {
     gateway.wait_until_problem("0202: number 1 at offset 0 has expired");
 
     move_device(gateway, "DEV_1 --to GATE2").assert_success();
+    let new = &peers.gateways[1];
+    take(new);
+    new.wait_until_problem("(one of 3 such groups");
+    assert!(new.log().contains("0404: number 1 at offset 0 has expired"));
     assert!(peers.gateways.iter().all(|gateway| !gateway.log().contains("0101: ")));
 }
 

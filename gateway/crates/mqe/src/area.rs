@@ -59,7 +59,7 @@ pub use messages::{
 };
 pub use moves::MoveView;
 #[doc(hidden)]
-pub use operations::{Admission, Intake, Resend};
+pub use operations::{Admission, Arrival, Arrivals, Intake, Resend};
 pub use operations::{DeviceView, EnqueueOutcome, MessageState, MessageView, RemovalMode, unsettled_owners};
 pub use registry::{Access, AccessState, Credential, LoginClientInfo, Role};
 #[doc(hidden)]

@@ -9,6 +9,7 @@ pub(super) mod hash;
 pub(super) mod held;
 pub(super) mod index;
 pub(super) mod selection;
+mod survival;
 pub(super) mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};

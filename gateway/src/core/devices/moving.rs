@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Instant;
 
 use mq_wire::QMgrName;
+use mqe::area::Arrivals;
 use mqe::peer::{MovedRecord, MovedRecords, Request, Response};
 use mqe::{ConnId, DeviceName};
 use store::{BodyRef, Id, Location, Position};
@@ -114,13 +115,17 @@ impl Devices {
                     readdress(&mut requests, peer, placement.primary_name());
                 }
                 stores.area.refuse_group_imports(!storage.is_store_upgraded());
+                let mut arrivals = Arrivals::default();
+                arrivals.records = records;
+                let keyed = placement.check_arrivals(&requests, &mut arrivals, stores, now.wall_ms);
                 let responses = stores.area.peer_requests_with_records(
                     now,
                     (peer, link),
-                    (requests, &records),
+                    (requests, &mut arrivals),
                     batch,
                     out,
                 );
+                placement.claim_for_arrivals(keyed, &arrivals, stores, turn);
                 // The messages were counted in full, but may share their bodies.
                 storage.request_measurement();
                 self.links

@@ -29,6 +29,10 @@ impl StateUse {
         !self.access.writes.is_empty()
     }
 
+    pub(crate) fn written_keys(&self) -> impl Iterator<Item = &StateKey> {
+        self.access.writes.keys()
+    }
+
     pub(crate) fn is_atomic(&self) -> bool {
         self.access.is_atomic
     }

@@ -1,6 +1,7 @@
 //! Keeps the keys that a message has claimed in step with what becomes of it (exactly-once.md#claimed-keys).
 
 use std::convert::Infallible;
+use std::fmt;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use mqe_exits::{Claim, ClaimState, ClaimValue, KeyOwner, StateKey, StateReader, 
 use serde::{Deserialize, Serialize};
 use store::{Batch, UnitId};
 
-use super::{ExitState, Note, NoteTable, Write};
+use super::{ExitState, Note, NoteTable, StateUse, Write};
 
 const TERM_KEY: &[u8] = b"current";
 
@@ -26,6 +27,39 @@ pub(crate) enum ClaimChange {
     Parked,
     /// That device exists now.
     Unparked,
+    /// A duplicate of it has been acknowledged, so it must now survive a restart.
+    Repeated,
+}
+
+/// The evidence that a message is a duplicate, although its exit has accepted it.
+#[derive(Debug)]
+pub(in crate::core) struct Duplicate {
+    pub(super) key: StateKey,
+    pub(super) stored: Bytes,
+    pub(super) owner: KeyOwner,
+}
+
+impl fmt::Display for Duplicate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "exit {}: another message has its {}", self.key.exit, self.owner)
+    }
+}
+
+impl Duplicate {
+    /// Returns the claim of the earlier message, if a restart may delete that.
+    pub(in crate::core) fn non_persistent_first(&self) -> Option<Claim> {
+        non_persistent_put(&self.key, &self.stored)
+    }
+}
+
+impl StateUse {
+    /// Returns the claims of the non-persistent puts for whose keys the exits have discarded this message.
+    pub(in crate::core) fn non_persistent_firsts(&self) -> Vec<Claim> {
+        if self.access.discarded.is_none() {
+            return Vec::new();
+        }
+        self.access.reads.iter().filter_map(|(key, read)| non_persistent_put(key, read.as_ref()?)).collect()
+    }
 }
 
 impl ExitState {
@@ -35,30 +69,62 @@ impl ExitState {
         trail: &Trail,
         unit: Option<UnitId>,
         now_ms: u64,
-    ) -> Option<String> {
-        self.find_taken(trail, unit, now_ms).map(|(claim, owner)| explain(claim, &owner))
+    ) -> Option<Duplicate> {
+        trail.claims.iter().find_map(|claim| {
+            let (key, stored) = self.locate(claim, unit, now_ms);
+            let stored = stored?;
+            // A restored member gives its puts the ids of earlier ones, so only its number tells whether a key is theirs.
+            if claim.checked_by.is_none() && claim.own_value(&stored).is_some() {
+                return None;
+            }
+            Some(Duplicate { owner: claim.owner_in(&stored)?, key, stored })
+        })
     }
 
-    /// Like [`Self::find_duplicate`], and counts the message as discarded by its exit.
-    pub(in crate::core) fn discard_duplicate(
-        &self,
-        trail: &Trail,
-        unit: UnitId,
-        now_ms: u64,
-    ) -> Option<String> {
-        let (claim, owner) = self.find_taken(trail, Some(unit), now_ms)?;
-        self.shared.count_late_discard(&claim.exit);
-        Some(explain(claim, &owner))
+    /// Counts a message as discarded by its exit, and returns the explanation.
+    pub(in crate::core) fn discard(&self, duplicate: &Duplicate) -> String {
+        self.shared.count_late_discard(&duplicate.key.exit);
+        duplicate.to_string()
     }
 
-    /// Frees all claimed keys at once. They stay stored until they expire or are claimed again.
-    pub(in crate::core) fn begin_term(&mut self, now_ms: u64, batch: &mut Batch) {
-        if self.shared.usage().is_empty() {
-            return;
+    /// Begins a member's first term, now that its hub is known to have a copy of each further key.
+    pub(in crate::core) fn begin_first_term(&mut self, now_ms: u64, batch: &mut Batch) {
+        if !self.has_note(NoteTable::Term, TERM_KEY) {
+            self.set_term(1, now_ms, batch);
         }
-        let term = self.shared.term().wrapping_add(1);
-        let note = Note { table: NoteTable::Term, key: TERM_KEY, value: &[term], ttl_s: u64::MAX };
-        self.commit_note(&note, now_ms, batch);
+    }
+
+    /// Frees the claimed keys of a member's term at once. They stay stored until they expire or are claimed again.
+    pub(in crate::core) fn end_term(&mut self, now_ms: u64, batch: &mut Batch) {
+        let term = self.shared.term();
+        if term > 0 {
+            self.set_term(term.checked_add(1).unwrap_or(1), now_ms, batch);
+        }
+    }
+
+    /// Names the device in the keys that an accepted message from MQ has claimed in a unit, so that they can move with it.
+    pub(in crate::core) fn set_recipient(&mut self, keys: &[StateKey], device: &str, unit: UnitId) {
+        let Some(staged) = self.staged.get_mut(&unit) else { return };
+        for key in keys {
+            if let Some(write) = staged.get_mut(key)
+                && ClaimValue::sender_in(&write.value).is_none()
+                && let Some(value) = ClaimValue::decode(&write.value)
+            {
+                write.value = value.for_device(device).encode();
+            }
+        }
+    }
+
+    pub(in crate::core) fn keys_of(&self, trail: &Trail, unit: UnitId, now_ms: u64) -> Vec<StateKey> {
+        trail.claims.iter().map(|claim| self.locate(claim, Some(unit), now_ms).0).collect()
+    }
+
+    fn set_term(&mut self, term: u8, now_ms: u64, batch: &mut Batch) {
+        // Version 0.1.14 would show the note as the state of an unknown exit, so it waits for the first key.
+        if self.has_note(NoteTable::Term, TERM_KEY) || !self.shared.usage().is_empty() {
+            let note = Note { table: NoteTable::Term, key: TERM_KEY, value: &[term], ttl_s: u64::MAX };
+            self.commit_note(&note, now_ms, batch);
+        }
         self.shared.term.store(term, Ordering::Relaxed);
     }
 
@@ -100,6 +166,7 @@ impl ExitState {
             }
             ClaimChange::Parked => ClaimState::Parked,
             ClaimChange::Unparked => ClaimState::Held,
+            ClaimChange::Repeated => return,
         };
         if std::mem::replace(&mut value.state, state) != state {
             self.stage_claim(claim, Some(value), unit, now_ms);
@@ -137,27 +204,16 @@ impl ExitState {
         open
     }
 
-    fn find_taken<'a>(
-        &self,
-        trail: &'a Trail,
-        unit: Option<UnitId>,
-        now_ms: u64,
-    ) -> Option<(&'a Claim, KeyOwner)> {
-        trail.claims.iter().find_map(|claim| {
-            let stored = self.locate(claim, unit, now_ms).1?;
-            // A restored member gives its puts the ids of earlier ones, so only its number tells whether a key is theirs.
-            if claim.checked_by.is_none() && claim.own_value(&stored).is_some() {
-                return None;
-            }
-            Some((claim, claim.owner_in(&stored)?))
-        })
-    }
-
     fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
         claim.own_value(&self.locate(claim, Some(unit), now_ms).1?)
     }
 
-    fn locate(&self, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> (StateKey, Option<Bytes>) {
+    pub(super) fn locate(
+        &self,
+        claim: &Claim,
+        unit: Option<UnitId>,
+        now_ms: u64,
+    ) -> (StateKey, Option<Bytes>) {
         let Ok((key, stored)) = claim.locate(|key| Ok::<_, Infallible>(self.latest(&key, unit, now_ms)));
         (claim.state_key_for(&key), stored)
     }
@@ -177,7 +233,14 @@ impl ExitState {
         self.stage_value(key, value.map(|value| value.encode()), claim.ttl_s, unit, now_ms);
     }
 
-    fn stage_value(&mut self, key: StateKey, value: Option<Bytes>, ttl_s: u64, unit: UnitId, now_ms: u64) {
+    pub(super) fn stage_value(
+        &mut self,
+        key: StateKey,
+        value: Option<Bytes>,
+        ttl_s: u64,
+        unit: UnitId,
+        now_ms: u64,
+    ) {
         let write = Write::lasting(value, ttl_s, now_ms);
         // A put that waits for its outbox would otherwise undo the change when it is answered.
         for held in self.held.values_mut().filter_map(|held| held.writes.get_mut(&key)) {
@@ -187,6 +250,9 @@ impl ExitState {
     }
 }
 
-fn explain(claim: &Claim, owner: &KeyOwner) -> String {
-    format!("exit {}: another message has its {owner}", claim.exit)
+fn non_persistent_put(key: &StateKey, stored: &[u8]) -> Option<Claim> {
+    if !ClaimValue::is_of_non_persistent_put(stored) {
+        return None;
+    }
+    Claim::of_stored(&key.exit, &key.key, stored)
 }

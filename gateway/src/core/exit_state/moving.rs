@@ -1,33 +1,52 @@
-//! Copies the keys that a device's puts have claimed to the gateway that it moves to.
+//! Copies a device's notes, and the keys of its puts and orders, to the gateway that it moves to, and applies them there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqe_exits::{ClaimValue, StateKey};
-use store::{Batch, Commit};
+use mq_wire::MsgId;
+use mqe_exits::{ClaimValue, StateKey, Trail};
+use store::{Batch, Commit, UnitId};
 
-use super::{ExitState, KeyRange, SharedState, WatchedMessages, Write, Writes, decode_writes, encode_writes};
+use super::entry::Entry;
+use super::{
+    DeviceKey, Duplicate, ExitState, KeyRange, NoteTable, SharedState, StateUse, WatchedMessages, Write,
+    Writes, decode_writes, encode_writes,
+};
 use crate::clock;
 
 /// The number of keys that one step of the search reads, while exits wait for the state.
 const STEP_KEYS: usize = 10_000;
-/// Stands for any peer in [`ClaimValue::checked_by`].
-const PEER: u32 = 0;
 
 #[derive(Debug, Default)]
 pub(crate) struct MovingKeys(Writes);
 
 impl MovingKeys {
-    /// Searches all keys, so do not call it on a runtime thread. Returns parts of bounded size.
-    pub(crate) fn find(devices: &BTreeSet<String>, state: &SharedState) -> Vec<Self> {
+    /// Searches all keys, so do not call it on a runtime thread. Returns parts of bounded size. A member needs only the notes,
+    /// because its hub has the keys.
+    pub(crate) fn find(devices: &BTreeSet<String>, is_for_peer: bool, state: &SharedState) -> Vec<Self> {
+        let digests = BTreeSet::from_iter(devices.iter().map(ClaimValue::digest_of));
+        let is_note =
+            |entry: &Entry<'_>| DeviceKey::parse(entry.key).is_some_and(|key| devices.contains(key.device));
+        let is_claim = |entry: &Entry<'_>| {
+            ClaimValue::sender_in(entry.value).is_some_and(|sender| devices.contains(sender))
+                || ClaimValue::recipient_in(entry.value).is_some_and(|digest| digests.contains(&digest))
+        };
+
         let mut parts = Vec::<Self>::new();
         let exits = Vec::from_iter(state.tables().keys().cloned());
         for exit in exits {
+            let is_moving: &dyn Fn(&Entry<'_>) -> bool = if has_device_notes(&exit) {
+                &is_note
+            } else if is_for_peer {
+                &is_claim
+            } else {
+                continue;
+            };
             let mut start = Some(Vec::new());
             while let Some(from) = start {
                 let mut part = parts.pop_if(|last| last.0.len() < STEP_KEYS).unwrap_or_default();
-                start = part.add_step(&exit, from, devices, state);
+                start = part.add_step(&exit, from, is_moving, state);
                 parts.push(part);
             }
         }
@@ -48,7 +67,7 @@ impl MovingKeys {
         &mut self,
         exit: &Arc<str>,
         start: Vec<u8>,
-        devices: &BTreeSet<String>,
+        is_moving: &dyn Fn(&Entry<'_>) -> bool,
         state: &SharedState,
     ) -> Option<Vec<u8>> {
         let range = KeyRange { start, ..KeyRange::default() };
@@ -56,7 +75,7 @@ impl MovingKeys {
         let visited =
             state.tables().get(exit)?.pages().list(&range, STEP_KEYS, clock::now().wall_ms, |entry| {
                 entry.key.clone_into(&mut next);
-                if ClaimValue::sender_in(entry.value).is_some_and(|sender| devices.contains(sender)) {
+                if is_moving(&entry) {
                     let key = StateKey::new(Arc::clone(exit), Bytes::copy_from_slice(entry.key));
                     self.0.insert(
                         key,
@@ -72,20 +91,28 @@ impl MovingKeys {
 impl ExitState {
     /// Leaves out the keys that have been freed since the search, or still may be. The other gateway would not learn of that.
     pub(in crate::core) fn keep_final(&self, keys: &mut MovingKeys, watched: &WatchedMessages, now_ms: u64) {
-        keys.0.retain(|key, write| self.shared.get_at(key, now_ms).as_ref() == Some(&write.value));
-        for claim in watched.claims_of_puts() {
+        keys.0.retain(|key, write| match self.shared.get_at(key, now_ms) {
+            Some(current) if has_device_notes(&key.exit) => {
+                write.value = current;
+                true
+            }
+            current => current.as_ref() == Some(&write.value),
+        });
+        for claim in watched.claims() {
             keys.0.remove(&claim.state_key());
         }
     }
 
-    /// Stores those of another gateway's keys that no message has here.
+    /// Stores another gateway's notes, and those of its keys that no message has here.
     pub(in crate::core) fn import(&mut self, keys: MovingKeys, now_ms: u64, batch: &mut Batch) {
         let mut writes = Writes::new();
         for (key, write) in keys.0 {
-            if self.shared.get_at(&key, now_ms).is_none()
+            if has_device_notes(&key.exit) {
+                writes.insert(key, write);
+            } else if self.shared.get_at(&key, now_ms).is_none()
                 && let Some(mut value) = ClaimValue::decode(&write.value)
             {
-                value.checked_by = Some(PEER);
+                value.checked_by = Some(ClaimValue::PEER);
                 writes.insert(key, Write { value: value.encode(), ..write });
             }
         }
@@ -94,4 +121,60 @@ impl ExitState {
         self.apply(&writes, &mut commit, now_ms);
         batch.commit(commit);
     }
+
+    /// Finds a peer's order for the same device among the keys that a message has taken. Its exit could not tell, unless the
+    /// address had named the device by then.
+    pub(in crate::core) fn find_peers_order(used: &StateUse, device: &str) -> Option<Duplicate> {
+        used.access.writes.iter().find_map(|(key, write)| {
+            let stored = used.access.reads.get(key)?.as_ref()?;
+            let value = ClaimValue::decode(stored).filter(|it| it.is_peers_order() && it.is_for(device))?;
+            ClaimValue::decode(&write.as_ref()?.value)?;
+            Some(duplicate_of(key.clone(), stored.clone(), &value))
+        })
+    }
+
+    /// Finds an order for the same device that has taken a key of a peer's message here. The peer has compared it with its own.
+    pub(in crate::core) fn find_earlier_order(
+        &self,
+        trail: &Trail,
+        device: &str,
+        now_ms: u64,
+    ) -> Option<Duplicate> {
+        trail.claims.iter().find_map(|claim| {
+            let (key, stored) = self.locate(claim, None, now_ms);
+            let stored = stored.filter(|stored| claim.own_value(stored).is_none())?;
+            let value =
+                ClaimValue::decode(&stored).filter(|it| it.checked_by.is_none() && it.is_for(device))?;
+            Some(duplicate_of(key, stored, &value))
+        })
+    }
+
+    /// Gives a peer's message those of its keys that no message has claimed here, for their remaining time.
+    pub(in crate::core) fn claim_for_forwarded(
+        &mut self,
+        trail: &Trail,
+        msg_id: MsgId,
+        device: &str,
+        unit: UnitId,
+        now_ms: u64,
+    ) {
+        for claim in &trail.claims {
+            let (key, stored) = self.locate(claim, Some(unit), now_ms);
+            if stored.is_none_or(|it| ClaimValue::decode(&it).is_some_and(|value| value.is_peers_order())) {
+                let mut value = claim.value(msg_id, None).for_device(device);
+                value.checked_by = Some(ClaimValue::PEER);
+                let ttl_s = claim.until_s.saturating_sub(now_ms / 1_000).min(claim.ttl_s);
+                self.stage_value(key, Some(value.encode()), ttl_s, unit, now_ms);
+            }
+        }
+    }
+}
+
+fn has_device_notes(table: &str) -> bool {
+    table == NoteTable::Parts.name()
+}
+
+fn duplicate_of(key: StateKey, stored: Bytes, value: &ClaimValue) -> Duplicate {
+    let owner = value.to_owner(String::from_utf8_lossy(&key.key).into_owned());
+    Duplicate { key, stored, owner }
 }

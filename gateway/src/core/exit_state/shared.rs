@@ -90,4 +90,8 @@ impl StateReader for SharedState {
     fn term(&self) -> u8 {
         self.term.load(Ordering::Relaxed)
     }
+
+    fn now_ms(&self) -> u64 {
+        clock::now().wall_ms
+    }
 }

@@ -10,8 +10,9 @@ use mqe::DeviceName;
 use mqe::area::{Area, CopyState};
 use mqe::slots::SLOTS;
 use mqe_exits::{Claim, StateKey, Trail};
+use qmgr::QueueManager;
 use serde::{Deserialize, Serialize};
-use store::{Batch, Commit, Id, KeyedChange, Op, Recovered, UnitId};
+use store::{Batch, Commit, Id, KeyedChange, Op, Recovered, RecoveredMessage, UnitId};
 
 use super::claims::ClaimChange;
 
@@ -22,6 +23,8 @@ const PREFIX: &[u8] = b"gK";
 #[serde(default)]
 pub(in crate::core) struct Risks {
     pub(in crate::core) is_non_persistent: bool,
+    /// Whether it was put as non-persistent, but survives a restart because a duplicate of it has been acknowledged.
+    pub(in crate::core) is_repeated: bool,
     /// The unknown device that it waits for.
     pub(in crate::core) parked_for: Option<String>,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
@@ -41,6 +44,9 @@ struct Watched {
     trail: Trail,
     #[serde(flatten)]
     risks: Risks,
+    /// Its index entry, if it is not persistent.
+    #[serde(skip)]
+    entry: Option<Box<RecoveredMessage>>,
 }
 
 #[derive(Debug, Default)]
@@ -48,8 +54,8 @@ pub(in crate::core) struct WatchedMessages {
     messages: BTreeMap<Id, Watched>,
     parked: BTreeMap<DeviceName, BTreeSet<Id>>,
     expiring: BTreeSet<(u64, Id)>,
-    /// The private keys of the parked and held messages' claims.
-    parked_claims: BTreeSet<(StateKey, Id)>,
+    /// The private keys of the parked, held and non-persistent messages' claims.
+    by_claim: BTreeSet<(StateKey, Id)>,
     /// The parked messages whose keys others have taken.
     superseded: BTreeSet<Id>,
     /// The number of devices when the parked messages were last checked.
@@ -59,17 +65,20 @@ pub(in crate::core) struct WatchedMessages {
 }
 
 impl WatchedMessages {
+    /// Makes the repeated messages persistent for the queue manager's recovery.
+    pub(in crate::core) fn keep_repeated(recovered: &mut Recovered) {
+        let repeated = stored_messages(recovered).filter(|(_, message)| message.risks.is_repeated);
+        let repeated = BTreeSet::from_iter(repeated.map(|(id, _)| id));
+        for message in &mut recovered.messages {
+            message.persistent |= repeated.contains(&message.id);
+        }
+    }
+
     /// `batch` must have the deletions of the recovery.
     pub(in crate::core) fn recover(recovered: &Recovered, batch: &Batch) -> Self {
         let mut watched = Self::default();
-        let prepared = recovered.prepared.iter().flat_map(|unit| &unit.changes);
-        let prepared = prepared.filter_map(|change| Some((&change.key, change.value.as_ref()?)));
-        for (key, value) in recovered.keyed.iter().map(|(key, value)| (key, value)).chain(prepared) {
-            if let Some(Ok(id)) = key.strip_prefix(PREFIX).map(TryInto::try_into)
-                && let Ok(message) = serde_json::from_slice(value)
-            {
-                watched.insert(Id::from_u64(u64::from_be_bytes(id)), message);
-            }
+        for (id, message) in stored_messages(recovered) {
+            watched.insert(id, message);
         }
         if watched.messages.is_empty() {
             return watched;
@@ -97,10 +106,30 @@ impl WatchedMessages {
         unit: UnitId,
         batch: &mut Batch,
     ) {
-        let message = Watched { trail, risks };
-        let value = serde_json::to_vec(&message).ok().map(Into::into);
-        batch.keyed(Some(unit), KeyedChange { key: key_of(record), value });
+        let entry = if risks.is_non_persistent { entry_of(record, batch.ops()) } else { None };
+        let message = Watched { trail, risks, entry };
+        batch.keyed(Some(unit), message.to_change(record));
         self.insert(record, message);
+    }
+
+    /// Lets the non-persistent message that has a claim survive a restart.
+    pub(in crate::core) fn keep(
+        &mut self,
+        claim: &Claim,
+        queue_manager: &mut QueueManager,
+        batch: &mut Batch,
+    ) {
+        let mut commit = Commit::default();
+        for record in self.with_claim(claim) {
+            if let Some(message) = self.messages.get_mut(&record)
+                && let Some(entry) = message.entry.take()
+                && queue_manager.expect_to_survive_restart(&entry, &mut commit)
+            {
+                message.risks.is_repeated = true;
+                commit.changes.push(message.to_change(record));
+            }
+        }
+        batch.commit(commit);
     }
 
     /// Stops watching a parked or held message that continues as another record.
@@ -110,7 +139,7 @@ impl WatchedMessages {
 
     /// Watches the record that was written in place of a watched one, since the batch had `first_op` operations.
     pub(in crate::core) fn follow(&mut self, old: Id, first_op: usize, unit: UnitId, batch: &mut Batch) {
-        if let Some(Watched { trail, risks }) = self.messages.get(&old).cloned()
+        if let Some(Watched { trail, risks, .. }) = self.messages.get(&old).cloned()
             && let Some((new, _)) = first_written(&batch.ops()[first_op..])
         {
             self.add(new, trail, risks, unit, batch);
@@ -195,9 +224,8 @@ impl WatchedMessages {
 
     /// Notes that other messages have taken the keys of these parked ones.
     pub(in crate::core) fn supersede(&mut self, claims: &[Claim]) {
-        for key in claims.iter().map(Claim::private_key) {
-            let later = self.parked_claims.range((key.clone(), Id::from_u64(0))..);
-            self.superseded.extend(later.take_while(|(other, _)| *other == key).map(|(_, id)| *id));
+        for claim in claims {
+            self.superseded.extend(self.with_claim(claim));
         }
     }
 
@@ -226,9 +254,14 @@ impl WatchedMessages {
             .collect()
     }
 
-    pub(super) fn claims_of_puts(&self) -> impl Iterator<Item = &Claim> {
-        let trails = self.messages.values().map(|message| &message.trail);
-        trails.filter(|trail| trail.sender().is_some()).flat_map(|trail| &trail.claims)
+    pub(super) fn claims(&self) -> impl Iterator<Item = &Claim> {
+        self.messages.values().flat_map(|message| &message.trail.claims)
+    }
+
+    fn with_claim(&self, claim: &Claim) -> Vec<Id> {
+        let key = claim.private_key();
+        let later = self.by_claim.range((key.clone(), Id::from_u64(0))..);
+        later.take_while(|(other, _)| *other == key).map(|(_, id)| *id).collect()
     }
 
     /// Returns the device that a message waits for, unless that has been added since.
@@ -241,8 +274,8 @@ impl WatchedMessages {
         if let Some(device) = message.device() {
             self.parked.entry(device).or_default().insert(record);
         }
-        if message.risks.parked_for.is_some() || message.risks.is_held {
-            self.parked_claims.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
+        if message.risks.parked_for.is_some() || message.risks.is_held || message.entry.is_some() {
+            self.by_claim.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
         }
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));
         self.messages.insert(record, message);
@@ -251,9 +284,9 @@ impl WatchedMessages {
     fn remove(&mut self, record: Id, commit: &mut Commit) -> Option<Watched> {
         let message = self.messages.remove(&record)?;
         commit.remove(key_of(record));
-        if !self.parked_claims.is_empty() {
+        if !self.by_claim.is_empty() {
             for claim in &message.trail.claims {
-                self.parked_claims.remove(&(claim.private_key(), record));
+                self.by_claim.remove(&(claim.private_key(), record));
             }
         }
         if let Some(at) = message.risks.expiry_ms {
@@ -269,6 +302,10 @@ impl WatchedMessages {
 }
 
 impl Watched {
+    fn to_change(&self, record: Id) -> KeyedChange {
+        KeyedChange { key: key_of(record), value: serde_json::to_vec(self).ok().map(Into::into) }
+    }
+
     fn device(&self) -> Option<DeviceName> {
         DeviceName::new(self.risks.parked_for.as_ref()?).ok()
     }
@@ -278,6 +315,22 @@ impl Watched {
 pub(in crate::core) fn first_written(ops: &[Op]) -> Option<(Id, bool)> {
     ops.iter().find_map(|op| match op {
         Op::Message(stored, written) => Some((stored.id, written.persistent)),
+        _ => None,
+    })
+}
+
+fn stored_messages(recovered: &Recovered) -> impl Iterator<Item = (Id, Watched)> {
+    let prepared = recovered.prepared.iter().flat_map(|unit| &unit.changes);
+    let prepared = prepared.filter_map(|change| Some((&change.key, change.value.as_ref()?)));
+    recovered.keyed.iter().map(|(key, value)| (key, value)).chain(prepared).filter_map(|(key, value)| {
+        let id = u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?);
+        Some((Id::from_u64(id), serde_json::from_slice(value).ok()?))
+    })
+}
+
+fn entry_of(record: Id, ops: &[Op]) -> Option<Box<RecoveredMessage>> {
+    ops.iter().rev().find_map(|op| match op {
+        Op::Message(stored, written) if stored.id == record => Some(Box::new(written.recovered(stored))),
         _ => None,
     })
 }

@@ -9,7 +9,7 @@ use qmgr::RouteOutcome;
 use store::Commit;
 
 use super::Placement;
-use crate::core::exit_state::{ClaimChange, Risks, first_written};
+use crate::core::exit_state::{ClaimChange, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -82,6 +82,36 @@ impl Placement {
         unit.stores.exit_state.reclaim(trail, msg_id, unit.id, unit.turn.now.wall_ms);
     }
 
+    /// Adds the state that the exits wrote for a message to its unit. If they have discarded it as a duplicate, its sender now
+    /// relies on the first.
+    pub(in crate::core) fn stage_state(&self, used: Option<&StateUse>, unit: &mut Unit<'_>) {
+        if let Some(used) = used {
+            let mut trail = Trail::default();
+            trail.claims = used.non_persistent_firsts();
+            self.change_claims(&trail, ClaimChange::Repeated, unit);
+        }
+        unit.stage_state(used);
+    }
+
+    /// Names a message's device in the keys that it has claimed in this unit, so that they can follow the device to a peer.
+    pub(in crate::core) fn set_recipient(
+        &self,
+        device: DeviceName,
+        reclaimed: Option<&Trail>,
+        used: Option<&StateUse>,
+        unit: &mut Unit<'_>,
+    ) {
+        if !self.has_whole_fleet() || device.is_class() {
+            return;
+        }
+        let state = &mut unit.stores.exit_state;
+        let mut keys = Vec::from_iter(used.into_iter().flat_map(StateUse::written_keys).cloned());
+        if let Some(trail) = reclaimed.filter(|trail| !trail.is_retried_copy) {
+            keys.extend(state.keys_of(trail, unit.id, unit.turn.now.wall_ms));
+        }
+        state.set_recipient(&keys, device.as_str(), unit.id);
+    }
+
     /// Watches the copying of a group's message for some slots, which may have no member at all.
     pub(in crate::core::placement) fn watch_copying(
         &self,
@@ -114,9 +144,12 @@ impl Placement {
             set_trail(&mut message, Some(&new));
         }
         old.claims.retain(|claim| !new.claims.contains(claim));
-        if !unit.discards_as_duplicate(&new, msg_id) {
+        if let Some(duplicate) = unit.find_duplicate(&new) {
+            unit.discard_and_trace(&duplicate, msg_id);
+        } else {
             store(self, &message, unit)?;
             self.reclaim(&new, msg_id, unit);
+            self.set_recipient(to, Some(&new), None, unit);
         }
         self.free_claims(Some(&old), unit);
         Ok(())

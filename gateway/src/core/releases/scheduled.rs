@@ -82,8 +82,8 @@ impl Releases {
             let duplicate = unit.stores.exit_state.find_duplicate(&trail, None, wall_ms);
             let has_lost_key = unit.stores.exit_state.has_lost_key(&trail, wall_ms);
             let reason = if has_lost_key { Reason::UNKNOWN_REMOTE_Q_MGR } else { Reason::Q_DELETED };
-            let letter =
-                DeadLetter::for_device(content.original(), &to, reason, wall_ms).explained(duplicate);
+            let letter = DeadLetter::for_device(content.original(), &to, reason, wall_ms)
+                .explained(duplicate.map(|it| it.to_string()));
             placement.dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)?;
             record_end(&letter, letter.copy_state(), kept, content, placement, unit);
             return Ok(());

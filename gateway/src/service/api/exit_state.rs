@@ -65,7 +65,7 @@ async fn show(context: Context, query: StateQuery) -> Result<StatePage, Problem>
                 || escape(&listed.value[..listed.value.len().min(SHOWN_BYTES_MAX)]),
                 |owner| {
                     let note =
-                        if owner.term == term { "" } else { "; only the hub's copy of this key counts" };
+                        if owner.counts_in(term) { "" } else { "; only the hub's copy of this key counts" };
                     escape(format!("{owner}{note}").as_bytes())
                 },
             ),

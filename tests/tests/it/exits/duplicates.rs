@@ -93,6 +93,24 @@ fn restart_frees_only_the_key_of_a_message_that_it_loses() {
 }
 
 #[test]
+fn acknowledged_duplicate_keeps_its_first_put_through_restarts() {
+    let mut gateway = start(&[REWRITE, DEDUPLICATE]);
+    publish_at_qos_0(&gateway, "DEV1", "1");
+    wait_for_depth(&gateway, "DEV.QUEUE.1", 1);
+    for _ in 0..2 {
+        assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1", "1"), 201);
+        gateway.kill();
+        gateway.restart();
+        assert_eq!(gateway.depth("DEV.QUEUE.1"), 1);
+    }
+    assert_eq!(app(&gateway).drain("DEV.QUEUE.1").len(), 1);
+    gateway.kill();
+    gateway.restart();
+    assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.1", "1"), 201);
+    assert_eq!(gateway.depth("DEV.QUEUE.1"), 0);
+}
+
+#[test]
 fn retried_puts_are_checked() {
     let gateway = start(&[REWRITE, DEDUPLICATE]);
     gateway.mqsc(INHIBIT);

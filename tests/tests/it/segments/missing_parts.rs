@@ -1,5 +1,6 @@
 //! `status` names a device that is left with a part of a group, whatever has removed the rest.
 
+use integration_tests::shards::{Layout, Shards};
 use mq_wire::{DataDescription, MsgId, Properties, prepend_properties};
 
 use super::*;
@@ -69,4 +70,34 @@ fn missing_end_is_reported_unless_the_sender_marks_none() {
         pull(gateway, "DEV_1", 3);
         wait_for_only_report(gateway, "0202: it lacks number 3 at offset 0");
     });
+}
+
+/// Leaves a device with the first members of two groups, and lets the last of one and the rest of the other wait.
+fn begin_two_groups(queue_manager: &Service, gateway: &Service, device: &str) {
+    for (group, number) in [(1, 1), (2, 1), (1, 2), (1, 3), (2, 3)] {
+        put_to(queue_manager, &format!("Q%{device}"), member(group, number));
+    }
+    pull(gateway, device, 2);
+}
+
+#[test]
+fn record_of_parts_follows_its_device_to_a_peer() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    begin_two_groups(old, old, "DEV_1");
+    peers.move_device(0, "DEV_1 --to GATE2").assert_success();
+    pull(new, "DEV_1", 3);
+    wait_for_only_report(new, "0202: it lacks number 2");
+    assert_eq!(reports(old), [""; 0]);
+}
+
+#[test]
+fn record_of_parts_follows_its_device_to_a_member() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, ..Layout::default() });
+    let [hub, new] = [&shards[0], &shards[1]];
+    begin_two_groups(hub, hub, "DEV_1");
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    pull(new, "DEV_1", 3);
+    wait_for_only_report(new, "0202: it lacks number 2");
 }

@@ -23,6 +23,7 @@ mod views;
 pub use admission::{Admission, EnqueueOutcome, Intake};
 pub(crate) use devices::RemovalCheck;
 pub use devices::RemovalMode;
+pub use moves_in::{Arrival, Arrivals};
 pub use recovery::unsettled_owners;
 pub use releases::Resend;
 pub(crate) use sharding::SlotSweep;

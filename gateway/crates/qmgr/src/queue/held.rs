@@ -43,6 +43,10 @@ impl HeldMessageTable {
         self.0.get(&id)
     }
 
+    pub(crate) fn entry_mut(&mut self, id: Id) -> Option<&mut Entry> {
+        self.0.get_mut(&id).map(|held| &mut held.entry)
+    }
+
     pub(crate) fn range(&self, ids: impl RangeBounds<Id>) -> impl DoubleEndedIterator<Item = &HeldMessage> {
         self.0.range(ids).map(|(_, held)| held)
     }

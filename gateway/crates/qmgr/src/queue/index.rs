@@ -252,13 +252,14 @@ impl Index {
     /// Updates the location of the message at `key` after compaction. Returns `false` if no message with this
     /// id is at `key`.
     pub(crate) fn set_location(&mut self, key: Key, id: Id, location: Location) -> bool {
-        let class = self.class_mut(key.class);
-        let Some(entry) = class.and_then(|class| class.get_mut(key.order)).filter(|entry| entry.id == id)
-        else {
-            return false;
-        };
+        let Some(entry) = self.entry_mut(key, id) else { return false };
         entry.location = location;
         true
+    }
+
+    /// Returns the message at `key` if it has this id. The caller must not change what the indexes depend on.
+    pub(crate) fn entry_mut(&mut self, key: Key, id: Id) -> Option<&mut Entry> {
+        self.class_mut(key.class)?.get_mut(key.order).filter(|entry| entry.id == id)
     }
 
     /// Inserts a message. `special` holds its extra attributes, if the entry is flagged as having any.

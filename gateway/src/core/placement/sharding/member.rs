@@ -109,7 +109,7 @@ impl Placement {
             return;
         }
         if ends_term(sharding.name, &sharding.topology, &new) {
-            stores.exit_state.begin_term(turn.now.wall_ms, &mut turn.batch);
+            stores.exit_state.end_term(turn.now.wall_ms, &mut turn.batch);
         }
         let hub_store = |topology: &Topology| topology.hub().map(|hub| hub.store);
         if hub_store(&new) != hub_store(&sharding.topology) {

@@ -216,6 +216,10 @@ impl Placement {
             _ => {}
         }
 
+        if self.is_remote_member() && pull.knows_claims {
+            stores.exit_state.begin_first_term(turn.now.wall_ms, &mut turn.batch);
+        }
+
         let name = queue.name();
         let now = turn.mqe_now();
         delete_applied(&name, &pull.applied, stores, turn);

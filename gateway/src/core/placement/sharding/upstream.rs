@@ -281,11 +281,10 @@ impl Placement {
 
                 // The member knows neither the other members' puts nor the retries of dead letters.
                 let trail = self.trail_of_put(message, member);
-                if let Some(why) =
-                    unit.stores.exit_state.discard_duplicate(&trail, unit.id, unit.turn.now.wall_ms)
-                {
+                if let Some(duplicate) = unit.find_duplicate(&trail) {
                     self.keep_duplicate_put(device, message, &trail, unit)?;
                     self.free_claims_of_duplicate(&trail, unit);
+                    let why = unit.discard(&duplicate);
                     let subject = Subject(message.descriptor.msg_id);
                     let note = Routed::Duplicate { device: device.to_string(), subject, why };
                     self.add_routed((member, false), &empty_entry(), &note, unit);

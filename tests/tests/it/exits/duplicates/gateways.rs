@@ -190,3 +190,77 @@ fn keys_of_puts_follow_their_device_to_a_peer() {
     peers.move_device(1, "DEV1 --to GATE1").assert_success();
     assert_eq!(arrivals(old, "DEV1", &["1", "lost", "2"], old), ["2"]);
 }
+
+/// Puts orders at a peer, and waits until it has taken them. Their text is their key.
+fn put_at(gateway: &Service, name: &str, device: &str, orders: &[&str]) {
+    for order in orders {
+        let put = format!("echo {order} | gw amqsput ORDERS%{device} {name} --property order={order}");
+        assert_shell(gateway, &put, true, "");
+    }
+    wait_for_depth(gateway, name, 0);
+}
+
+#[test]
+fn order_arrives_once_on_either_route_after_a_move() {
+    let per_device = &DEDUPLICATE.replace("retention", "per=device retention");
+    for chain in [[REWRITE, DEDUPLICATE], [DEDUPLICATE, REWRITE], [REWRITE, per_device]] {
+        let mut peers = Peers::start_with(GATEWAY, &chain.concat());
+        let old = &peers.gateways[0];
+        put_at(old, "GATE1", "DEV1", &["read", "waits"]);
+        put_at(old, "GATE1", "DEV2", &["stays"]);
+        assert_eq!(pull(old, "DEV1", 1), ["read"]);
+        peers.move_device(0, "DEV1 --to GATE2").assert_success();
+        peers.gateways[1].kill();
+        peers.gateways[1].restart();
+
+        // Two regions can use the same numbers for different devices.
+        let [old, new] = &peers.gateways;
+        put_at(new, "GATE2", "DEV1", &["read", "waits", "stays", "new"]);
+        put_at(new, "GATE2", "DEV3", &["shared", "waits"]);
+        let forwarded = put(old, "ORDERS%DEV1", "new", "--property order=new");
+        put_at(old, "GATE1", "DEV1", &["shared", "old"]);
+        assert_eq!(pull(new, "DEV1", 5), ["waits", "stays", "new", "shared", "old"], "{chain:?}");
+        put_at(new, "GATE2", "DEV1", &["old", "end"]);
+        assert_eq!(pull(new, "DEV1", 1), ["end"], "{chain:?}");
+        assert_eq!(pull(new, "DEV3", 2), ["shared", "waits"], "{chain:?}");
+        assert!(run_tool(new, &["trace", &forwarded]).contains("new, first in message"));
+    }
+}
+
+#[test]
+fn forwarded_order_has_its_key_only_until_it_is_cancelled_or_too_old() {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    put_at(old, "GATE1", "DEV1", &["first"]);
+    let id = put(old, "ORDERS%DEV1", "wrong", &format!("--property order=1 {IN_AN_HOUR}"));
+    wait_for_keys(old, &["m:1", "m:first"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    wait_for_keys(new, &["m:first"]);
+    peers.move_device(0, "DEV1 --scheduled").assert_success();
+    wait_for_keys(new, &["m:1", "m:first"]);
+    succeeds(new, &format!("deliveries cancel {id} --yes"), "");
+    wait_for_keys(new, &["m:first"]);
+
+    let config = fs::read_to_string(old.config_file()).unwrap();
+    fs::write(old.config_file(), config.replace("retention=1h", "retention=1s")).unwrap();
+    succeeds(old, "reload", "");
+    put_at(new, "GATE2", "DEV1", &["2"]);
+    put(old, "ORDERS%DEV1", "due", "--property order=2 --property mqe_not_before=$(($(date +%s) + 4))000");
+    assert_eq!(pull(new, "DEV1", 3), ["first", "2", "due"]);
+}
+
+#[test]
+fn duplicate_at_a_member_keeps_the_first_put_through_a_restart_of_the_hub() {
+    let (mut shards, device) = hub_and_member("");
+    publish_at_qos_0(&shards[1], &device, "1");
+    wait_for_depth(&shards[0], "DEV.QUEUE.1", 1);
+    assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.1", "1"), 201);
+    wait::until("an empty queue", TIMEOUT, || {
+        (shards.report()["members"][1]["queued_at_member"] == 0).then_some(())
+    });
+    assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.2", "end"), 201);
+    wait_for_depth(&shards[0], "DEV.QUEUE.2", 1);
+    shards[0].stop();
+    shards.restart(0);
+    assert_eq!(arrivals(&shards[1], &device, &[], &shards[0]), ["1"]);
+}

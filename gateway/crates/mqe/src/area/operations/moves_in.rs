@@ -1,7 +1,9 @@
 //! Receives devices from other gateways, and the messages that are forwarded for them later.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mq_wire::QMgrName;
-use store::Batch;
+use store::{Batch, Id};
 
 use crate::area::Area;
 use crate::area::common::{AreaEffect, DeviceNumber, EnqueueError, GroupError, NoticeKind};
@@ -10,7 +12,30 @@ use crate::area::moves::{Demand, RequestError};
 use crate::area::registry::{Role, export_has_password};
 use crate::area::sessions::{ImportedSession, PutHistory};
 use crate::peer::{DeliveryState, Handover, MovedRecords, Request, Response};
-use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now};
+use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
+
+/// What the caller knows about the messages in a peer's requests, and what has become of them.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Arrivals {
+    pub records: MovedRecords,
+    /// The messages to acknowledge without storing them, unless the device may have them already.
+    pub duplicates: BTreeSet<Uid>,
+    /// The outcomes of the messages in the batches that were accepted. One that had expired has none.
+    pub outcomes: BTreeMap<Uid, Arrival>,
+}
+
+/// The outcome of a peer's message.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Arrival {
+    Queued,
+    /// It waits for its time, as this record.
+    Held(Id),
+    Discarded,
+}
 
 impl Area {
     /// Handles a list of requests from an authenticated peer. Send the responses only once the current store
@@ -23,16 +48,16 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Option<Vec<Response>> {
-        self.peer_requests_with_records(now, (from, link), (requests, &MovedRecords::new()), batch, out)
+        self.peer_requests_with_records(now, (from, link), (requests, &mut Arrivals::default()), batch, out)
     }
 
-    /// Like [`Self::peer_requests`], with the delivery records of the messages.
+    /// Like [`Self::peer_requests`], with further details of the messages.
     #[doc(hidden)]
     pub fn peer_requests_with_records(
         &mut self,
         now: Now,
         (from, link): (QMgrName, ConnId),
-        (requests, records): (Vec<(DeviceName, Request)>, &MovedRecords),
+        (requests, arrivals): (Vec<(DeviceName, Request)>, &mut Arrivals),
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Option<Vec<Response>> {
@@ -42,7 +67,7 @@ impl Area {
         self.set_time(now);
         let gateway = self.settings.gateway;
         let answers = requests.into_iter().map(|(device, request)| {
-            let answer = self.peer_request(now, from, device, (request, records), batch, out);
+            let answer = self.peer_request(now, from, device, (request, arrivals), batch, out);
             answer.unwrap_or_else(|reason| Response::Refused(format!("{gateway} refuses: {reason}")))
         });
         Some(answers.collect())
@@ -53,7 +78,7 @@ impl Area {
         now: Now,
         from: QMgrName,
         device: DeviceName,
-        (request, records): (Request, &MovedRecords),
+        (request, arrivals): (Request, &mut Arrivals),
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<Response, RequestError> {
@@ -74,7 +99,7 @@ impl Area {
                 Ok(Response::Begun)
             }
             Demand::Store(batch_number, messages) => {
-                self.accept_batch(now, number?, (from, batch_number), (&messages, records), batch, out)
+                self.accept_batch(now, number?, (from, batch_number), (&messages, arrivals), batch, out)
             }
             Demand::End(handover) => {
                 let number = number?;
@@ -103,19 +128,23 @@ impl Area {
         now: Now,
         number: DeviceNumber,
         (from, batch_number): (QMgrName, u64),
-        (received, records): (&[(DeliveryState, DeviceMessage)], &MovedRecords),
+        (received, arrivals): (&[(DeliveryState, DeviceMessage)], &mut Arrivals),
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<Response, RequestError> {
         received.first().ok_or(RequestError::EmptyBatch)?;
         let route = self.moves.route_from(from, number);
         let name = self.registry[number].name;
+        let Arrivals { records, duplicates, outcomes } = arrivals;
+        let (discarded, kept): (Vec<_>, Vec<_>) = received
+            .iter()
+            .partition(|(delivery, _)| duplicates.contains(&delivery.uid) && delivery.doubt.is_none());
         let is_early = |(delivery, message): &&(DeliveryState, DeviceMessage)| {
             let record = records.get(&delivery.uid);
             record.is_some_and(|record| record.is_early && !record.is_cancelled)
                 && message.not_before_ms() > Some(now.wall_ms)
         };
-        let (early, ordinary): (Vec<_>, Vec<_>) = received.iter().partition(is_early);
+        let (early, ordinary): (Vec<_>, Vec<_>) = kept.into_iter().partition(is_early);
         if route == Route::Forwarded {
             self.check_forwarded(now, name, !early.is_empty()).map_err(RequestError::Undelivered)?;
         }
@@ -140,10 +169,13 @@ impl Area {
 
         let has_open_unit = self.messages.mailbox(number).uncommitted > 0;
         let unit = batch.new_unit();
-        for (_, message) in early {
+        for (delivery, message) in early {
             // Only a lack of disk space refuses this, and then already the first.
-            self.hold_forwarded(now, name, message, unit, batch).map_err(RequestError::Undelivered)?;
+            let held =
+                self.hold_forwarded(now, name, message, unit, batch).map_err(RequestError::Undelivered)?;
+            outcomes.extend(held.map(|id| (delivery.uid, Arrival::Held(id))));
         }
+        outcomes.extend(discarded.iter().map(|(delivery, _)| (delivery.uid, Arrival::Discarded)));
 
         let to = &self.registry[number];
         let mut tx = Transaction::for_unit(unit);
@@ -164,6 +196,7 @@ impl Area {
             self.moves.add_incoming(number, first..=last, follows);
         }
         for &(id, delivery) in &stored {
+            outcomes.insert(delivery.uid, Arrival::Queued);
             self.messages.import_releases(number, id, delivery.releases, &mut tx);
             // Messages are in doubt only as part of a move, which means before END.
             if let (Route::Moved, Some((device_uid, since_ms))) = (route, delivery.doubt) {

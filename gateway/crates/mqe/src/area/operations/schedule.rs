@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mq_wire::MsgId;
 use store::{Batch, Commit, Id, UnitId};
 
-use super::{MessageState, MessageView};
+use super::{EnqueueOutcome, MessageState, MessageView};
 use crate::area::Area;
 use crate::area::common::{EnqueueError, TrackingError};
 use crate::area::groups::CopyStep;
@@ -197,7 +197,7 @@ impl Area {
         message: &DeviceMessage,
         unit: UnitId,
         batch: &mut Batch,
-    ) -> Result<(), EnqueueError> {
+    ) -> Result<Option<Id>, EnqueueError> {
         let mut message = message.clone();
         if self.wants_summary(&message) {
             let mut properties = message.flat_properties();
@@ -206,7 +206,9 @@ impl Area {
         }
         let mut admission = self.plan_hold(now, (to, &message), 0, None, batch)?;
         self.messages.restore_rank(&mut admission.plan);
-        self.apply(now, admission, unit, batch);
-        Ok(())
+        Ok(match self.apply(now, admission, unit, batch) {
+            EnqueueOutcome::Stored(uid) => Some(uid.id),
+            EnqueueOutcome::Expired => None,
+        })
     }
 }

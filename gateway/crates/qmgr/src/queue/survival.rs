@@ -1,0 +1,25 @@
+//! Lets a single non-persistent message survive a restart.
+
+use store::{Commit, RecoveredMessage};
+
+use super::index::Flags;
+use crate::manager::QueueManager;
+
+impl QueueManager {
+    /// Makes the get of a non-persistent message durable, as with NPMCLASS(HIGH), because the caller will recover it as
+    /// persistent. Returns `false` if it is gone, or is a part of a group, whose other parts would be lost.
+    #[doc(hidden)]
+    pub fn expect_to_survive_restart(&mut self, message: &RecoveredMessage, commit: &mut Commit) -> bool {
+        let queued = self.directory.get_mut(message.owner.0).and_then(|object| {
+            let key = object.key(message.priority, message.order);
+            object.local.as_deref_mut()?.index.entry_mut(key, message.id)
+        });
+        let Some(entry) = queued.or_else(|| self.held.entry_mut(message.id)) else { return false };
+        if entry.flags.contains(Flags::GROUPED) {
+            return false;
+        }
+        entry.flags = entry.flags.with(Flags::NPM_HIGH, true);
+        self.extra_attributes.write(entry, commit);
+        true
+    }
+}
