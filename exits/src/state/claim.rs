@@ -52,7 +52,7 @@ pub struct Claim {
     /// The digests of the scope (3 bytes), the message's address (2) and its stable id (3), and [`NON_PERSISTENT_BIT`].
     id: u64,
     pub ttl_s: u64,
-    /// When the key expires, in seconds since the Unix epoch, if the message is from MQ. A peer needs that.
+    /// When the key expires, in seconds since the Unix epoch, for another gateway that stores it later.
     #[serde(default, skip_serializing_if = "crate::trail::is_default")]
     pub until_s: u64,
     /// The unshortened key, split after the device's name, if each device has its own keys.
@@ -80,6 +80,8 @@ pub enum ClaimState {
     Held = 0xF5,
     /// The message is parked for a name that may be misspelt, so the key is free for another address.
     Parked = 0xF6,
+    /// The message has been sent to a peer, which may have discarded it as a duplicate. The key proves nothing to a peer.
+    Forwarded = 0xFA,
 }
 
 /// The value of a claimed key: the state, the claim's id, and the MsgId, the sending device or both.
@@ -130,7 +132,7 @@ impl ExitContext {
             key: key.to_owned(),
             id,
             ttl_s,
-            until_s: if self.direction() == Direction::FromMq { now_s.saturating_add(ttl_s) } else { 0 },
+            until_s: now_s.saturating_add(ttl_s),
             term: run.map_or(0, |run| run.term()),
             ..Claim::default()
         };
@@ -138,16 +140,17 @@ impl ExitContext {
         let stored;
         (claim.key, stored) = claim.locate(|key| self.state.read(key))?;
         self.state.require_outcome();
+        // An earlier exit may have emitted clones of one message.
+        if stored.is_some() && self.state.has_written(&claim.key)? {
+            return Ok(None);
+        }
+
+        let sender = (self.direction() == Direction::FromDevice).then(|| self.source().to_owned());
         // If the address does not name the device yet, the gateway compares the key of a peer's order later.
-        let applies = |value: ClaimValue| {
-            value.counts_in(claim.term) && (!value.is_peers_order() || value.is_for(q_mgr))
-        };
-        let applies = |stored: &Bytes| ClaimValue::split(stored).is_none_or(|(value, _)| applies(value));
+        let device = sender.as_ref().map_or(q_mgr, String::as_bytes);
+        let applies =
+            |stored: &Bytes| ClaimValue::decode(stored).is_none_or(|it| it.applies_to(&claim, device));
         if let Some(stored) = stored.filter(applies) {
-            // An earlier exit may have emitted clones of one message.
-            if self.state.has_written(&claim.key)? {
-                return Ok(None);
-            }
             // A member of version 0.1.14 makes letters without their claims. One that was refused before it had any has an id.
             let is_own_letter = |owner: &KeyOwner| {
                 self.direction() == Direction::FromMq
@@ -160,8 +163,7 @@ impl ExitContext {
             }
         }
 
-        let sender = (self.direction() == Direction::FromDevice).then(|| self.source());
-        let value = ClaimValue { term: claim.term, ..claim.value(header.msg_desc.msg_id, sender) };
+        let value = ClaimValue { term: claim.term, ..claim.value(header.msg_desc.msg_id, sender.as_deref()) };
         self.state.set(&claim.key, value.encode(), time_to_live)?;
         self.state.claims.push(claim);
         Ok(None)
@@ -278,6 +280,15 @@ impl Claim {
         ClaimValue { state: ClaimState::Held, checked_by, term: 0, recipient: None, id: self.id, name }
     }
 
+    /// Returns how long its key lasts at another gateway that stores it now.
+    pub fn remaining_s(&self, now_ms: u64) -> u64 {
+        self.until_s.saturating_sub(now_ms / 1_000).min(self.ttl_s)
+    }
+
+    pub fn is_persistent(&self) -> bool {
+        self.id & NON_PERSISTENT_BIT == 0
+    }
+
     /// Decodes the key's value, if this claim has written it.
     pub fn own_value(&self, stored: &[u8]) -> Option<ClaimValue> {
         ClaimValue::decode(stored).filter(|value| value.id == self.id)
@@ -290,10 +301,10 @@ impl Claim {
             return Some(KeyOwner { key, msg_id: None, device: None });
         };
         let is_free = match value.state {
-            // The key has expired at that member, or an operator has removed it there.
-            _ if self.checked_by.is_some() && self.checked_by == value.checked_by => true,
-            ClaimState::Held if !value.is_peers_order() => false,
-            ClaimState::Held | ClaimState::Parked => value.id >> 24 != self.id >> 24,
+            // The key has expired at that member, or an operator has removed it there, unless it leaves the check to the hub.
+            _ if self.checked_by.is_some() && self.checked_by == value.checked_by => value.is_persistent(),
+            ClaimState::Held | ClaimState::Forwarded if !value.is_from_peer() => false,
+            _ => value.id >> 24 != self.id >> 24,
         };
         (!is_free).then(|| value.to_owner(key))
     }
@@ -308,14 +319,21 @@ impl ClaimValue {
         self.term == 0 || self.term == term
     }
 
-    /// Returns whether a peer has claimed the key for a message from MQ. It then applies only to that message's device, because
-    /// two gateways can use the same keys for different devices.
-    pub fn is_peers_order(&self) -> bool {
-        self.checked_by == Some(Self::PEER) && self.recipient.is_some()
+    pub fn is_from_peer(&self) -> bool {
+        self.checked_by == Some(Self::PEER)
     }
 
     pub fn is_for(&self, device: impl AsRef<[u8]>) -> bool {
         self.recipient == Some(Self::digest_of(device))
+    }
+
+    /// Returns whether another value is that of a different message for the same device.
+    pub fn is_repeated_by(&self, other: &Self) -> bool {
+        self.recipient.is_some() && self.recipient == other.recipient && self.id != other.id
+    }
+
+    pub fn is_persistent(&self) -> bool {
+        self.id & NON_PERSISTENT_BIT == 0
     }
 
     #[must_use]
@@ -330,12 +348,6 @@ impl ClaimValue {
 
     pub fn recipient_in(stored: &[u8]) -> Option<[u8; 4]> {
         Self::split(stored)?.0.recipient
-    }
-
-    /// Returns whether a value is that of a device's put which a restart may delete.
-    pub fn is_of_non_persistent_put(stored: &[u8]) -> bool {
-        Self::split(stored).is_some_and(|(value, _)| value.id & NON_PERSISTENT_BIT != 0)
-            && Self::sender_in(stored).is_some()
     }
 
     pub fn to_owner(&self, key: String) -> KeyOwner {
@@ -377,6 +389,17 @@ impl ClaimValue {
         split_name(Self::split(stored)?.1).1
     }
 
+    /// Returns whether an exit must compare a new claim for a device with this value.
+    fn applies_to(&self, claim: &Claim, device: &[u8]) -> bool {
+        // Two gateways can use the same keys for different devices.
+        if self.is_from_peer() {
+            return self.is_for(device) || split_name(&self.name).1.map(str::as_bytes) == Some(device);
+        }
+        // Only the hub knows whether its restart has deleted a member's non-persistent put.
+        let is_left_to_hub = self.term > 0 && !self.is_persistent();
+        self.counts_in(claim.term) && !is_left_to_hub
+    }
+
     /// Decodes a value up to its name, without an allocation.
     fn split(mut stored: &[u8]) -> Option<(Self, &[u8])> {
         let mut checked_by = None;
@@ -397,8 +420,9 @@ impl ClaimValue {
         }
 
         let (state, rest) = stored.split_first()?;
-        let state =
-            [ClaimState::Held, ClaimState::Parked].into_iter().find(|known| *known as u8 == *state)?;
+        let state = [ClaimState::Held, ClaimState::Parked, ClaimState::Forwarded]
+            .into_iter()
+            .find(|known| *known as u8 == *state)?;
         let (id, name) = rest.split_first_chunk()?;
         let head = Self { state, checked_by, term, recipient, id: u64::from_be_bytes(*id), name: Vec::new() };
         (name.len() <= NAME_BYTES_MAX).then_some((head, name))
@@ -419,6 +443,7 @@ impl fmt::Display for ClaimValue {
         }
         f.write_str(match self.state {
             ClaimState::Held if self.checked_by.is_some() => ", at another gateway",
+            ClaimState::Forwarded => ", sent to another gateway",
             ClaimState::Held => "",
             ClaimState::Parked => ", which waits for an unknown device",
         })

@@ -81,7 +81,7 @@ pub(super) fn deliver(
     if let Some(trail) = trail {
         placement.reclaim(trail, transfer.msg_id(), unit);
     }
-    placement.stage_state(state, unit);
+    unit.stage_state(state);
     if let Some(device) = recipient {
         placement.set_recipient(device, trail, state, unit);
     }

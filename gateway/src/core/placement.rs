@@ -3,7 +3,6 @@
 
 mod accept;
 pub(super) mod answers;
-mod arrivals;
 mod authorise;
 pub(super) mod claims;
 pub(super) mod control;
@@ -13,6 +12,7 @@ pub(super) mod explain;
 pub(super) mod forward;
 pub(super) mod letters;
 pub(super) mod order;
+pub(super) mod peer_claims;
 pub(super) mod permissions;
 pub(super) mod redirect;
 pub(crate) mod sharding;

@@ -97,7 +97,7 @@ impl<'a> Unit<'a> {
 
     /// Discards a duplicate that its exit has accepted, and returns the explanation for `trace`.
     pub(super) fn discard(&mut self, duplicate: &Duplicate) -> String {
-        self.change_claims(duplicate.non_persistent_first().as_slice(), ClaimChange::Repeated);
+        self.keep_through_restart(duplicate.non_persistent_first().as_slice());
         self.stores.exit_state.discard(duplicate)
     }
 
@@ -115,18 +115,15 @@ impl<'a> Unit<'a> {
     }
 
     pub(super) fn change_claims(&mut self, claims: &[Claim], change: ClaimChange) {
-        for claim in claims {
-            if change == ClaimChange::Repeated {
-                self.stores.watched.keep(claim, &mut self.stores.queue_manager, &mut self.turn.batch);
-            } else {
-                self.claim_changes.push((claim.clone(), change));
-            }
-        }
+        self.claim_changes.extend(claims.iter().map(|claim| (claim.clone(), change)));
     }
 
     /// Adds the state that the exits wrote for an accepted message, and then the changes to claimed keys so far.
     pub(super) fn stage_state(&mut self, used: Option<&StateUse>) {
         let now_ms = self.turn.now.wall_ms;
+        if let Some(used) = used {
+            self.keep_through_restart(&used.non_persistent_firsts());
+        }
         self.stores.exit_state.stage(used, self.id, now_ms);
         for (claim, change) in self.claim_changes.drain(..) {
             self.stores.exit_state.change_claim(&claim, change, self.id, now_ms);
@@ -180,6 +177,13 @@ impl<'a> Unit<'a> {
         self.undo(participant);
         self.id = self.turn.batch.new_unit();
         self.record = Commit { unit: Some(self.id), ..Commit::default() };
+    }
+
+    /// Protects the non-persistent messages with these claims, because the sender of a discarded duplicate now relies on them.
+    fn keep_through_restart(&mut self, claims: &[Claim]) {
+        for claim in claims {
+            self.stores.watched.keep(claim, &mut self.stores.queue_manager, &mut self.record);
+        }
     }
 
     fn undo(&mut self, participant: &mut impl Participant) {

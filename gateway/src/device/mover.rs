@@ -14,7 +14,9 @@ use mqe::{ConnId, DeviceMessage};
 
 use super::DeviceServer;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
-use crate::core::{self, Command, CoreHandle, Lane, MovingKeys, MovingMessage, PeerCommand, Stopped};
+use crate::core::{
+    self, Command, CoreHandle, Lane, LeavingClaims, MovingKeys, MovingMessage, PeerCommand, Stopped,
+};
 use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::schema::human;
 use crate::supervisor::Supervisor;
@@ -184,6 +186,7 @@ async fn send_request_batches(
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let aliases: Arc<[QMgrName]> = core.query(|core| core.placement.unshared_aliases().into()).await?;
+    let is_for_peer = core.query(|core| core.placement.has_whole_fleet()).await?;
     let mut last_used = clock::instant();
     // Close an idle link before the peer times it out.
     while let Ok(woken) =
@@ -195,16 +198,25 @@ async fn send_request_batches(
         core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
         let aliases = Arc::clone(&aliases);
         let own_name = peer.own_name;
-        let (requests, mut results) = system::blocking(move || {
+        let state = is_for_peer.then(|| Arc::clone(core.exit_state()));
+        let (requests, mut results, claims) = system::blocking(move || {
             let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
-            let read = |(body, moved): MovingMessage| {
+            let mut claims = LeavingClaims::default();
+            let mut read = |(body, moved): MovingMessage| {
                 body.read().map(|record| {
-                    let envelope = replace_alias(record.envelope, &aliases, own_name);
+                    let envelope = match &state {
+                        Some(state) => change_envelope(record.envelope, |message| {
+                            // The peer recognises only this gateway's name, and none of its aliases.
+                            let is_renamed = core::rename_gateway(message, &aliases, own_name);
+                            claims.add(message, state, clock::now().wall_ms) || is_renamed
+                        }),
+                        None => record.envelope,
+                    };
                     (moved.into_iter().fold(envelope, |it, moved| moved.add_to(it)), record.body)
                 })
             };
             for (device, request) in round {
-                match request.try_map(read) {
+                match request.try_map(&mut read) {
                     Ok(request) => requests.push((device, request)),
                     // An unreadable message blocks only its own device.
                     Err(error) => {
@@ -213,13 +225,17 @@ async fn send_request_batches(
                     }
                 }
             }
-            (requests, unreadable)
+            (requests, unreadable, claims)
         })
         .await?;
+        if !claims.is_empty() {
+            core.update_durably(|core, turn| core.placement.hand_over_claims(claims, &mut core.stores, turn))
+                .await?;
+        }
         if !requests.is_empty() {
             let leaving = requests.iter().filter(|(_, request)| matches!(request, Request::End(_, Some(_))));
             let leaving = leaving.map(|(device, _)| device.to_string()).collect();
-            send_keys(core, leaving, &mut link, &mut pipe).await?;
+            send_keys(core, leaving, is_for_peer, &mut link, &mut pipe).await?;
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
             let responses = peer::decode_responses(&response)?;
@@ -250,6 +266,7 @@ async fn send_request_batches(
 async fn send_keys(
     core: &CoreHandle,
     devices: BTreeSet<String>,
+    is_for_peer: bool,
     link: &mut Link,
     pipe: &mut Pipe,
 ) -> anyhow::Result<()> {
@@ -257,7 +274,6 @@ async fn send_keys(
         return Ok(());
     }
     let state = Arc::clone(core.exit_state());
-    let is_for_peer = core.query(|core| core.placement.has_whole_fleet()).await?;
     for keys in system::blocking(move || MovingKeys::find(&devices, is_for_peer, &state)).await? {
         let export = |responder| Command::Peer(PeerCommand::ExportKeys { keys, responder });
         let keys = core.call(Lane::Completion, export).await?;
@@ -266,11 +282,10 @@ async fn send_keys(
     Ok(())
 }
 
-/// Replaces an alias in a message's address with this gateway's name, which is the only one that the peer recognises.
-fn replace_alias(envelope: Bytes, aliases: &[QMgrName], own_name: QMgrName) -> Bytes {
-    if !aliases.is_empty()
-        && let Ok(mut message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
-        && core::rename_gateway(&mut message, aliases, own_name)
+/// Returns a message's envelope after `change`, which returns whether it has changed anything.
+fn change_envelope(envelope: Bytes, change: impl FnOnce(&mut DeviceMessage) -> bool) -> Bytes {
+    if let Ok(mut message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
+        && change(&mut message)
     {
         return message.envelope();
     }

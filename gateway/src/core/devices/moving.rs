@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::Devices;
 use crate::core::exit_state::MovingKeys;
+use crate::core::incidents::IncidentKind;
 use crate::core::placement::Placement;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
@@ -103,7 +104,13 @@ impl Devices {
                 reply(responder, keys);
             }
             PeerCommand::ImportKeys { keys, responder } => {
-                stores.exit_state.import(keys, now.wall_ms, batch);
+                for repeat in stores.exit_state.import(keys, now.wall_ms, batch) {
+                    let description = format!(
+                        "a device that moves here may get a message twice, because both gateways have accepted it ({repeat}); cancel the \
+                         one here, and put to a device's new gateway only when its move has finished"
+                    );
+                    stores.incidents.push((IncidentKind::RepeatedOrder, description));
+                }
                 reply(responder, ());
             }
             PeerCommand::Closed { peer, error } => {

@@ -252,7 +252,7 @@ pub(super) fn write_or_dead_letter(
             replace_with_letter(device, body, reason, reporter, options, placement, unit)
         }
         Ok(forwarded) => {
-            placement.stage_state(options.exits.state.as_deref(), unit);
+            unit.stage_state(options.exits.state.as_deref());
             Ok(if let Forwarded::Accepted(entry) = forwarded { entry } else { None })
         }
         Err(reason) if to.is_some() && custody.decide(RefusedBy::Gateway(reason)) == Verdict::DeadLetter => {

@@ -27,8 +27,8 @@ pub(crate) enum ClaimChange {
     Parked,
     /// That device exists now.
     Unparked,
-    /// A duplicate of it has been acknowledged, so it must now survive a restart.
-    Repeated,
+    /// It is about to be sent to a peer.
+    Forwarded,
 }
 
 /// The evidence that a message is a duplicate, although its exit has accepted it.
@@ -165,8 +165,9 @@ impl ExitState {
                 return self.stage_claim(claim, None, unit, now_ms);
             }
             ClaimChange::Parked => ClaimState::Parked,
+            ClaimChange::Unparked if value.state == ClaimState::Forwarded => return,
             ClaimChange::Unparked => ClaimState::Held,
-            ClaimChange::Repeated => return,
+            ClaimChange::Forwarded => ClaimState::Forwarded,
         };
         if std::mem::replace(&mut value.state, state) != state {
             self.stage_claim(claim, Some(value), unit, now_ms);
@@ -230,7 +231,10 @@ impl ExitState {
 
     fn stage_claim(&mut self, claim: &Claim, value: Option<ClaimValue>, unit: UnitId, now_ms: u64) {
         let (key, _) = self.locate(claim, Some(unit), now_ms);
-        self.stage_value(key, value.map(|value| value.encode()), claim.ttl_s, unit, now_ms);
+        // The hub alone decides on such a put of a member, so the key must not outlast its retention.
+        let is_left_to_hub = claim.checked_by.is_some() && !claim.is_persistent();
+        let ttl_s = if is_left_to_hub { claim.remaining_s(now_ms) } else { claim.ttl_s };
+        self.stage_value(key, value.map(|value| value.encode()), ttl_s, unit, now_ms);
     }
 
     pub(super) fn stage_value(
@@ -251,8 +255,6 @@ impl ExitState {
 }
 
 fn non_persistent_put(key: &StateKey, stored: &[u8]) -> Option<Claim> {
-    if !ClaimValue::is_of_non_persistent_put(stored) {
-        return None;
-    }
-    Claim::of_stored(&key.exit, &key.key, stored)
+    ClaimValue::sender_in(stored)?;
+    Claim::of_stored(&key.exit, &key.key, stored).filter(|claim| !claim.is_persistent())
 }

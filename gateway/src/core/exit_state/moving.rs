@@ -1,11 +1,12 @@
 //! Copies a device's notes, and the keys of its puts and orders, to the gateway that it moves to, and applies them there.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mq_wire::MsgId;
-use mqe_exits::{ClaimValue, StateKey, Trail};
+use mqe_exits::{Claim, ClaimState, ClaimValue, StateKey, Trail};
 use store::{Batch, Commit, UnitId};
 
 use super::entry::Entry;
@@ -96,30 +97,43 @@ impl ExitState {
                 write.value = current;
                 true
             }
-            current => current.as_ref() == Some(&write.value),
+            current => current.as_ref() == Some(&write.value) && !is_forwarded(&write.value),
         });
-        for claim in watched.claims() {
+        for claim in watched.claims_at_risk() {
             keys.0.remove(&claim.state_key());
         }
     }
 
-    /// Stores another gateway's notes, and those of its keys that no message has here.
-    pub(in crate::core) fn import(&mut self, keys: MovingKeys, now_ms: u64, batch: &mut Batch) {
+    /// Stores another gateway's notes, and those of its keys that no message has here. Returns the orders here that repeat one
+    /// which the device has had there.
+    pub(in crate::core) fn import(
+        &mut self,
+        keys: MovingKeys,
+        now_ms: u64,
+        batch: &mut Batch,
+    ) -> Vec<Duplicate> {
         let mut writes = Writes::new();
+        let mut repeats = Vec::new();
         for (key, write) in keys.0 {
             if has_device_notes(&key.exit) {
                 writes.insert(key, write);
-            } else if self.shared.get_at(&key, now_ms).is_none()
-                && let Some(mut value) = ClaimValue::decode(&write.value)
-            {
+                continue;
+            }
+            let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
+            let Some(stored) = self.shared.get_at(&key, now_ms).filter(|stored| !is_forwarded(stored)) else {
                 value.checked_by = Some(ClaimValue::PEER);
                 writes.insert(key, Write { value: value.encode(), ..write });
+                continue;
+            };
+            if let Some(own) = ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) {
+                repeats.push(duplicate_of(key, stored, &own));
             }
         }
 
         let mut commit = Commit::default();
         self.apply(&writes, &mut commit, now_ms);
         batch.commit(commit);
+        repeats
     }
 
     /// Finds a peer's order for the same device among the keys that a message has taken. Its exit could not tell, unless the
@@ -127,13 +141,13 @@ impl ExitState {
     pub(in crate::core) fn find_peers_order(used: &StateUse, device: &str) -> Option<Duplicate> {
         used.access.writes.iter().find_map(|(key, write)| {
             let stored = used.access.reads.get(key)?.as_ref()?;
-            let value = ClaimValue::decode(stored).filter(|it| it.is_peers_order() && it.is_for(device))?;
+            let value = ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
             ClaimValue::decode(&write.as_ref()?.value)?;
             Some(duplicate_of(key.clone(), stored.clone(), &value))
         })
     }
 
-    /// Finds an order for the same device that has taken a key of a peer's message here. The peer has compared it with its own.
+    /// Finds an order for the same device that has taken a key of a peer's message here.
     pub(in crate::core) fn find_earlier_order(
         &self,
         trail: &Trail,
@@ -142,15 +156,15 @@ impl ExitState {
     ) -> Option<Duplicate> {
         trail.claims.iter().find_map(|claim| {
             let (key, stored) = self.locate(claim, None, now_ms);
-            let stored = stored.filter(|stored| claim.own_value(stored).is_none())?;
-            let value =
-                ClaimValue::decode(&stored).filter(|it| it.checked_by.is_none() && it.is_for(device))?;
+            let stored =
+                stored.filter(|stored| claim.own_value(stored).is_none() && !is_forwarded(stored))?;
+            let value = ClaimValue::decode(&stored).filter(|it| it.is_for(device))?;
             Some(duplicate_of(key, stored, &value))
         })
     }
 
-    /// Gives a peer's message those of its keys that no message has claimed here, for their remaining time.
-    pub(in crate::core) fn claim_for_forwarded(
+    /// Gives a peer's message those of its keys that no message has here, for their remaining time.
+    pub(in crate::core) fn claim_for_arrival(
         &mut self,
         trail: &Trail,
         msg_id: MsgId,
@@ -160,14 +174,25 @@ impl ExitState {
     ) {
         for claim in &trail.claims {
             let (key, stored) = self.locate(claim, Some(unit), now_ms);
-            if stored.is_none_or(|it| ClaimValue::decode(&it).is_some_and(|value| value.is_peers_order())) {
+            if stored.is_none_or(|stored| is_forwarded(&stored)) {
                 let mut value = claim.value(msg_id, None).for_device(device);
                 value.checked_by = Some(ClaimValue::PEER);
-                let ttl_s = claim.until_s.saturating_sub(now_ms / 1_000).min(claim.ttl_s);
-                self.stage_value(key, Some(value.encode()), ttl_s, unit, now_ms);
+                self.stage_value(key, Some(value.encode()), claim.remaining_s(now_ms), unit, now_ms);
             }
         }
     }
+}
+
+impl SharedState {
+    /// Returns whether a message still has a key, which has neither expired nor been removed.
+    pub(crate) fn has_claim(&self, claim: &Claim, now_ms: u64) -> bool {
+        let Ok((_, stored)) = claim.locate(|key| Ok::<_, Infallible>(self.get_at(&key, now_ms)));
+        stored.is_some_and(|stored| claim.own_value(&stored).is_some())
+    }
+}
+
+fn is_forwarded(stored: &[u8]) -> bool {
+    ClaimValue::decode(stored).is_some_and(|value| value.state == ClaimState::Forwarded)
 }
 
 fn has_device_notes(table: &str) -> bool {

@@ -113,23 +113,16 @@ impl WatchedMessages {
     }
 
     /// Lets the non-persistent message that has a claim survive a restart.
-    pub(in crate::core) fn keep(
-        &mut self,
-        claim: &Claim,
-        queue_manager: &mut QueueManager,
-        batch: &mut Batch,
-    ) {
-        let mut commit = Commit::default();
+    pub(in crate::core) fn keep(&mut self, claim: &Claim, queue_manager: &mut QueueManager, commit: &mut Commit) {
         for record in self.with_claim(claim) {
             if let Some(message) = self.messages.get_mut(&record)
-                && let Some(entry) = message.entry.take()
-                && queue_manager.expect_to_survive_restart(&entry, &mut commit)
+                && let Some(entry) = &message.entry
+                && queue_manager.expect_to_survive_restart(entry, commit)
             {
                 message.risks.is_repeated = true;
                 commit.changes.push(message.to_change(record));
             }
         }
-        batch.commit(commit);
     }
 
     /// Stops watching a parked or held message that continues as another record.
@@ -254,8 +247,11 @@ impl WatchedMessages {
             .collect()
     }
 
-    pub(super) fn claims(&self) -> impl Iterator<Item = &Claim> {
-        self.messages.values().flat_map(|message| &message.trail.claims)
+    /// Returns the claims that may yet be freed.
+    pub(super) fn claims_at_risk(&self) -> impl Iterator<Item = &Claim> {
+        let is_safe = |risks: &Risks| risks.is_repeated && !risks.awaits_transmission;
+        let at_risk = self.messages.values().filter(move |message| !is_safe(&message.risks));
+        at_risk.flat_map(|message| &message.trail.claims)
     }
 
     fn with_claim(&self, claim: &Claim) -> Vec<Id> {

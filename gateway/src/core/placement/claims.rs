@@ -82,17 +82,6 @@ impl Placement {
         unit.stores.exit_state.reclaim(trail, msg_id, unit.id, unit.turn.now.wall_ms);
     }
 
-    /// Adds the state that the exits wrote for a message to its unit. If they have discarded it as a duplicate, its sender now
-    /// relies on the first.
-    pub(in crate::core) fn stage_state(&self, used: Option<&StateUse>, unit: &mut Unit<'_>) {
-        if let Some(used) = used {
-            let mut trail = Trail::default();
-            trail.claims = used.non_persistent_firsts();
-            self.change_claims(&trail, ClaimChange::Repeated, unit);
-        }
-        unit.stage_state(used);
-    }
-
     /// Names a message's device in the keys that it has claimed in this unit, so that they can follow the device to a peer.
     pub(in crate::core) fn set_recipient(
         &self,

@@ -187,6 +187,7 @@ fn keys_of_puts_follow_their_device_to_a_peer() {
     }
     let [old, new] = &peers.gateways;
     assert_eq!(arrivals(new, "DEV1", &["1", long, "lost", "stays"], new), ["lost", "stays"]);
+    assert_eq!(arrivals(new, "DEV3", &[long], new), [long.as_str()]);
     peers.move_device(1, "DEV1 --to GATE1").assert_success();
     assert_eq!(arrivals(old, "DEV1", &["1", "lost", "2"], old), ["2"]);
 }
@@ -239,28 +240,60 @@ fn forwarded_order_has_its_key_only_until_it_is_cancelled_or_too_old() {
     peers.move_device(0, "DEV1 --scheduled").assert_success();
     wait_for_keys(new, &["m:1", "m:first"]);
     succeeds(new, &format!("deliveries cancel {id} --yes"), "");
-    wait_for_keys(new, &["m:first"]);
+    put(old, "ORDERS%DEV1", "corrected", "--property order=1");
+    assert_eq!(pull(new, "DEV1", 2), ["first", "corrected"]);
 
     let config = fs::read_to_string(old.config_file()).unwrap();
     fs::write(old.config_file(), config.replace("retention=1h", "retention=1s")).unwrap();
     succeeds(old, "reload", "");
     put_at(new, "GATE2", "DEV1", &["2"]);
     put(old, "ORDERS%DEV1", "due", "--property order=2 --property mqe_not_before=$(($(date +%s) + 4))000");
-    assert_eq!(pull(new, "DEV1", 3), ["first", "2", "due"]);
+    assert_eq!(pull(new, "DEV1", 2), ["2", "due"]);
 }
 
 #[test]
-fn duplicate_at_a_member_keeps_the_first_put_through_a_restart_of_the_hub() {
+fn gateways_never_discard_each_others_copy() {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let [one, two] = &peers.gateways;
+    put_at(one, "GATE1", "DEV1", &["cleared"]);
+    succeeds(one, "exits state clear deduplicate m:cleared --yes", "");
+    put_at(one, "GATE1", "DEV1", &["cleared"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    put_at(two, "GATE2", "DEV1", &["crossed"]);
+    put_at(one, "GATE1", "DEV1", &["crossed", "end"]);
+    wait_for_keys(two, &["m:cleared", "m:crossed", "m:end"]);
+    peers.move_device(1, "DEV1 --to GATE1").assert_success();
+    put_at(two, "GATE2", "DEV1", &["crossed", "last"]);
+    assert_eq!(pull(one, "DEV1", 5), ["cleared", "cleared", "crossed", "end", "last"]);
+}
+
+#[test]
+fn move_reports_an_order_that_both_gateways_have_accepted() {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    put_at(old, "GATE1", "DEV1", &["read", "waits"]);
+    assert_eq!(pull(old, "DEV1", 1), ["read"]);
+    put_at(new, "GATE2", "DEV1", &["waits", "read"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    new.wait_until_problem("key m:read, first in message");
+    assert!(!new.problems().contains("such cases"));
+}
+
+#[test]
+fn acknowledged_duplicate_at_a_member_is_safe_from_restarts_of_the_hub() {
     let (mut shards, device) = hub_and_member("");
     publish_at_qos_0(&shards[1], &device, "1");
     wait_for_depth(&shards[0], "DEV.QUEUE.1", 1);
-    assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.1", "1"), 201);
-    wait::until("an empty queue", TIMEOUT, || {
-        (shards.report()["members"][1]["queued_at_member"] == 0).then_some(())
-    });
+    shards[0].kill();
+    publish_at_qos_0(&shards[1], &device, "2");
+    for order in ["1", "2", "2"] {
+        assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.1", order), 201);
+    }
     assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.2", "end"), 201);
+    shards.restart(0);
     wait_for_depth(&shards[0], "DEV.QUEUE.2", 1);
     shards[0].stop();
     shards.restart(0);
-    assert_eq!(arrivals(&shards[1], &device, &[], &shards[0]), ["1"]);
+    assert_eq!(arrivals(&shards[1], &device, &["1", "2"], &shards[0]), ["2", "1"]);
 }

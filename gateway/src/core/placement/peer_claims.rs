@@ -1,15 +1,16 @@
-//! Applies the keys of the orders that a peer moves or forwards, because their sender can use either gateway after a move.
+//! Hands over the keys of the orders that peers move or forward, because their sender can use either gateway after a move
+//! (exactly-once.md#claimed-keys).
 
 use mq_wire::MsgId;
 use mqe::area::{Arrival, Arrivals};
 use mqe::peer::Request;
-use mqe::{DeviceName, Uid};
-use mqe_exits::{Stage, Trail};
+use mqe::{DeviceMessage, DeviceName, Uid};
+use mqe_exits::{Claim, Stage, Trail};
 
 use super::Placement;
-use crate::core::exit_state::Risks;
+use crate::core::exit_state::{ClaimChange, Risks, SharedState};
 use crate::core::turn::Turn;
-use crate::core::undelivered::trail::trail_of;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -20,11 +21,49 @@ pub(in crate::core) struct KeyedArrival {
     device: DeviceName,
     msg_id: MsgId,
     trail: Trail,
-    /// Whether it is a part of the device's move, which brings the keys that still count.
-    is_moved: bool,
+}
+
+/// The keys of the orders that are about to be sent to a peer.
+#[derive(Debug, Default)]
+pub(crate) struct LeavingClaims(Vec<(Claim, ClaimChange)>);
+
+impl LeavingClaims {
+    /// Adds a message's claims, and removes from its trail those that no longer count. Returns whether that has changed it.
+    pub(crate) fn add(&mut self, message: &mut DeviceMessage, state: &SharedState, now_ms: u64) -> bool {
+        let mut trail = trail_of(message, None);
+        if !is_order(&trail) {
+            return false;
+        }
+        let count = trail.claims.len();
+        trail.claims.retain(|claim| state.has_claim(claim, now_ms));
+
+        // The peer can still cancel a scheduled message, and this gateway would not learn of that.
+        let is_early = message.not_before_ms() > Some(now_ms);
+        let change = if is_early { ClaimChange::Undelivered } else { ClaimChange::Forwarded };
+        self.0.extend(trail.claims.iter().map(|claim| (claim.clone(), change)));
+        let is_changed = trail.claims.len() < count;
+        if is_changed {
+            set_trail(message, Some(&trail));
+        }
+        is_changed
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 impl Placement {
+    /// Changes the keys of leaving orders. That must be durable before they are sent, or two gateways could each discard the
+    /// other's copy.
+    pub(crate) fn hand_over_claims(&mut self, leaving: LeavingClaims, stores: &mut Stores, turn: &mut Turn) {
+        let mut unit = Unit::begin(stores, turn);
+        for (claim, change) in leaving.0 {
+            unit.change_claims(&[claim], change);
+        }
+        unit.commit(self);
+    }
+
     /// Returns the messages with keys among a peer's requests, and adds the duplicates among them to `arrivals`.
     pub(in crate::core) fn check_arrivals(
         &self,
@@ -42,8 +81,8 @@ impl Placement {
             let Request::Batch(_, messages) = request else { continue };
             for (delivery, message) in messages {
                 let mut trail = trail_of(message, None);
-                trail.claims.retain(|claim| claim.until_s > now_ms / 1_000);
-                if trail.claims.is_empty() || trail.stage != Stage::FromMq || trail.is_retried_copy {
+                trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
+                if !is_order(&trail) {
                     continue;
                 }
                 if stores.exit_state.find_earlier_order(&trail, device.as_str(), now_ms).is_some() {
@@ -54,14 +93,13 @@ impl Placement {
                     device: *device,
                     msg_id: message.descriptor.msg_id,
                     trail,
-                    is_moved: stores.area.is_held_by_move(device),
                 });
             }
         }
         keyed
     }
 
-    /// Gives the forwarded messages their keys, and records the duplicates for `trace`.
+    /// Gives the stored messages their keys, and records the duplicates for `trace`.
     pub(in crate::core) fn claim_for_arrivals(
         &mut self,
         keyed: Vec<KeyedArrival>,
@@ -74,7 +112,7 @@ impl Placement {
         }
         let now_ms = turn.now.wall_ms;
         let unit = Unit::begin(stores, turn);
-        for KeyedArrival { uid, device, msg_id, trail, is_moved } in keyed {
+        for KeyedArrival { uid, device, msg_id, trail } in keyed {
             let state = &mut unit.stores.exit_state;
             match arrivals.outcomes.get(&uid) {
                 Some(Arrival::Discarded) => {
@@ -83,16 +121,21 @@ impl Placement {
                         unit.stores.area.note_discarded_by_exit(None, &msg_id, &why);
                     }
                 }
-                Some(outcome) if !is_moved => {
-                    state.claim_for_forwarded(&trail, msg_id, device.as_str(), unit.id, now_ms);
+                Some(outcome) => {
+                    state.claim_for_arrival(&trail, msg_id, device.as_str(), unit.id, now_ms);
                     if let Arrival::Held(record) = *outcome {
                         let risks = Risks { is_held: true, ..Risks::default() };
                         unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
                     }
                 }
-                _ => {}
+                None => {}
             }
         }
         unit.commit(self);
     }
+}
+
+/// Returns whether a message is from MQ and has keys of its own, unlike the copy of a group's message.
+fn is_order(trail: &Trail) -> bool {
+    !trail.claims.is_empty() && trail.stage == Stage::FromMq && !trail.is_retried_copy
 }
