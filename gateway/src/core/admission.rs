@@ -98,6 +98,7 @@ fn deliver_message(
         unit.turn.batch.share_body(body.clone());
     }
     if let Some(Offer { device, message, intake }) = offer_in(&transfer.delivery, intake, unit.stores) {
+        unit.stores.note_end_mark(&message, unit.turn);
         let report = if intake == Intake::Park {
             placement.park(device, &message, unit)
         } else {

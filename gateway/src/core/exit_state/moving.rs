@@ -39,6 +39,8 @@ impl MovingKeys {
         for exit in exits {
             let is_moving: &dyn Fn(&Entry<'_>) -> bool = if has_device_notes(&exit) {
                 &is_note
+            } else if *exit == *NoteTable::EndMarks.name() {
+                &|entry| entry.value == [1]
             } else if is_for_peer {
                 &is_claim
             } else {
@@ -115,7 +117,7 @@ impl ExitState {
         let mut writes = Writes::new();
         let mut repeats = Vec::new();
         for (key, write) in keys.0 {
-            if has_device_notes(&key.exit) {
+            if NoteTable::is_name(&key.exit) {
                 writes.insert(key, write);
                 continue;
             }

@@ -16,7 +16,7 @@ pub(in crate::core) enum NoteTable {
     SegmentedIds,
     /// What devices have received of incomplete message groups, by [`DeviceKey`]. These notes move with their devices.
     Parts,
-    /// For each queue, whether the message groups for it have a marked last member.
+    /// For each sender, whether its message groups have a marked last member. A moving device takes along a copy of all.
     EndMarks,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
     OldScopes,

@@ -113,7 +113,12 @@ impl WatchedMessages {
     }
 
     /// Lets the non-persistent message that has a claim survive a restart.
-    pub(in crate::core) fn keep(&mut self, claim: &Claim, queue_manager: &mut QueueManager, commit: &mut Commit) {
+    pub(in crate::core) fn keep(
+        &mut self,
+        claim: &Claim,
+        queue_manager: &mut QueueManager,
+        commit: &mut Commit,
+    ) {
         for record in self.with_claim(claim) {
             if let Some(message) = self.messages.get_mut(&record)
                 && let Some(entry) = &message.entry

@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use mq_wire::{GroupId, Mqmd, Reason};
-use mqe::area::Role;
+use mqe::area::{DeviceView, Role};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,9 @@ use crate::core::incidents::{IncidentKind, REPORTED_FOR};
 use crate::core::turn::Turn;
 
 const HOUR_S: u64 = 3_600;
-const WEEK_S: u64 = 7 * 24 * HOUR_S;
-const YEAR_S: u64 = 365 * 24 * HOUR_S;
+const DAY_S: u64 = 24 * HOUR_S;
+const WEEK_S: u64 = 7 * DAY_S;
+const YEAR_S: u64 = 365 * DAY_S;
 /// How long a record must be unchanged before it is judged, because further parts may be about to be read.
 const QUIET_MS: u64 = 2_000;
 /// The number of records that one step checks.
@@ -51,23 +52,40 @@ pub(in crate::core) struct EndWait {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct OpenGroup {
     parts: PartsRecord,
-    queue: String,
+    sender: String,
     /// Whether JMS has put it, whose applications often mark no last member.
     is_jms: bool,
     changed_ms: u64,
     state: GroupState,
+    report: Option<Report>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum GroupState {
     #[default]
-    Unchecked,
-    Reported {
-        until_ms: u64,
-    },
-    /// It is kept only in case a further part follows.
-    Closed,
+    Changed,
+    /// The device has connected since its last part was overdue, so the rest is not among its waiting messages.
+    Revisited,
+    /// It is kept for its report, and in case a further part follows.
+    Judged,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Report {
+    lack: Lack,
+    until_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Verdict {
+    TooEarly,
+    /// The wait must begin again, because the device has returned.
+    Revisited,
+    Whole,
+    Lacks(Lack),
+    /// Nothing shows that the device should have more.
+    Unknown,
 }
 
 impl PartialGroups {
@@ -98,7 +116,18 @@ impl Stores {
         {
             let cause =
                 format!("{} (message {}) was not delivered, with reason {reason}", part.start, md.msg_id);
-            self.incidents.push((IncidentKind::MissingPart, describe(to, md.group_id, cause)));
+            let description = format!(
+                "{}; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack it",
+                describe(to, md.group_id, cause)
+            );
+            self.incidents.push((IncidentKind::MissingPart, description));
+        }
+    }
+
+    /// Learns from a marked last member that its sender marks them, even if no device ever gets this one.
+    pub(in crate::core) fn note_end_mark(&mut self, message: &DeviceMessage, turn: &mut Turn) {
+        if Part::of(&message.descriptor, 0).is_some_and(|part| part.is_member && part.is_last()) {
+            self.set_marks_end(&sender_of(message), true, turn);
         }
     }
 
@@ -147,12 +176,9 @@ impl Stores {
         turn: &mut Turn,
     ) -> Option<String> {
         let now_ms = turn.now.wall_ms;
-        let quiet_ms = now_ms.saturating_sub(group.changed_ms);
-        if group.state == GroupState::Closed || quiet_ms < QUIET_MS {
-            return None;
-        }
         let DeviceKey { device, rest } = DeviceKey::parse(key)?;
         let device = DeviceName::parse_name_or_class(device).ok()?;
+        let problem = |lack: Lack| describe(device, GroupId(rest.try_into().unwrap_or_default()), lack);
         let view = self.area.device(&device);
         let role = view.as_ref().and_then(|view| Some(view.moving.as_ref()?.role)).unwrap_or_default();
         // The device has been removed, or has taken its records to another gateway.
@@ -161,48 +187,89 @@ impl Stores {
             return None;
         }
 
-        let lack = group.parts.lack();
-        let problem = |lack: Lack| describe(device, GroupId(rest.try_into().unwrap_or_default()), lack);
-        if let GroupState::Reported { until_ms } = group.state {
-            if now_ms < until_ms {
-                return lack.map(problem);
+        let is_due = group.state != GroupState::Judged
+            && group.changed_ms + QUIET_MS <= now_ms
+            && role == Role::Home
+            && !self.area.has_pending_reports(&device);
+        let verdict = if is_due { self.judge(&group, view.as_ref(), wait, turn) } else { Verdict::TooEarly };
+        match verdict {
+            Verdict::TooEarly => {}
+            Verdict::Revisited => {
+                group.state = GroupState::Revisited;
+                group.changed_ms = now_ms;
+                self.store_group(key, &group, YEAR_S, turn);
             }
-            // A letter that is retried later must not look like a new group without its start.
-            group.state = GroupState::Closed;
-            self.store_group(key, &group, WEEK_S, turn);
-            return None;
+            Verdict::Whole => {
+                self.store_group(key, &group, 0, turn);
+                return None;
+            }
+            Verdict::Unknown => {
+                group.close_round(None);
+                self.store_group(key, &group, DAY_S, turn);
+            }
+            Verdict::Lacks(lack) => {
+                // A long group is reported once for its gap, and not for each part that follows.
+                let known = group.report.filter(|report| report.lack == lack && !group.parts.has_new_start());
+                if known.is_none() {
+                    tracing::warn!(kind = ?IncidentKind::MissingPart, what = problem(lack), "incident");
+                }
+                let until_ms = now_ms + REPORTED_FOR.as_millis() as u64;
+                group.close_round(known.or(Some(Report { lack, until_ms })));
+                // A letter that is retried later must not look like a new group without its start.
+                self.store_group(key, &group, WEEK_S, turn);
+            }
+        }
+        group.report.filter(|report| now_ms < report.until_ms).map(|report| problem(report.lack))
+    }
+
+    fn judge(
+        &mut self,
+        group: &OpenGroup,
+        device: Option<&DeviceView>,
+        wait: EndWait,
+        turn: &mut Turn,
+    ) -> Verdict {
+        let has_backlog = device.is_some_and(|it| it.waiting + it.away + it.in_doubt + it.arriving > 0);
+        let lack = match group.parts.lack() {
+            Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
+            Some(lack) => lack,
+            None if group.parts.has_received() => return Verdict::Whole,
+            None if has_backlog => return Verdict::TooEarly,
+            None => return Verdict::Unknown,
+        };
+
+        let now_ms = turn.now.wall_ms;
+        let overdue_ms = group.changed_ms + wait.wait_max.as_millis() as u64;
+        let is_overdue = now_ms >= overdue_ms + if wait.have_sources_run { 0 } else { HOUR_S * 1_000 };
+        let marks_end = self.marks_end(&group.sender);
+        let has_end = group.parts.has_end_mark || marks_end == Some(true);
+        let is_certain = match lack {
+            // An endless group can outlive its record, and then seems to lack its start.
+            Lack::Gap(at) => has_end || !at.is_first(),
+            Lack::End(at) | Lack::Expired(at) => has_end || at.is_inside_member(),
+        };
+        if is_certain
+            && (group.report.is_some() || matches!(lack, Lack::Gap(_)) && (!has_backlog || is_overdue))
+        {
+            return Verdict::Lacks(lack);
+        }
+        if !is_overdue && group.report.is_none() {
+            return Verdict::TooEarly;
+        }
+        if !is_certain && (group.is_jms || marks_end.is_some() || group.report.is_some()) {
+            return Verdict::Unknown;
         }
 
-        let may_get_more = role != Role::Home
-            || view.is_some_and(|it| it.waiting + it.away + it.in_doubt + it.arriving > 0)
-            || self.area.has_pending_reports(&device);
-        let is_overdue = quiet_ms >= wait.wait_max.as_millis() as u64
-            && (wait.have_sources_run || quiet_ms >= HOUR_S * 1_000);
-        let marks_end = self.marks_end(&group.queue);
-        let is_incomplete = match lack {
-            Some(Lack::Expired(_)) => true,
-            _ if may_get_more => return None,
-            Some(Lack::Gap(at)) if at.is_inside_member() || group.parts.has_end_mark => true,
-            Some(Lack::Gap(_)) if marks_end == Some(true) => true,
-            _ if !is_overdue => return None,
-            Some(Lack::End(at)) if at.is_inside_member() || group.parts.has_end_mark => true,
-            // Only the first group that looks endless is reported for a queue whose sender has never marked an end.
-            Some(_) => marks_end.unwrap_or_else(|| {
-                self.set_marks_end(&group.queue, false, turn);
-                !group.is_jms
-            }),
-            None => false,
-        };
-
-        let Some(problem) = lack.filter(|_| is_incomplete).map(problem) else {
-            group.state = GroupState::Closed;
-            self.store_group(key, &group, HOUR_S, turn);
-            return None;
-        };
-        tracing::warn!(kind = ?IncidentKind::MissingPart, what = problem, "incident");
-        group.state = GroupState::Reported { until_ms: now_ms + REPORTED_FOR.as_millis() as u64 };
-        self.store_group(key, &group, YEAR_S, turn);
-        Some(problem)
+        if has_backlog && group.state != GroupState::Revisited {
+            let has_returned =
+                device.is_some_and(|it| it.session.is_some() || it.last_seen_ms > Some(overdue_ms));
+            return if has_returned { Verdict::Revisited } else { Verdict::TooEarly };
+        }
+        // Only the first group that looks endless is reported for a sender that has never marked an end.
+        if !is_certain {
+            self.set_marks_end(&group.sender, false, turn);
+        }
+        Verdict::Lacks(lack)
     }
 
     /// Returns a part with the key and record of its group, which must then be checked again.
@@ -217,15 +284,13 @@ impl Stores {
         let key = DeviceKey { device: device.as_str(), rest: &md.group_id.0 }.to_bytes();
         let stored = self.exit_state.note(NoteTable::Parts, &key);
         let mut group = stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_else(|| OpenGroup {
-            queue: message.queue.to_string(),
+            sender: sender_of(message),
             is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
             ..OpenGroup::default()
         });
-        if part.is_member && part.is_last() {
-            self.set_marks_end(&group.queue, true, turn);
-        }
+        self.note_end_mark(message, turn);
         group.changed_ms = turn.now.wall_ms;
-        group.state = GroupState::Unchecked;
+        group.state = GroupState::Changed;
         Some((key, part, group))
     }
 
@@ -235,21 +300,27 @@ impl Stores {
         self.exit_state.commit_note(&note, turn.now.wall_ms, &mut turn.batch)
     }
 
-    /// Returns whether the groups for a queue have a marked last member, if that is known.
-    fn marks_end(&self, queue: &str) -> Option<bool> {
-        Some(*self.exit_state.note(NoteTable::EndMarks, queue.as_bytes())? == [1])
+    /// Returns whether a sender's groups have a marked last member, if that is known.
+    fn marks_end(&self, sender: &str) -> Option<bool> {
+        Some(*self.exit_state.note(NoteTable::EndMarks, sender.as_bytes())? == [1])
     }
 
-    fn set_marks_end(&mut self, queue: &str, marks_end: bool, turn: &mut Turn) {
-        if self.marks_end(queue) != Some(marks_end) {
+    fn set_marks_end(&mut self, sender: &str, marks_end: bool, turn: &mut Turn) {
+        if self.marks_end(sender) != Some(marks_end) {
             let value = &[marks_end.into()];
-            let note = Note { table: NoteTable::EndMarks, key: queue.as_bytes(), value, ttl_s: YEAR_S };
+            let note = Note { table: NoteTable::EndMarks, key: sender.as_bytes(), value, ttl_s: YEAR_S };
             self.exit_state.commit_note(&note, turn.now.wall_ms, &mut turn.batch);
         }
     }
 }
 
 impl OpenGroup {
+    fn close_round(&mut self, report: Option<Report>) {
+        self.parts.close_round();
+        self.state = GroupState::Judged;
+        self.report = report;
+    }
+
     fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
@@ -260,9 +331,15 @@ pub(crate) fn is_later_part(md: &Mqmd) -> bool {
     Part::of(md, 0).is_some_and(|part| !part.start.is_first())
 }
 
+/// Returns the queue, user and application of a message.
+fn sender_of(message: &DeviceMessage) -> String {
+    let md = &message.descriptor;
+    format!("{} {} {}", message.queue, md.user_identifier.text(), md.put_appl_name.text())
+}
+
 fn describe(to: impl Display, group: GroupId, cause: impl Display) -> String {
     format!(
         "{to} may have only a part of the message group or segmented message {group}: {cause}; if it still does, retry any dead letter, or send the \
-         whole again, with a new key if it passes `deduplicate`; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack a part"
+         whole again, with a new key if it passes `deduplicate`"
     )
 }

@@ -43,11 +43,11 @@ fn gap_is_reported_until_the_device_has_the_rest() {
         for _ in 0..4 {
             take(gateway);
         }
-        wait_for_only_report(gateway, "0101: it lacks number 2 at offset 0");
+        wait_for_only_report(gateway, "0101: there is no record that it has received number 2");
 
         gateway.kill();
         gateway.restart();
-        wait_for_only_report(gateway, "0101: it lacks number 2 at offset 0");
+        wait_for_only_report(gateway, "0101: there is no record that it has received number 2");
         put_to(hq.unwrap_or(gateway), "Q%DEV_1", member(1, 2));
         take(gateway);
         wait::until("the end of the report", TIMEOUT, || reports(gateway).is_empty().then_some(()));
@@ -68,7 +68,34 @@ fn missing_end_is_reported_unless_the_sender_marks_none() {
         put_to(queue_manager, "Q%DEV_1", member(2, 1));
         put_to(queue_manager, "Q%DEV_1", member(2, 2));
         pull(gateway, "DEV_1", 3);
-        wait_for_only_report(gateway, "0202: it lacks number 3 at offset 0");
+        wait_for_only_report(gateway, "0202: it has received neither number 3");
+    });
+}
+
+#[test]
+fn cancelled_end_is_reported_for_each_device_although_other_messages_wait() {
+    let gateway = start(&[JOIN, "segment_wait_seconds_max = 1\n[devices]\nlisted = ['DEV1', 'DEV2']\n"]);
+    let ids = [1, 2, 3].map(|number| put_to(&gateway, "Q%/all", member(1, number)));
+    for device in ["DEV1", "DEV2"] {
+        put_to(&gateway, &format!("OTHER%{device}"), mq::persistent());
+    }
+    wait::until("the copies", TIMEOUT, || {
+        let waiting = |device| crate::run_tool(&gateway, &["messages", "list", device]).contains("OTHER");
+        (waiting("DEV1") && waiting("DEV2")).then_some(())
+    });
+    succeeds(&gateway, &format!("deliveries cancel {} --yes", ids[2]), "");
+    let fetch = |device| call(&gateway, &format!("GET /v1/devices/{device}/messages/next?wait=30"), &[], "");
+    for device in ["DEV1", "DEV1", "DEV2", "DEV2"] {
+        let confirm = format!("DELETE /v1/devices/{device}/messages/{}", fetch(device).header("mq-uid"));
+        assert_eq!(call(&gateway, &confirm, &[], "").status, 204);
+    }
+
+    // The devices keep connecting, and never confirm their other message.
+    wait::until("both reports", TIMEOUT, || {
+        for device in ["DEV1", "DEV2"] {
+            call(&gateway, &format!("GET /v1/devices/{device}/messages/next"), &[], "");
+        }
+        gateway.problems().contains("one of 2 such groups").then_some(())
     });
 }
 
@@ -87,7 +114,7 @@ fn record_of_parts_follows_its_device_to_a_peer() {
     begin_two_groups(old, old, "DEV_1");
     peers.move_device(0, "DEV_1 --to GATE2").assert_success();
     pull(new, "DEV_1", 3);
-    wait_for_only_report(new, "0202: it lacks number 2");
+    wait_for_only_report(new, "0202: there is no record that it has received number 2");
     assert_eq!(reports(old), [""; 0]);
 }
 
@@ -99,5 +126,5 @@ fn record_of_parts_follows_its_device_to_a_member() {
     shards.add(1);
     shards.members("drain GATE1").assert_success();
     pull(new, "DEV_1", 3);
-    wait_for_only_report(new, "0202: it lacks number 2");
+    wait_for_only_report(new, "0202: there is no record that it has received number 2");
 }

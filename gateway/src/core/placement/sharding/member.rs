@@ -170,6 +170,9 @@ impl Placement {
                 unit.stores.area.record_refused(to, message, state, &mut unit.record, &mut unit.turn.batch)
             })
         };
+        if let Delivery::Device { message, .. } = &transfer.delivery {
+            unit.stores.note_end_mark(message, unit.turn);
+        }
         let first_op = unit.turn.batch.ops().len();
         let (disposition, is_stored) = match (&transfer.delivery, note) {
             (Delivery::Queue { message }, &Routed::Cancel { subject, is_operators, stub }) => {

@@ -6,7 +6,7 @@ use std::fmt;
 use mq_wire::{MessageFlags, Mqmd, MsgType};
 use serde::{Deserialize, Serialize};
 
-/// The number of boundaries beyond which a record takes no further parts. It has many gaps by then.
+/// The number of boundaries beyond which a record gives up, because it is rewritten for each part.
 const BOUNDARIES_MAX: usize = 1_000;
 
 /// A member's number in the upper half, and an offset within that member in the lower.
@@ -23,7 +23,8 @@ pub(super) struct Part {
 }
 
 /// The first part that a device lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Lack {
     Expired(Position),
     /// The device has later parts.
@@ -35,13 +36,21 @@ pub(super) enum Lack {
 /// The outcomes of the parts. They can be added in any order, because their messages are read in any order.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct PartsRecord {
-    /// The change in the number of received copies at each position. Counting keeps two groups with one id from merging.
-    boundaries: BTreeMap<Position, i32>,
+    /// The parts since the last [`Self::close_round`]. They may complete the earlier ones, or begin the group again.
+    received: Coverage,
+    earlier: Coverage,
+    /// Whether the parts have come in too mixed an order to be followed.
+    has_given_up: bool,
     /// The lowest and the highest part that have expired.
     expired: Option<(Position, Position)>,
     /// Whether the sender is known to mark the last part.
     pub(super) has_end_mark: bool,
 }
+
+/// The change in the number of received copies at each position. Counting keeps two groups with one id from hiding each
+/// other's gaps.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Coverage(BTreeMap<Position, i32>);
 
 impl Position {
     const FIRST: Self = Self::new(1, 0);
@@ -56,6 +65,10 @@ impl Position {
 
     pub(super) fn is_inside_member(self) -> bool {
         self.0 as u32 > 0
+    }
+
+    fn number(self) -> u64 {
+        self.0 >> 32
     }
 }
 
@@ -90,12 +103,17 @@ impl Part {
 impl PartsRecord {
     pub(super) fn add_received(&mut self, part: Part) {
         self.has_end_mark |= part.is_last() || !part.is_member;
-        if self.boundaries.len() >= BOUNDARIES_MAX {
+        if self.received.0.len() >= BOUNDARIES_MAX {
+            self.received.remove_overlaps();
+            self.has_given_up |= self.received.0.len() > BOUNDARIES_MAX / 2;
+        }
+        if self.has_given_up {
+            self.received = Coverage::default();
             return;
         }
-        self.change_boundary(part.start, 1);
+        self.received.change(part.start, 1);
         if let Some(end) = part.end {
-            self.change_boundary(end, -1);
+            self.received.change(end, -1);
         }
     }
 
@@ -106,55 +124,104 @@ impl PartsRecord {
     }
 
     pub(super) fn has_received(&self) -> bool {
-        !self.boundaries.is_empty()
+        !self.received.0.is_empty() || !self.earlier.0.is_empty()
     }
 
-    /// Returns whether the device has received every part equally often.
+    /// Returns whether the device has received every part equally often, and nothing else.
     pub(super) fn is_complete(&self) -> bool {
-        self.boundaries.keys().eq([&Position::FIRST])
+        self.earlier.0.is_empty() && self.received.0.keys().eq([&Position::FIRST])
+    }
+
+    /// Returns whether the group has begun again, or for the first time, in this round.
+    pub(super) fn has_new_start(&self) -> bool {
+        self.received.0.contains_key(&Position::FIRST)
     }
 
     pub(super) fn lack(&self) -> Option<Lack> {
+        if self.has_given_up {
+            return None;
+        }
         // A device that gets nothing has no part either.
         if !self.has_received() {
             let (lowest, _) = self.expired?;
             return (!lowest.is_first()).then_some(Lack::Expired(lowest));
         }
 
-        let missing = self.first_missing()?;
+        let lack = self.current().lack()?;
+        let (Lack::Gap(missing) | Lack::End(missing) | Lack::Expired(missing)) = lack;
         Some(match self.expired {
             Some((lowest, _)) if lowest >= missing => Lack::Expired(lowest),
             Some((_, highest)) if highest >= missing => Lack::Expired(highest),
-            _ if self.boundaries.keys().any(|at| *at > missing) => Lack::Gap(missing),
-            _ => Lack::End(missing),
+            _ => lack,
         })
     }
 
-    fn first_missing(&self) -> Option<Position> {
-        if !self.boundaries.contains_key(&Position::FIRST) {
-            return Some(Position::FIRST);
-        }
-        let mut copies = 0_i64;
-        for (at, change) in &self.boundaries {
-            copies += i64::from(*change);
-            if copies <= 0 {
-                return Some(*at);
-            }
-        }
-        None
+    /// Sets the parts so far aside, once they have been judged.
+    pub(super) fn close_round(&mut self) {
+        self.earlier = self.current();
+        self.received = Coverage::default();
     }
 
-    fn change_boundary(&mut self, at: Position, change: i32) {
-        let sum = self.boundaries.remove(&at).unwrap_or(0).saturating_add(change);
-        if sum != 0 {
-            self.boundaries.insert(at, sum);
+    /// Returns the parts of the device's latest attempt at the group.
+    fn current(&self) -> Coverage {
+        let mut all = self.earlier.clone();
+        for (at, change) in &self.received.0 {
+            all.change(*at, *change);
         }
+        all.remove_overlaps();
+        if self.has_new_start() && all.lack().is_some() {
+            all.clone_from(&self.received);
+            all.remove_overlaps();
+        }
+        all
+    }
+}
+
+impl Coverage {
+    fn change(&mut self, at: Position, change: i32) {
+        let sum = self.0.remove(&at).unwrap_or(0).saturating_add(change);
+        if sum != 0 {
+            self.0.insert(at, sum);
+        }
+    }
+
+    /// Joins the segments that overlap. Their lengths include their properties, which an application's own offsets do not.
+    fn remove_overlaps(&mut self) {
+        let boundaries = Vec::from_iter(self.0.iter().map(|(at, change)| (*at, *change)));
+        let mut copies_before = 0_i64;
+        for (&(start, rise), &(end, fall)) in boundaries.iter().zip(boundaries.iter().skip(1)) {
+            if copies_before > 0
+                && rise > 0
+                && fall < 0
+                && start.is_inside_member()
+                && start.number() == end.number()
+            {
+                let overlapping = rise.min(fall.saturating_neg());
+                self.change(start, -overlapping);
+                self.change(end, overlapping);
+            }
+            copies_before += i64::from(rise);
+        }
+    }
+
+    /// Returns the first position that has fewer copies than another.
+    fn lack(&self) -> Option<Lack> {
+        if !self.0.contains_key(&Position::FIRST) {
+            return Some(Lack::Gap(Position::FIRST));
+        }
+        let mut later = self.0.iter().skip(1);
+        let (at, change) = later.next()?;
+        Some(match *change {
+            1.. => Lack::Gap(Position::FIRST),
+            _ if later.any(|(_, change)| *change > 0) => Lack::Gap(*at),
+            _ => Lack::End(*at),
+        })
     }
 }
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "number {} at offset {}", self.0 >> 32, self.0 as u32)
+        write!(f, "number {} at offset {}", self.number(), self.0 as u32)
     }
 }
 
@@ -162,8 +229,8 @@ impl fmt::Display for Lack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Expired(at) => write!(f, "{at} has expired"),
-            Self::Gap(at) => write!(f, "it lacks {at}"),
-            Self::End(at) => write!(f, "it lacks {at}, or the sender has not marked the last part"),
+            Self::Gap(at) => write!(f, "there is no record that it has received {at}"),
+            Self::End(at) => write!(f, "it has received neither {at} nor a part that is marked as the last"),
         }
     }
 }
@@ -202,7 +269,7 @@ mod tests {
         let at = |number| Position::new(number, 0);
         let cases: [(&[i32], &[i32], _); 10] = [
             (&[1, 2, 3], &[], None),
-            (&[1, 3, 1, 2, 3], &[2], None),
+            (&[1, 3, 1, 2, 3], &[], Some(Lack::Gap(at(2)))),
             (&[], &[1, 2, 3], None),
             (&[], &[1], None),
             (&[2, 3], &[], Some(Lack::Gap(at(1)))),
@@ -226,6 +293,42 @@ mod tests {
         // An application that sets its own offsets does not count the properties.
         for (offset, expected) in [(10, None), (8, None), (20, Some(Lack::Gap(Position::new(2, 10))))] {
             check(&[member(1), first.clone(), last(offset), member(3)], &[], expected);
+        }
+    }
+
+    #[test]
+    fn later_round_completes_a_group_or_begins_it_again() {
+        let gap = |number| Some(Lack::Gap(Position::new(number, 0)));
+        let end = Some(Lack::End(Position::new(3, 0)));
+        let cases: [&[(&[i32], _)]; 4] = [
+            &[(&[1, 3], gap(2)), (&[2], None)],
+            &[(&[2, 3], gap(1)), (&[1], None)],
+            &[(&[1, 3], gap(2)), (&[2, 1, 3], None), (&[1, 3], gap(2))],
+            &[(&[1, 3], gap(2)), (&[1, 2], end), (&[2, 3], gap(1))],
+        ];
+        for rounds in cases {
+            let mut record = PartsRecord::default();
+            for (numbers, expected) in rounds {
+                for number in *numbers {
+                    record.add_received(Part::of(&member(*number), 0).unwrap());
+                }
+                assert_eq!(record.lack(), *expected, "{rounds:?}");
+                record.close_round();
+            }
+        }
+    }
+
+    #[test]
+    fn long_message_is_followed_although_its_segments_overlap() {
+        for missing in [None, Some(1_500)] {
+            let mut record = PartsRecord::default();
+            for index in (0..2_000).filter(|index| Some(*index) != missing) {
+                let msg_flags =
+                    if index < 1_999 { MessageFlags::SEGMENT } else { MessageFlags::LAST_SEGMENT };
+                let md = Mqmd { offset: index * 100, msg_flags, ..Mqmd::default() };
+                record.add_received(Part::of(&md, 140).unwrap());
+            }
+            assert_eq!(record.lack(), missing.map(|_| Lack::Gap(Position::new(1, 150_040))));
         }
     }
 
