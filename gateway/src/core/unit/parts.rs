@@ -4,25 +4,27 @@
 //! received.
 
 mod record;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::time::Duration;
 
 use mq_wire::{GroupId, Mqmd, Reason};
-use mqe::area::{DeviceView, Role};
+use mqe::area::Role;
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 
 use self::record::{Lack, Part, PartsRecord};
+use self::verdict::Verdict;
 use super::Unit;
 use super::stores::Stores;
 use crate::core::exit_state::{DeviceKey, Note, NoteTable};
 use crate::core::incidents::{IncidentKind, REPORTED_FOR};
 use crate::core::turn::Turn;
 
-const HOUR_S: u64 = 3_600;
-const DAY_S: u64 = 24 * HOUR_S;
+pub(in crate::core) use self::verdict::EndWait;
+
+const DAY_S: u64 = 86_400;
 const WEEK_S: u64 = 7 * DAY_S;
 const YEAR_S: u64 = 365 * DAY_S;
 /// How long a record must be unchanged before it is judged, because further parts may be about to be read.
@@ -38,14 +40,6 @@ pub(in crate::core) struct PartialGroups {
     reported: BTreeMap<Vec<u8>, String>,
     /// The key with which the next step starts.
     cursor: Vec<u8>,
-}
-
-/// The conditions under which the end of a group counts as missing.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::core) struct EndWait {
-    pub(in crate::core) wait_max: Duration,
-    /// Whether all sources have been running for that time. Otherwise the rest may be on a transmission queue.
-    pub(in crate::core) have_sources_run: bool,
 }
 
 /// The value of a note about one device and GroupId, as JSON.
@@ -75,17 +69,6 @@ enum GroupState {
 struct Report {
     lack: Lack,
     until_ms: u64,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Verdict {
-    TooEarly,
-    /// The wait must begin again, because the device has returned.
-    Revisited,
-    Whole,
-    Lacks(Lack),
-    /// Nothing shows that the device should have more.
-    Unknown,
 }
 
 impl PartialGroups {
@@ -220,56 +203,6 @@ impl Stores {
             }
         }
         group.report.filter(|report| now_ms < report.until_ms).map(|report| problem(report.lack))
-    }
-
-    fn judge(
-        &mut self,
-        group: &OpenGroup,
-        device: Option<&DeviceView>,
-        wait: EndWait,
-        turn: &mut Turn,
-    ) -> Verdict {
-        let has_backlog = device.is_some_and(|it| it.waiting + it.away + it.in_doubt + it.arriving > 0);
-        let lack = match group.parts.lack() {
-            Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
-            Some(lack) => lack,
-            None if group.parts.has_received() => return Verdict::Whole,
-            None if has_backlog => return Verdict::TooEarly,
-            None => return Verdict::Unknown,
-        };
-
-        let now_ms = turn.now.wall_ms;
-        let overdue_ms = group.changed_ms + wait.wait_max.as_millis() as u64;
-        let is_overdue = now_ms >= overdue_ms + if wait.have_sources_run { 0 } else { HOUR_S * 1_000 };
-        let marks_end = self.marks_end(&group.sender);
-        let has_end = group.parts.has_end_mark || marks_end == Some(true);
-        let is_certain = match lack {
-            // An endless group can outlive its record, and then seems to lack its start.
-            Lack::Gap(at) => has_end || !at.is_first(),
-            Lack::End(at) | Lack::Expired(at) => has_end || at.is_inside_member(),
-        };
-        if is_certain
-            && (group.report.is_some() || matches!(lack, Lack::Gap(_)) && (!has_backlog || is_overdue))
-        {
-            return Verdict::Lacks(lack);
-        }
-        if !is_overdue && group.report.is_none() {
-            return Verdict::TooEarly;
-        }
-        if !is_certain && (group.is_jms || marks_end.is_some() || group.report.is_some()) {
-            return Verdict::Unknown;
-        }
-
-        if has_backlog && group.state != GroupState::Revisited {
-            let has_returned =
-                device.is_some_and(|it| it.session.is_some() || it.last_seen_ms > Some(overdue_ms));
-            return if has_returned { Verdict::Revisited } else { Verdict::TooEarly };
-        }
-        // Only the first group that looks endless is reported for a sender that has never marked an end.
-        if !is_certain {
-            self.set_marks_end(&group.sender, false, turn);
-        }
-        Verdict::Lacks(lack)
     }
 
     /// Returns a part with the key and record of its group, which must then be checked again.

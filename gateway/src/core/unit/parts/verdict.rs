@@ -1,0 +1,86 @@
+//! Decides whether the parts that a device lacks are missing, or may still arrive.
+
+use std::time::Duration;
+
+use mqe::area::DeviceView;
+
+use super::record::Lack;
+use super::{GroupState, OpenGroup};
+use crate::core::turn::Turn;
+use crate::core::unit::stores::Stores;
+
+/// The longest time by which a source that is not running puts off a report.
+const IDLE_SOURCE_WAIT_MS: u64 = 3_600_000;
+
+/// The conditions under which the end of a group counts as missing.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) struct EndWait {
+    pub(in crate::core) wait_max: Duration,
+    /// Whether all sources have been running for that time. Otherwise the rest may be on a transmission queue.
+    pub(in crate::core) have_sources_run: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Verdict {
+    TooEarly,
+    /// The wait must begin again, because the device has returned.
+    Revisited,
+    Whole,
+    Lacks(Lack),
+    /// Nothing shows that the device should have more.
+    Unknown,
+}
+
+impl Stores {
+    pub(super) fn judge(
+        &mut self,
+        group: &OpenGroup,
+        device: Option<&DeviceView>,
+        wait: EndWait,
+        turn: &mut Turn,
+    ) -> Verdict {
+        let has_backlog = device.is_some_and(|it| it.waiting + it.away + it.in_doubt + it.arriving > 0);
+        let lack = match group.parts.lack() {
+            Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
+            Some(lack) => lack,
+            None if group.parts.has_received() => return Verdict::Whole,
+            None if has_backlog => return Verdict::TooEarly,
+            None => return Verdict::Unknown,
+        };
+
+        let now_ms = turn.now.wall_ms;
+        let overdue_ms = group.changed_ms + wait.wait_max.as_millis() as u64;
+        let grace_ms = if wait.have_sources_run { 0 } else { IDLE_SOURCE_WAIT_MS };
+        let is_overdue = now_ms >= overdue_ms + grace_ms;
+        let marks_end = self.marks_end(&group.sender);
+        let has_end = group.parts.has_end_mark || marks_end == Some(true);
+        let is_certain = match lack {
+            // An endless group can outlive its record, and then seems to lack its start.
+            Lack::Gap(at) => has_end || !at.is_first(),
+            Lack::End(at) | Lack::Expired(at) => has_end || at.is_inside_member(),
+        };
+
+        let was_reported = group.report.is_some();
+        let is_lasting_gap = matches!(lack, Lack::Gap(_)) && (!has_backlog || is_overdue);
+        if is_certain && (was_reported || is_lasting_gap) {
+            return Verdict::Lacks(lack);
+        }
+        if !is_overdue && !was_reported {
+            return Verdict::TooEarly;
+        }
+        if !is_certain && (group.is_jms || marks_end.is_some() || was_reported) {
+            return Verdict::Unknown;
+        }
+
+        if has_backlog && group.state != GroupState::Revisited {
+            let has_returned =
+                device.is_some_and(|it| it.session.is_some() || it.last_seen_ms > Some(overdue_ms));
+            return if has_returned { Verdict::Revisited } else { Verdict::TooEarly };
+        }
+        // Only the first group that looks endless is reported for a sender that has never marked an end.
+        if !is_certain {
+            self.set_marks_end(&group.sender, false, turn);
+        }
+        Verdict::Lacks(lack)
+    }
+}
