@@ -80,7 +80,7 @@ pub enum ClaimState {
     Held = 0xF5,
     /// The message is parked for a name that may be misspelt, so the key is free for another address.
     Parked = 0xF6,
-    /// The message has been sent to a peer, which may have discarded it as a duplicate. The key proves nothing to a peer.
+    /// The message is being sent to a peer, which may have discarded it as a duplicate. The key proves nothing to a peer.
     Forwarded = 0xFA,
 }
 
@@ -443,7 +443,7 @@ impl fmt::Display for ClaimValue {
         }
         f.write_str(match self.state {
             ClaimState::Held if self.checked_by.is_some() => ", at another gateway",
-            ClaimState::Forwarded => ", sent to another gateway",
+            ClaimState::Forwarded => ", on its way to another gateway",
             ClaimState::Held => "",
             ClaimState::Parked => ", which waits for an unknown device",
         })

@@ -198,25 +198,26 @@ async fn send_request_batches(
         core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
         let aliases = Arc::clone(&aliases);
         let own_name = peer.own_name;
-        let state = is_for_peer.then(|| Arc::clone(core.exit_state()));
+        let state = (is_for_peer && link.holds_scheduled).then(|| Arc::clone(core.exit_state()));
         let (requests, mut results, claims) = system::blocking(move || {
             let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
             let mut claims = LeavingClaims::default();
-            let mut read = |(body, moved): MovingMessage| {
+            let mut read = |device, (body, moved): MovingMessage| {
+                let id = body.id();
                 body.read().map(|record| {
-                    let envelope = match &state {
-                        Some(state) => change_envelope(record.envelope, |message| {
+                    let mut envelope = record.envelope;
+                    if is_for_peer {
+                        envelope = change_envelope(envelope, |message| {
                             // The peer recognises only this gateway's name, and none of its aliases.
                             let is_renamed = core::rename_gateway(message, &aliases, own_name);
-                            claims.add(message, state, clock::now().wall_ms) || is_renamed
-                        }),
-                        None => record.envelope,
-                    };
+                            state.as_ref().is_some_and(|it| claims.add(id, device, message, it)) || is_renamed
+                        });
+                    }
                     (moved.into_iter().fold(envelope, |it, moved| moved.add_to(it)), record.body)
                 })
             };
             for (device, request) in round {
-                match request.try_map(&mut read) {
+                match request.try_map(|message| read(device, message)) {
                     Ok(request) => requests.push((device, request)),
                     // An unreadable message blocks only its own device.
                     Err(error) => {

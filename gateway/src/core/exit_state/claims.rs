@@ -25,7 +25,7 @@ pub(crate) enum ClaimChange {
     Missed { slots: usize },
     /// It is parked for an unknown device.
     Parked,
-    /// That device exists now.
+    /// That device exists now, or the message has stayed here after all.
     Unparked,
     /// It is about to be sent to a peer.
     Forwarded,
@@ -165,12 +165,14 @@ impl ExitState {
                 return self.stage_claim(claim, None, unit, now_ms);
             }
             ClaimChange::Parked => ClaimState::Parked,
-            ClaimChange::Unparked if value.state == ClaimState::Forwarded => return,
             ClaimChange::Unparked => ClaimState::Held,
             ClaimChange::Forwarded => ClaimState::Forwarded,
         };
         if std::mem::replace(&mut value.state, state) != state {
-            self.stage_claim(claim, Some(value), unit, now_ms);
+            // The retention runs from the claim, because the key may be used again after it.
+            let (key, _) = self.locate(claim, Some(unit), now_ms);
+            let expires_s = self.expiry_of(&key, unit);
+            self.stage_write(key, Write { value: value.encode(), expires_s }, unit);
         }
     }
 
@@ -221,12 +223,21 @@ impl ExitState {
 
     /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.
     fn latest(&self, key: &StateKey, unit: Option<UnitId>, now_ms: u64) -> Option<Bytes> {
-        let staged = unit.and_then(|unit| self.staged.get(&unit));
-        let mut undecided = staged.into_iter().chain(self.held.values().map(|held| &held.writes));
-        match undecided.find_map(|writes| writes.get(key)) {
+        match self.undecided(key, unit) {
             Some(write) => write.entry(key).is_live(now_ms).then(|| write.value.clone()),
             None => self.shared.get_at(key, now_ms),
         }
+    }
+
+    /// Returns when that value expires.
+    fn expiry_of(&self, key: &StateKey, unit: UnitId) -> u32 {
+        self.undecided(key, Some(unit)).map_or_else(|| self.shared.expiry_of(key), |write| write.expires_s)
+    }
+
+    fn undecided(&self, key: &StateKey, unit: Option<UnitId>) -> Option<&Write> {
+        let staged = unit.and_then(|unit| self.staged.get(&unit));
+        let mut undecided = staged.into_iter().chain(self.held.values().map(|held| &held.writes));
+        undecided.find_map(|writes| writes.get(key))
     }
 
     fn stage_claim(&mut self, claim: &Claim, value: Option<ClaimValue>, unit: UnitId, now_ms: u64) {
@@ -245,7 +256,10 @@ impl ExitState {
         unit: UnitId,
         now_ms: u64,
     ) {
-        let write = Write::lasting(value, ttl_s, now_ms);
+        self.stage_write(key, Write::lasting(value, ttl_s, now_ms), unit);
+    }
+
+    fn stage_write(&mut self, key: StateKey, write: Write, unit: UnitId) {
         // A put that waits for its outbox would otherwise undo the change when it is answered.
         for held in self.held.values_mut().filter_map(|held| held.writes.get_mut(&key)) {
             held.clone_from(&write);

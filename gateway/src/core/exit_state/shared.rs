@@ -72,6 +72,14 @@ impl SharedState {
         self.tables().get(&key.exit)?.pages().get(&key.key, now_ms).map(Bytes::copy_from_slice)
     }
 
+    /// Returns 0 for a key that has expired.
+    pub(super) fn expiry_of(&self, key: &StateKey) -> u32 {
+        let range = KeyRange { start: Vec::new(), prefix: key.key.to_vec(), is_exact: true };
+        let tables = self.tables();
+        let Some(table) = tables.get(&key.exit) else { return 0 };
+        table.pages().list(&range, 1, clock::now().wall_ms, |entry| entry.expires_s).pop().unwrap_or(0)
+    }
+
     /// Locks the tables. No exit's code runs under this lock, and a panic in the core ends the process.
     pub(super) fn tables(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Table>> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqe::DeviceName;
-use mqe::area::{Area, CopyState};
+use mqe::area::{Area, CopyState, Role};
 use mqe::slots::SLOTS;
 use mqe_exits::{Claim, StateKey, Trail};
 use qmgr::QueueManager;
@@ -27,6 +27,8 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_repeated: bool,
     /// The unknown device that it waits for.
     pub(in crate::core) parked_for: Option<String>,
+    /// The device whose new gateway it has been sent to, without a response so far.
+    pub(in crate::core) sent_for: Option<String>,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
     /// Its expiry, if it is in an outbox or on a transmission queue.
@@ -108,6 +110,7 @@ impl WatchedMessages {
     ) {
         let entry = if risks.is_non_persistent { entry_of(record, batch.ops()) } else { None };
         let message = Watched { trail, risks, entry };
+        self.remove(record, &mut Commit::default());
         batch.keyed(Some(unit), message.to_change(record));
         self.insert(record, message);
     }
@@ -208,6 +211,12 @@ impl WatchedMessages {
                 (Some(slots), _) => {
                     (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
                 }
+                // A peer that has the message has its keys too, and alone knows when they are free.
+                _ if let Some(device) = &message.risks.sent_for => Some(if is_served_here(device, area) {
+                    ClaimChange::Unparked
+                } else {
+                    ClaimChange::Undelivered
+                }),
                 _ if message.risks.is_at_hub => None,
                 _ if message.risks.is_held => Some(ClaimChange::Missed { slots: SLOTS }),
                 _ if is_lost => Some(ClaimChange::Undelivered),
@@ -317,6 +326,13 @@ pub(in crate::core) fn first_written(ops: &[Op]) -> Option<(Id, bool)> {
     ops.iter().find_map(|op| match op {
         Op::Message(stored, written) => Some((stored.id, written.persistent)),
         _ => None,
+    })
+}
+
+fn is_served_here(device: &str, area: &Area) -> bool {
+    let view = DeviceName::new(device).ok().and_then(|name| area.device(&name));
+    view.is_some_and(|view| {
+        view.moving.is_none_or(|moving| matches!(moving.role, Role::Home | Role::Leaving))
     })
 }
 

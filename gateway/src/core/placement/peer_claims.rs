@@ -5,9 +5,11 @@ use mq_wire::MsgId;
 use mqe::area::{Arrival, Arrivals};
 use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName, Uid};
-use mqe_exits::{Claim, Stage, Trail};
+use mqe_exits::{Stage, Trail};
+use store::Id;
 
 use super::Placement;
+use crate::clock;
 use crate::core::exit_state::{ClaimChange, Risks, SharedState};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -25,25 +27,29 @@ pub(in crate::core) struct KeyedArrival {
 
 /// The keys of the orders that are about to be sent to a peer.
 #[derive(Debug, Default)]
-pub(crate) struct LeavingClaims(Vec<(Claim, ClaimChange)>);
+pub(crate) struct LeavingClaims(Vec<(Id, DeviceName, Trail)>);
 
 impl LeavingClaims {
     /// Adds a message's claims, and removes from its trail those that no longer count. Returns whether that has changed it.
-    pub(crate) fn add(&mut self, message: &mut DeviceMessage, state: &SharedState, now_ms: u64) -> bool {
+    pub(crate) fn add(
+        &mut self,
+        record: Id,
+        device: DeviceName,
+        message: &mut DeviceMessage,
+        state: &SharedState,
+    ) -> bool {
         let mut trail = trail_of(message, None);
         if !is_order(&trail) {
             return false;
         }
         let count = trail.claims.len();
-        trail.claims.retain(|claim| state.has_claim(claim, now_ms));
-
-        // The peer can still cancel a scheduled message, and this gateway would not learn of that.
-        let is_early = message.not_before_ms() > Some(now_ms);
-        let change = if is_early { ClaimChange::Undelivered } else { ClaimChange::Forwarded };
-        self.0.extend(trail.claims.iter().map(|claim| (claim.clone(), change)));
+        trail.claims.retain(|claim| state.has_claim(claim, clock::now().wall_ms));
         let is_changed = trail.claims.len() < count;
         if is_changed {
             set_trail(message, Some(&trail));
+        }
+        if !trail.claims.is_empty() {
+            self.0.push((record, device, trail));
         }
         is_changed
     }
@@ -54,12 +60,16 @@ impl LeavingClaims {
 }
 
 impl Placement {
-    /// Changes the keys of leaving orders. That must be durable before they are sent, or two gateways could each discard the
-    /// other's copy.
+    /// Marks the keys of leaving orders, until their outcome is known. That must be durable before they are sent, or two
+    /// gateways could each discard the other's copy.
     pub(crate) fn hand_over_claims(&mut self, leaving: LeavingClaims, stores: &mut Stores, turn: &mut Turn) {
         let mut unit = Unit::begin(stores, turn);
-        for (claim, change) in leaving.0 {
-            unit.change_claims(&[claim], change);
+        for (record, device, trail) in leaving.0 {
+            unit.change_claims(&trail.claims, ClaimChange::Forwarded);
+            // This also ends the watch of a message that was deleted while it was being read.
+            let expiry_ms = trail.claims.iter().map(|claim| claim.until_s.saturating_mul(1_000)).max();
+            let risks = Risks { sent_for: Some(device.to_string()), expiry_ms, ..Risks::default() };
+            unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
         }
         unit.commit(self);
     }

@@ -268,6 +268,39 @@ fn gateways_never_discard_each_others_copy() {
     assert_eq!(pull(one, "DEV1", 5), ["cleared", "cleared", "crossed", "end", "last"]);
 }
 
+/// Returns whether a frame between peers has an order.
+fn has_order(frame: &[u8]) -> bool {
+    frame.windows(6).any(|window| window == b"ORDERS")
+}
+
+#[test]
+fn key_is_where_its_order_is_after_a_broken_link() {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    let expiry = |gateway| {
+        let shown = run_tool(gateway, &["exits", "state", "show", "deduplicate", "--json"]);
+        serde_json::from_str::<serde_json::Value>(&shown).unwrap()[0]["expires_ms"].as_u64().unwrap()
+    };
+    put_at(old, "GATE1", "DEV1", &["stays"]);
+    let first_expiry = expiry(old);
+    peers.proxy.refuse(has_order);
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0");
+    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+    peers.move_device(0, "DEV1 --abandon").assert_success();
+    assert_eq!(pull(old, "DEV1", 1), ["stays"]);
+    assert_eq!(expiry(old), first_expiry);
+
+    put_at(old, "GATE1", "DEV1", &["waits"]);
+    peers.proxy.refuse(has_order);
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0");
+    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+    peers.proxy.refuse(|_| false);
+    wait_for_keys(new, &["m:stays", "m:waits"]);
+    wait_for_keys(old, &["m:stays"]);
+    put_at(new, "GATE2", "DEV1", &["stays", "waits", "end"]);
+    assert_eq!(pull(new, "DEV1", 2), ["waits", "end"]);
+}
+
 #[test]
 fn move_reports_an_order_that_both_gateways_have_accepted() {
     let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
