@@ -99,7 +99,7 @@ pub(crate) use outboxes::{OutboxCommand, puts_in_doubt};
 pub(crate) use placement::control::{is_cancel_queue, is_control_queue, would_cancel};
 pub(crate) use placement::explain::describe_gateway_queue_route;
 pub(crate) use placement::letters::LocalOutcome;
-pub(crate) use placement::peer_claims::LeavingClaims;
+pub(crate) use placement::peer_claims::LeavingOrder;
 pub(crate) use placement::permissions::{DeviceRights, TopicRules, TransferRules};
 pub(crate) use placement::redirect::check_redirect;
 pub(crate) use placement::sharding;

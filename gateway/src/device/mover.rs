@@ -2,20 +2,23 @@
 //! link that serves them. The only rule of device moves that they enforce is that nothing is sent before it
 //! is durable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
 use mq_wire::QMgrName;
-use mqe::peer::{self, MovedRecords, Request, Response};
-use mqe::{ConnId, DeviceMessage};
+use mqe::peer::{self, MovedRecord, MovedRecords, Request, Response};
+use mqe::{ConnId, DeviceMessage, DeviceName};
+use mqe_exits::Trail;
+use store::{Id, Record, StoreError};
 
 use super::DeviceServer;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
 use crate::core::{
-    self, Command, CoreHandle, Lane, LeavingClaims, MovingKeys, MovingMessage, PeerCommand, Stopped,
+    self, Command, CoreHandle, Lane, LeavingOrder, MovingKeys, MovingMessage, PeerCommand, Stopped,
 };
 use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::schema::human;
@@ -28,6 +31,21 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Starts a frame with exits' keys, which has no response. A batch of requests starts with its version instead.
 const KEYS_FRAME: &[u8] = b"K";
+
+/// A batch of requests whose messages have been read.
+#[derive(Default)]
+struct ReadRound {
+    requests: Vec<(DeviceName, Request<ReadMessage>)>,
+    orders: Vec<LeavingOrder>,
+    /// The responses that stand for the requests with an unreadable message.
+    refusals: Vec<(DeviceName, Response)>,
+}
+
+struct ReadMessage {
+    id: Id,
+    record: Record,
+    moved: Option<MovedRecord>,
+}
 
 /// Starts a task for each peer, including those that are added later.
 pub(super) async fn run(server: Arc<DeviceServer>, tasks: Supervisor) {
@@ -132,7 +150,7 @@ async fn maintain_link(
     server: &DeviceServer,
     core: &CoreHandle,
     peer: &mut Peer,
-) -> Result<std::convert::Infallible, Stopped> {
+) -> Result<Infallible, Stopped> {
     let mut retry = RETRY_FIRST;
     loop {
         wait_for_work(core, peer).await?;
@@ -185,7 +203,7 @@ async fn send_request_batches(
     mut pipe: Pipe,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
-    let aliases: Arc<[QMgrName]> = core.query(|core| core.placement.unshared_aliases().into()).await?;
+    let aliases = core.query(|core| core.placement.unshared_aliases().to_vec()).await?;
     let is_for_peer = core.query(|core| core.placement.has_whole_fleet()).await?;
     let mut last_used = clock::instant();
     // Close an idle link before the peer times it out.
@@ -196,43 +214,22 @@ async fn send_request_batches(
         let next = |responder| Command::Peer(PeerCommand::Next { peer: peer.name, responder });
         let (round, after_durable) = core.call(Lane::Completion, next).await?;
         core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
-        let aliases = Arc::clone(&aliases);
-        let own_name = peer.own_name;
-        let state = (is_for_peer && link.holds_scheduled).then(|| Arc::clone(core.exit_state()));
-        let (requests, mut results, claims) = system::blocking(move || {
-            let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
-            let mut claims = LeavingClaims::default();
-            let mut read = |device, (body, moved): MovingMessage| {
-                let id = body.id();
-                body.read().map(|record| {
-                    let mut envelope = record.envelope;
-                    if is_for_peer {
-                        envelope = change_envelope(envelope, |message| {
-                            // The peer recognises only this gateway's name, and none of its aliases.
-                            let is_renamed = core::rename_gateway(message, &aliases, own_name);
-                            state.as_ref().is_some_and(|it| claims.add(id, device, message, it)) || is_renamed
-                        });
-                    }
-                    (moved.into_iter().fold(envelope, |it, moved| moved.add_to(it)), record.body)
-                })
-            };
-            for (device, request) in round {
-                match request.try_map(|message| read(device, message)) {
-                    Ok(request) => requests.push((device, request)),
-                    // An unreadable message blocks only its own device.
-                    Err(error) => {
-                        unreadable
-                            .push((device, Response::Refused(format!("cannot read a message: {error}"))));
-                    }
-                }
-            }
-            (requests, unreadable, claims)
-        })
-        .await?;
-        if !claims.is_empty() {
-            core.update_durably(|core, turn| core.placement.hand_over_claims(claims, &mut core.stores, turn))
-                .await?;
+        let finds_orders = is_for_peer && link.holds_scheduled;
+        let read = system::blocking(move || read_round(round, finds_orders)).await?;
+        let ReadRound { requests, orders, refusals: mut results } = read;
+        let mut trails = BTreeMap::new();
+        if !orders.is_empty() {
+            let hand_over = core
+                .update_durably(|core, turn| core.placement.hand_over_claims(orders, &mut core.stores, turn));
+            trails = hand_over.await?;
         }
+        let requests = Vec::from_iter(requests.into_iter().map(|(device, request)| {
+            let Ok(request) = request.try_map(|read: ReadMessage| {
+                let trail = trails.get(&read.id);
+                Ok::<_, Infallible>(read.into_parts(trail, &aliases, peer.own_name))
+            });
+            (device, request)
+        }));
         if !requests.is_empty() {
             let leaving = requests.iter().filter(|(_, request)| matches!(request, Request::End(_, Some(_))));
             let leaving = leaving.map(|(device, _)| device.to_string()).collect();
@@ -283,12 +280,52 @@ async fn send_keys(
     Ok(())
 }
 
-/// Returns a message's envelope after `change`, which returns whether it has changed anything.
-fn change_envelope(envelope: Bytes, change: impl FnOnce(&mut DeviceMessage) -> bool) -> Bytes {
-    if let Ok(mut message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
-        && change(&mut message)
-    {
-        return message.envelope();
+/// Reads the messages of a batch of requests, so do not call it on a runtime thread.
+fn read_round(round: Vec<(DeviceName, Request<MovingMessage>)>, finds_orders: bool) -> ReadRound {
+    let mut read = ReadRound::default();
+    for (device, request) in round {
+        let mut orders = Vec::new();
+        let request = request.try_map(|(body, moved): MovingMessage| {
+            let id = body.id();
+            let record = body.read()?;
+            if finds_orders && let Ok(message) = DeviceMessage::from_envelope(&record.envelope, Bytes::new())
+            {
+                orders.extend(LeavingOrder::of(id, device, &message));
+            }
+            Ok::<_, StoreError>(ReadMessage { id, record, moved })
+        });
+        match request {
+            Ok(request) => {
+                read.requests.push((device, request));
+                read.orders.append(&mut orders);
+            }
+            // An unreadable message blocks only its own device.
+            Err(error) => {
+                read.refusals.push((device, Response::Refused(format!("cannot read a message: {error}"))))
+            }
+        }
     }
-    envelope
+    read
+}
+
+impl ReadMessage {
+    /// Returns its envelope and body, with any new trail. An alias in its address becomes this gateway's name, which is the only
+    /// one that the peer recognises.
+    fn into_parts(self, trail: Option<&Trail>, aliases: &[QMgrName], own_name: QMgrName) -> (Bytes, Bytes) {
+        let mut envelope = self.record.envelope;
+        if (trail.is_some() || !aliases.is_empty())
+            && let Ok(mut message) = DeviceMessage::from_envelope(&envelope, Bytes::new())
+        {
+            if trail.is_some() {
+                core::set_trail(&mut message, trail);
+            }
+            if core::rename_gateway(&mut message, aliases, own_name) || trail.is_some() {
+                envelope = message.envelope();
+            }
+        }
+        if let Some(moved) = self.moved {
+            envelope = moved.add_to(envelope);
+        }
+        (envelope, self.record.body)
+    }
 }

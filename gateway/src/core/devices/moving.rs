@@ -104,7 +104,7 @@ impl Devices {
                 reply(responder, keys);
             }
             PeerCommand::ImportKeys { keys, responder } => {
-                for repeat in stores.exit_state.import(keys, now.wall_ms, batch) {
+                for repeat in stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch) {
                     let description = format!(
                         "a device that moves here may get a message twice, because both gateways have accepted it ({repeat}); cancel the \
                          one here, and put to a device's new gateway only when its move has finished"

@@ -207,7 +207,7 @@ impl ExitState {
         open
     }
 
-    fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
+    pub(in crate::core) fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
         claim.own_value(&self.locate(claim, Some(unit), now_ms).1?)
     }
 

@@ -1,7 +1,6 @@
 //! Copies a device's notes, and the keys of its puts and orders, to the gateway that it moves to, and applies them there.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -106,11 +105,12 @@ impl ExitState {
         }
     }
 
-    /// Stores another gateway's notes, and those of its keys that no message has here. Returns the orders here that repeat one
-    /// which the device has had there.
+    /// Stores another gateway's notes, and its keys unless they are in use here for other devices. An order here that repeats one
+    /// of its orders becomes a dead letter if it is watched. Returns the others.
     pub(in crate::core) fn import(
         &mut self,
         keys: MovingKeys,
+        watched: &WatchedMessages,
         now_ms: u64,
         batch: &mut Batch,
     ) -> Vec<Duplicate> {
@@ -122,14 +122,18 @@ impl ExitState {
                 continue;
             }
             let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
-            let Some(stored) = self.shared.get_at(&key, now_ms).filter(|stored| !is_forwarded(stored)) else {
-                value.checked_by = Some(ClaimValue::PEER);
-                writes.insert(key, Write { value: value.encode(), ..write });
-                continue;
-            };
-            if let Some(own) = ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) {
-                repeats.push(duplicate_of(key, stored, &own));
+            if let Some(stored) = self.shared.get_at(&key, now_ms).filter(|stored| !is_forwarded(stored)) {
+                let Some(own) = ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) else {
+                    continue;
+                };
+                let claim = Claim::of_stored(&key.exit, &key.key, &stored);
+                match claim.filter(|claim| !watched.with_claim(claim).is_empty()) {
+                    Some(claim) => self.taken_claims.push(claim),
+                    None => repeats.push(duplicate_of(key.clone(), stored, &own)),
+                }
             }
+            value.checked_by = Some(ClaimValue::PEER);
+            writes.insert(key, Write { value: value.encode(), ..write });
         }
 
         let mut commit = Commit::default();
@@ -154,10 +158,11 @@ impl ExitState {
         &self,
         trail: &Trail,
         device: &str,
+        unit: Option<UnitId>,
         now_ms: u64,
     ) -> Option<Duplicate> {
         trail.claims.iter().find_map(|claim| {
-            let (key, stored) = self.locate(claim, None, now_ms);
+            let (key, stored) = self.locate(claim, unit, now_ms);
             let stored =
                 stored.filter(|stored| claim.own_value(stored).is_none() && !is_forwarded(stored))?;
             let value = ClaimValue::decode(&stored).filter(|it| it.is_for(device))?;
@@ -182,14 +187,6 @@ impl ExitState {
                 self.stage_value(key, Some(value.encode()), claim.remaining_s(now_ms), unit, now_ms);
             }
         }
-    }
-}
-
-impl SharedState {
-    /// Returns whether a message still has a key, which has neither expired nor been removed.
-    pub(crate) fn has_claim(&self, claim: &Claim, now_ms: u64) -> bool {
-        let Ok((_, stored)) = claim.locate(|key| Ok::<_, Infallible>(self.get_at(&key, now_ms)));
-        stored.is_some_and(|stored| claim.own_value(&stored).is_some())
     }
 }
 

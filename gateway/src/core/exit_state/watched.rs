@@ -27,8 +27,10 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_repeated: bool,
     /// The unknown device that it waits for.
     pub(in crate::core) parked_for: Option<String>,
-    /// The device whose new gateway it has been sent to, without a response so far.
-    pub(in crate::core) sent_for: Option<String>,
+    /// Its device, if that is between two gateways or has moved, so that the message may go to a peer.
+    pub(in crate::core) moving_device: Option<String>,
+    /// Whether it has been sent to a peer, without a response so far.
+    pub(in crate::core) is_offered: bool,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
     /// Its expiry, if it is in an outbox or on a transmission queue.
@@ -56,7 +58,7 @@ pub(in crate::core) struct WatchedMessages {
     messages: BTreeMap<Id, Watched>,
     parked: BTreeMap<DeviceName, BTreeSet<Id>>,
     expiring: BTreeSet<(u64, Id)>,
-    /// The private keys of the parked, held and non-persistent messages' claims.
+    /// The private keys of the parked, held, moving and non-persistent messages' claims.
     by_claim: BTreeSet<(StateKey, Id)>,
     /// The parked messages whose keys others have taken.
     superseded: BTreeSet<Id>,
@@ -147,6 +149,12 @@ impl WatchedMessages {
         }
     }
 
+    /// Returns the trail with which a message has been sent to a peer.
+    pub(in crate::core) fn offered(&self, record: Id) -> Option<&Trail> {
+        let message = self.messages.get(&record)?;
+        message.risks.is_offered.then_some(&message.trail)
+    }
+
     /// Returns the trail of a put that is on a transmission queue.
     pub(in crate::core) fn in_transmission(&self, record: Id) -> Option<&Trail> {
         let message = self.messages.get(&record)?;
@@ -212,11 +220,13 @@ impl WatchedMessages {
                     (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
                 }
                 // A peer that has the message has its keys too, and alone knows when they are free.
-                _ if let Some(device) = &message.risks.sent_for => Some(if is_served_here(device, area) {
-                    ClaimChange::Unparked
-                } else {
-                    ClaimChange::Undelivered
-                }),
+                _ if let Some(device) = &message.risks.moving_device => {
+                    Some(if is_served_here(device, area) {
+                        ClaimChange::Unparked
+                    } else {
+                        ClaimChange::Undelivered
+                    })
+                }
                 _ if message.risks.is_at_hub => None,
                 _ if message.risks.is_held => Some(ClaimChange::Missed { slots: SLOTS }),
                 _ if is_lost => Some(ClaimChange::Undelivered),
@@ -239,7 +249,10 @@ impl WatchedMessages {
     /// Makes dead letters of those messages, which would otherwise be delivered once their devices are added.
     pub(in crate::core) fn return_superseded(&mut self, area: &mut Area, batch: &mut Batch) {
         self.superseded.retain(|id| {
-            self.messages.get(id).is_some_and(|message| !area.return_parked(message.device(), *id, batch))
+            let Some(message) = self.messages.get(id) else { return false };
+            let moving = message.risks.moving_device.as_ref().and_then(|name| DeviceName::new(name).ok());
+            let device = message.device().or(moving);
+            device.is_some_and(|it| area.is_held_by_move(&it)) || !area.return_parked(device, *id, batch)
         });
     }
 
@@ -268,7 +281,7 @@ impl WatchedMessages {
         at_risk.flat_map(|message| &message.trail.claims)
     }
 
-    fn with_claim(&self, claim: &Claim) -> Vec<Id> {
+    pub(super) fn with_claim(&self, claim: &Claim) -> Vec<Id> {
         let key = claim.private_key();
         let later = self.by_claim.range((key.clone(), Id::from_u64(0))..);
         later.take_while(|(other, _)| *other == key).map(|(_, id)| *id).collect()
@@ -284,7 +297,8 @@ impl WatchedMessages {
         if let Some(device) = message.device() {
             self.parked.entry(device).or_default().insert(record);
         }
-        if message.risks.parked_for.is_some() || message.risks.is_held || message.entry.is_some() {
+        let Risks { parked_for, moving_device, is_held, .. } = &message.risks;
+        if parked_for.is_some() || moving_device.is_some() || *is_held || message.entry.is_some() {
             self.by_claim.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
         }
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));

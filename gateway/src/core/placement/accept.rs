@@ -39,6 +39,9 @@ impl Placement {
             let stay = match is_parked {
                 true => Stay::Parked(device),
                 false if device.is_class() => Stay::Group { slots: SLOTS },
+                false if self.has_whole_fleet() && unit.stores.area.is_held_by_move(&device) => {
+                    Stay::Moving(device)
+                }
                 false => Stay::Destination,
             };
             self.watch_claims(message, first_op, stay, unit);

@@ -9,6 +9,7 @@ use qmgr::RouteOutcome;
 use store::Commit;
 
 use super::Placement;
+use super::peer_claims::is_order;
 use crate::core::exit_state::{ClaimChange, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -29,6 +30,8 @@ pub(in crate::core) enum Stay {
     Transit,
     /// The queue to which the embedded queue manager resolves this address.
     Put(QueueAddress),
+    /// The queue of a device that is between two gateways, or has moved to a peer.
+    Moving(DeviceName),
     /// The park area, for a device that is unknown.
     Parked(DeviceName),
     /// The schedule or the rollouts.
@@ -163,6 +166,7 @@ impl Placement {
                 risks.is_held = true;
                 risks.parked_for = unknown_device.map(|device| device.to_string());
             }
+            Stay::Moving(device) => risks.moving_device = Some(device.to_string()),
             Stay::Group { slots } => risks.group_slots = Some(slots),
             Stay::Transit => risks.expiry_ms = message.expiry_ms,
             Stay::Put(QueueAddress { queue, q_mgr }) => {
@@ -180,7 +184,10 @@ impl Placement {
         }
 
         let trail = trail_of(message, None);
-        if trail.claims.is_empty() || trail.stage == Stage::Copy {
+        if trail.claims.is_empty()
+            || trail.stage == Stage::Copy
+            || risks.moving_device.is_some() && !is_order(&trail)
+        {
             return;
         }
         if risks.parked_for.is_some() {

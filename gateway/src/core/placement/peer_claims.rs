@@ -1,18 +1,19 @@
 //! Hands over the keys of the orders that peers move or forward, because their sender can use either gateway after a move
 //! (exactly-once.md#claimed-keys).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mq_wire::MsgId;
-use mqe::area::{Arrival, Arrivals};
+use mqe::area::{Area, Arrival, Arrivals, Role};
 use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName, Uid};
-use mqe_exits::{Stage, Trail};
+use mqe_exits::{Claim, Stage, Trail};
 use store::Id;
 
 use super::Placement;
-use crate::clock;
-use crate::core::exit_state::{ClaimChange, Risks, SharedState};
+use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::turn::Turn;
-use crate::core::undelivered::trail::{set_trail, trail_of};
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -25,53 +26,58 @@ pub(in crate::core) struct KeyedArrival {
     trail: Trail,
 }
 
-/// The keys of the orders that are about to be sent to a peer.
-#[derive(Debug, Default)]
-pub(crate) struct LeavingClaims(Vec<(Id, DeviceName, Trail)>);
+/// An order with keys that is about to be sent to a peer.
+#[derive(Debug)]
+pub(crate) struct LeavingOrder {
+    record: Id,
+    device: DeviceName,
+    trail: Trail,
+}
 
-impl LeavingClaims {
-    /// Adds a message's claims, and removes from its trail those that no longer count. Returns whether that has changed it.
-    pub(crate) fn add(
-        &mut self,
-        record: Id,
-        device: DeviceName,
-        message: &mut DeviceMessage,
-        state: &SharedState,
-    ) -> bool {
-        let mut trail = trail_of(message, None);
-        if !is_order(&trail) {
-            return false;
-        }
-        let count = trail.claims.len();
-        trail.claims.retain(|claim| state.has_claim(claim, clock::now().wall_ms));
-        let is_changed = trail.claims.len() < count;
-        if is_changed {
-            set_trail(message, Some(&trail));
-        }
-        if !trail.claims.is_empty() {
-            self.0.push((record, device, trail));
-        }
-        is_changed
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+impl LeavingOrder {
+    pub(crate) fn of(record: Id, device: DeviceName, message: &DeviceMessage) -> Option<Self> {
+        let trail = trail_of(message, None);
+        is_order(&trail).then_some(Self { record, device, trail })
     }
 }
 
 impl Placement {
     /// Marks the keys of leaving orders, until their outcome is known. That must be durable before they are sent, or two
-    /// gateways could each discard the other's copy.
-    pub(crate) fn hand_over_claims(&mut self, leaving: LeavingClaims, stores: &mut Stores, turn: &mut Turn) {
+    /// gateways could each discard the other's copy. Returns the new trails of those that have lost a key.
+    pub(crate) fn hand_over_claims(
+        &mut self,
+        orders: Vec<LeavingOrder>,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) -> BTreeMap<Id, Trail> {
+        let now_ms = turn.now.wall_ms;
         let mut unit = Unit::begin(stores, turn);
-        for (record, device, trail) in leaving.0 {
+        let mut changed = BTreeMap::new();
+        for LeavingOrder { record, device, mut trail } in orders {
+            // A peer's message may have taken a marked key since the first attempt.
+            let offered = unit.stores.watched.offered(record);
+            let offered_before = offered.is_some();
+            let count = trail.claims.len();
+            trail.claims.retain(|claim| {
+                offered.is_some_and(|first| first.claims.contains(claim))
+                    || unit.stores.exit_state.own_value(claim, unit.id, now_ms).is_some()
+            });
+            if trail.claims.len() < count {
+                changed.insert(record, trail.clone());
+            }
             unit.change_claims(&trail.claims, ClaimChange::Forwarded);
+            if offered_before || trail.claims.is_empty() {
+                continue;
+            }
+
             // This also ends the watch of a message that was deleted while it was being read.
             let expiry_ms = trail.claims.iter().map(|claim| claim.until_s.saturating_mul(1_000)).max();
-            let risks = Risks { sent_for: Some(device.to_string()), expiry_ms, ..Risks::default() };
+            let moving_device = Some(device.to_string());
+            let risks = Risks { moving_device, is_offered: true, expiry_ms, ..Risks::default() };
             unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
         }
         unit.commit(self);
+        changed
     }
 
     /// Returns the messages with keys among a peer's requests, and adds the duplicates among them to `arrivals`.
@@ -89,14 +95,20 @@ impl Placement {
         }
         for (device, request) in requests {
             let Request::Batch(_, messages) = request else { continue };
+            let mut keys_in_batch = BTreeSet::new();
             for (delivery, message) in messages {
                 let mut trail = trail_of(message, None);
                 trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
                 if !is_order(&trail) {
                     continue;
                 }
-                if stores.exit_state.find_earlier_order(&trail, device.as_str(), now_ms).is_some() {
+                let keys = Vec::from_iter(trail.claims.iter().map(Claim::state_key));
+                if keys.iter().any(|key| keys_in_batch.contains(key))
+                    || stores.exit_state.find_earlier_order(&trail, device.as_str(), None, now_ms).is_some()
+                {
                     arrivals.duplicates.insert(delivery.uid);
+                } else {
+                    keys_in_batch.extend(keys);
                 }
                 keyed.push(KeyedArrival {
                     uid: delivery.uid,
@@ -126,17 +138,24 @@ impl Placement {
             let state = &mut unit.stores.exit_state;
             match arrivals.outcomes.get(&uid) {
                 Some(Arrival::Discarded) => {
-                    if let Some(duplicate) = state.find_earlier_order(&trail, device.as_str(), now_ms) {
+                    if let Some(duplicate) =
+                        state.find_earlier_order(&trail, device.as_str(), Some(unit.id), now_ms)
+                    {
                         let why = state.discard(&duplicate);
                         unit.stores.area.note_discarded_by_exit(None, &msg_id, &why);
                     }
                 }
                 Some(outcome) => {
                     state.claim_for_arrival(&trail, msg_id, device.as_str(), unit.id, now_ms);
-                    if let Arrival::Held(record) = *outcome {
-                        let risks = Risks { is_held: true, ..Risks::default() };
-                        unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
-                    }
+                    let (record, risks) = match *outcome {
+                        Arrival::Held(record) => (record, Risks { is_held: true, ..Risks::default() }),
+                        // It follows its device only after END, which must not take its keys along.
+                        Arrival::Queued(record) if is_frozen(&device, &unit.stores.area) => {
+                            (record, Risks { moving_device: Some(device.to_string()), ..Risks::default() })
+                        }
+                        _ => continue,
+                    };
+                    unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
                 }
                 None => {}
             }
@@ -146,6 +165,10 @@ impl Placement {
 }
 
 /// Returns whether a message is from MQ and has keys of its own, unlike the copy of a group's message.
-fn is_order(trail: &Trail) -> bool {
+pub(super) fn is_order(trail: &Trail) -> bool {
     !trail.claims.is_empty() && trail.stage == Stage::FromMq && !trail.is_retried_copy
+}
+
+fn is_frozen(device: &DeviceName, area: &Area) -> bool {
+    area.device(device).and_then(|view| view.moving).is_some_and(|moving| moving.role == Role::Frozen)
 }

@@ -302,6 +302,29 @@ fn key_is_where_its_order_is_after_a_broken_link() {
 }
 
 #[test]
+fn resend_that_arrives_ahead_of_its_device_is_not_delivered() {
+    let peers = Peers::start_with(GATEWAY, &[LISTED, REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    succeeds(old, "devices add DEV2", "");
+    put_at(old, "GATE1", "DEV2", &["parked", "arriving", "waits"]);
+    assert_eq!(pull(old, "DEV2", 2), ["parked", "arriving"]);
+    put_at(new, "GATE2", "DEV2", &["parked"]);
+
+    peers.proxy.refuse(has_order);
+    peers.move_device(0, "DEV2 --to GATE2 --wait 0");
+    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+    put_at(new, "GATE2", "DEV2", &["arriving", "crossed"]);
+    put_at(old, "GATE1", "DEV2", &["crossed", "end"]);
+    peers.proxy.refuse(|_| false);
+    wait_for_depth(new, DEAD_LETTERS, 2);
+    let mut orders = pull(new, "DEV2", 3);
+    orders.sort();
+    assert_eq!(orders, ["crossed", "end", "waits"]);
+    fails(new, "dead-letters retry --all --yes", "duplicate");
+    assert!(!new.problems().contains("twice"));
+}
+
+#[test]
 fn move_reports_an_order_that_both_gateways_have_accepted() {
     let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
     let [old, new] = &peers.gateways;

@@ -31,7 +31,8 @@ pub struct Arrivals {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Arrival {
-    Queued,
+    /// It is in its device's queue, as this record.
+    Queued(Id),
     /// It waits for its time, as this record.
     Held(Id),
     Discarded,
@@ -196,7 +197,7 @@ impl Area {
             self.moves.add_incoming(number, first..=last, follows);
         }
         for &(id, delivery) in &stored {
-            outcomes.insert(delivery.uid, Arrival::Queued);
+            outcomes.insert(delivery.uid, Arrival::Queued(id));
             self.messages.import_releases(number, id, delivery.releases, &mut tx);
             // Messages are in doubt only as part of a move, which means before END.
             if let (Route::Moved, Some((device_uid, since_ms))) = (route, delivery.doubt) {
