@@ -220,7 +220,9 @@ impl WatchedMessages {
                     (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
                 }
                 // A peer that has the message has its keys too, and alone knows when they are free.
-                _ if let Some(device) = &message.risks.moving_device => {
+                _ if message.risks.is_offered
+                    && let Some(device) = &message.risks.moving_device =>
+                {
                     Some(if is_served_here(device, area) {
                         ClaimChange::Unparked
                     } else {
