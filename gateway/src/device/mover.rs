@@ -301,7 +301,7 @@ fn read_round(round: Vec<(DeviceName, Request<MovingMessage>)>, finds_orders: bo
             }
             // An unreadable message blocks only its own device.
             Err(error) => {
-                read.refusals.push((device, Response::Refused(format!("cannot read a message: {error}"))))
+                read.refusals.push((device, Response::Refused(format!("cannot read a message: {error}"))));
             }
         }
     }
