@@ -31,6 +31,8 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) moving_device: Option<String>,
     /// Whether it has been sent to a peer, without a response so far.
     pub(in crate::core) is_offered: bool,
+    /// Whether another message has taken its key, so that it must become a dead letter.
+    pub(in crate::core) is_superseded: bool,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
     /// Its expiry, if it is in an outbox or on a transmission queue.
@@ -60,7 +62,7 @@ pub(in crate::core) struct WatchedMessages {
     expiring: BTreeSet<(u64, Id)>,
     /// The private keys of the parked, held, moving and non-persistent messages' claims.
     by_claim: BTreeSet<(StateKey, Id)>,
-    /// The parked messages whose keys others have taken.
+    /// The messages whose keys others have taken, until their return has begun.
     superseded: BTreeSet<Id>,
     /// The number of devices when the parked messages were last checked.
     devices_checked: usize,
@@ -241,10 +243,15 @@ impl WatchedMessages {
         changes
     }
 
-    /// Notes that other messages have taken the keys of these parked ones.
-    pub(in crate::core) fn supersede(&mut self, claims: &[Claim]) {
+    /// Notes that other messages have taken the keys of these parked or moving ones.
+    pub(in crate::core) fn supersede(&mut self, claims: &[Claim], commit: &mut Commit) {
         for claim in claims {
-            self.superseded.extend(self.with_claim(claim));
+            for record in self.with_claim(claim) {
+                let Some(message) = self.messages.get_mut(&record) else { continue };
+                message.risks.is_superseded = true;
+                commit.changes.push(message.to_change(record));
+                self.superseded.insert(record);
+            }
         }
     }
 
@@ -302,6 +309,9 @@ impl WatchedMessages {
         let Risks { parked_for, moving_device, is_held, .. } = &message.risks;
         if parked_for.is_some() || moving_device.is_some() || *is_held || message.entry.is_some() {
             self.by_claim.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
+        }
+        if message.risks.is_superseded {
+            self.superseded.insert(record);
         }
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));
         self.messages.insert(record, message);

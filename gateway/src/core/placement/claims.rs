@@ -205,8 +205,8 @@ impl Placement {
     ) {
         let taken = std::mem::take(&mut stores.exit_state.taken_claims);
         if !taken.is_empty() {
-            stores.watched.supersede(&taken);
             let mut unit = Unit::begin(stores, turn);
+            unit.stores.watched.supersede(&taken, &mut unit.record);
             self.share_taken_claims(taken, &mut unit);
             unit.commit(self);
         }

@@ -259,7 +259,7 @@ impl Placement {
                 return Ok(Disposition::Moved);
             }
             (_, Routed::TakenClaims { claims }) => {
-                unit.stores.watched.supersede(claims);
+                unit.stores.watched.supersede(claims, &mut unit.record);
                 return Ok(Disposition::Moved);
             }
             (Delivery::Queue { message }, Routed::LetterRecords) => {
