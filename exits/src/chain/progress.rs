@@ -11,7 +11,7 @@ use super::ChainOutcome;
 use super::call::ExitSpec;
 use crate::attempts::RetryCounts;
 use crate::state::Run;
-use crate::{Claim, Direction, EarlierAttempt, ExitMessage, StableId, Trail};
+use crate::{Claim, EarlierAttempt, ExitMessage, StableId, Trail};
 
 /// A message in the chain.
 #[derive(Clone)]
@@ -53,10 +53,8 @@ impl Item {
     pub(super) fn record_change(&mut self, exit: &ExitSpec, claims: &mut Vec<Claim>) {
         let trail = Arc::make_mut(self.trail.get_or_insert_default());
         trail.add(&exit.trail_name, &self.message);
-        if self.message.origin().direction() == Direction::FromDevice {
-            for claim in claims.iter_mut() {
-                claim.keep_on = exit.section.keep_discarded.map(|queue| queue.to_string());
-            }
+        for claim in claims.iter_mut() {
+            claim.keep_on = exit.section.keep_discarded.map(|queue| queue.to_string());
         }
         trail.claims.append(claims);
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::Claim;
 use crate::chain::lock;
 
 /// The bytes that an entry counts towards `state_bytes_max`, besides its key and value.
@@ -100,6 +101,7 @@ struct Pending {
     values: BTreeMap<StateKey, Option<Bytes>>,
     /// The number of bytes by which they enlarge each exit's state.
     growth: BTreeMap<Arc<str>, i64>,
+    repeats: Vec<Claim>,
 }
 
 /// A message would enlarge the state of an exit beyond its limit.
@@ -111,6 +113,15 @@ pub(crate) struct StateFull {
 }
 
 impl PendingWrites {
+    /// Makes the messages that made these claims in an earlier attempt duplicates of a peer's messages with the same keys.
+    pub fn expect_repeats(&self, claims: &[Claim]) {
+        lock(&self.0).repeats.extend_from_slice(claims);
+    }
+
+    pub(super) fn is_repeat(&self, claim: &Claim) -> bool {
+        lock(&self.0).repeats.iter().any(|earlier| earlier.is_from_same_message(claim))
+    }
+
     /// Returns a key's value after these writes.
     pub(super) fn get(&self, key: &StateKey, committed: &dyn StateReader) -> Option<Bytes> {
         let pending = lock(&self.0).values.get(key).cloned();

@@ -61,7 +61,7 @@ pub struct Claim {
     /// Whether a redirected copy has it for its new device, besides the claim for its group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_for_copy: bool,
-    /// The queue for duplicates, if the message is a device's put and the exit's section has one.
+    /// The queue for duplicates, if the exit's section has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_on: Option<String>,
     /// The term in which it was made. See [`StateReader::term`](super::StateReader::term).
@@ -145,8 +145,15 @@ impl ExitContext {
             return Ok(None);
         }
 
+        // The address may not name the device yet. The gateway then compares a peer's key later, and has the exits run again.
+        if let Some(value) = stored.as_deref().and_then(ClaimValue::decode)
+            && value.is_from_peer()
+            && run.is_some_and(|run| run.is_repeat(&claim))
+        {
+            return Ok(Some(value.to_owner(claim.key)));
+        }
+
         let sender = (self.direction() == Direction::FromDevice).then(|| self.source().to_owned());
-        // If the address does not name the device yet, the gateway compares the key of a peer's order later.
         let device = sender.as_ref().map_or(q_mgr, String::as_bytes);
         let applies =
             |stored: &Bytes| ClaimValue::decode(stored).is_none_or(|it| it.applies_to(&claim, device));
@@ -287,6 +294,11 @@ impl Claim {
 
     pub fn is_persistent(&self) -> bool {
         self.id & NON_PERSISTENT_BIT == 0
+    }
+
+    /// Returns whether both are one message's claims of the same key, whatever address earlier exits have given it.
+    pub(super) fn is_from_same_message(&self, other: &Self) -> bool {
+        self.exit == other.exit && self.key == other.key && self.id << 40 == other.id << 40
     }
 
     /// Decodes the key's value, if this claim has written it.

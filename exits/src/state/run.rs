@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use super::{Call, PendingWrites, StateAccess, StateError, StateKey, StateReader, StateWrite};
+use super::{Call, Claim, PendingWrites, StateAccess, StateError, StateKey, StateReader, StateWrite};
 use crate::chain::lock;
 
 /// The maximum size of all reads and writes for one message.
@@ -80,6 +80,10 @@ impl Run {
 
     pub(super) fn term(&self) -> u8 {
         self.committed.as_ref().map_or(0, |committed| committed.term())
+    }
+
+    pub(super) fn is_repeat(&self, claim: &Claim) -> bool {
+        self.pending.is_repeat(claim)
     }
 
     pub(super) fn read(&self, call: &Call, key: StateKey) -> Result<Option<Bytes>, StateError> {

@@ -16,7 +16,6 @@ use store::DiskSpace;
 
 use self::puts::PlannedPut;
 
-use crate::core::exit_state::ExitState;
 use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer};
 use crate::core::placement::Placement;
 use crate::core::placement::control::is_control_queue;
@@ -45,13 +44,7 @@ pub(super) fn deliver(
 ) -> Result<Disposition, Refusal> {
     let trail = transfer.original.trail();
     let state = transfer.state.as_deref();
-    let recipient = match transfer.delivery {
-        Delivery::Device { device, .. } | Delivery::Park { device, .. } => Some(device),
-        _ => None,
-    };
-    let duplicate = trail
-        .and_then(|trail| unit.find_duplicate(trail))
-        .or_else(|| ExitState::find_peers_order(state?, recipient?.as_str()));
+    let duplicate = trail.and_then(|trail| unit.find_duplicate(trail));
 
     let disposition = match duplicate {
         Some(_) => Disposition::Discarded,
@@ -82,7 +75,7 @@ pub(super) fn deliver(
         placement.reclaim(trail, transfer.msg_id(), unit);
     }
     unit.stage_state(state);
-    if let Some(device) = recipient {
+    if let Some(device) = transfer.delivery.recipient() {
         placement.set_recipient(device, trail, state, unit);
     }
     Ok(disposition)

@@ -168,7 +168,9 @@ impl ExitState {
             Some(write) => Some(&write.value).filter(|_| write.entry(key).is_live(now_ms)) == read.as_ref(),
             None => self.shared.get_at(key, now_ms) == *read,
         };
-        let is_current = self.shared.reservations.admit(used) && used.access.reads.iter().all(is_unchanged);
+        let is_current = self.shared.reservations.admit(used)
+            && used.repeats.get().is_none()
+            && used.access.reads.iter().all(is_unchanged);
         if !is_current {
             used.mark_outdated();
         }

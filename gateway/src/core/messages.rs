@@ -162,6 +162,16 @@ pub(crate) enum Delivery {
     DiscardedByExit,
 }
 
+impl Delivery {
+    /// Returns the device or group that it stores or parks the message for.
+    pub(crate) fn recipient(&self) -> Option<DeviceName> {
+        match *self {
+            Self::Device { device, .. } | Self::Park { device, .. } => Some(device),
+            _ => None,
+        }
+    }
+}
+
 /// The result of transferring a batch.
 #[derive(Debug, Default)]
 pub(crate) struct TransferResult {

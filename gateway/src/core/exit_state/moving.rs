@@ -90,6 +90,22 @@ impl MovingKeys {
     }
 }
 
+impl StateUse {
+    /// Notes the message's claims of keys that a peer's orders for the same device have. Its exit could not tell, unless the
+    /// address had named the device by then. Such a message is outdated, and the exit discards it in the next attempt.
+    pub(crate) fn find_peers_orders(&self, device: &str) {
+        let repeats = self.access.writes.iter().filter_map(|(key, write)| {
+            let stored = self.access.reads.get(key)?.as_ref()?;
+            ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
+            Claim::of_stored(&key.exit, &key.key, &write.as_ref()?.value)
+        });
+        let repeats = Vec::from_iter(repeats);
+        if !repeats.is_empty() {
+            self.repeats.get_or_init(|| repeats);
+        }
+    }
+}
+
 impl ExitState {
     /// Leaves out the keys that have been freed since the search, or still may be. The other gateway would not learn of that.
     pub(in crate::core) fn keep_final(&self, keys: &mut MovingKeys, watched: &WatchedMessages, now_ms: u64) {
@@ -140,17 +156,6 @@ impl ExitState {
         self.apply(&writes, &mut commit, now_ms);
         batch.commit(commit);
         repeats
-    }
-
-    /// Finds a peer's order for the same device among the keys that a message has taken. Its exit could not tell, unless the
-    /// address had named the device by then.
-    pub(in crate::core) fn find_peers_order(used: &StateUse, device: &str) -> Option<Duplicate> {
-        used.access.writes.iter().find_map(|(key, write)| {
-            let stored = used.access.reads.get(key)?.as_ref()?;
-            let value = ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
-            ClaimValue::decode(&write.as_ref()?.value)?;
-            Some(duplicate_of(key.clone(), stored.clone(), &value))
-        })
     }
 
     /// Finds an order for the same device that has taken a key of a peer's message here.

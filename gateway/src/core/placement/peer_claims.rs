@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mq_wire::MsgId;
+use mq_wire::{MsgId, Reason, ReportOptions};
 use mqe::area::{Area, Arrival, Arrivals, Role};
 use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName, Uid};
@@ -12,7 +12,9 @@ use store::Id;
 
 use super::Placement;
 use crate::core::exit_state::{ClaimChange, Risks};
+use crate::core::incidents::IncidentKind;
 use crate::core::turn::Turn;
+use crate::core::undelivered::letter::DeadLetter;
 use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -24,6 +26,8 @@ pub(in crate::core) struct KeyedArrival {
     device: DeviceName,
     msg_id: MsgId,
     trail: Trail,
+    /// The message, if it is a duplicate and its exit's section keeps those.
+    kept: Option<DeviceMessage>,
 }
 
 /// An order with keys that is about to be sent to a peer.
@@ -103,9 +107,10 @@ impl Placement {
                     continue;
                 }
                 let keys = Vec::from_iter(trail.claims.iter().map(Claim::state_key));
-                if keys.iter().any(|key| keys_in_batch.contains(key))
-                    || stores.exit_state.find_earlier_order(&trail, device.as_str(), None, now_ms).is_some()
-                {
+                let is_duplicate = keys.iter().any(|key| keys_in_batch.contains(key))
+                    || stores.exit_state.find_earlier_order(&trail, device.as_str(), None, now_ms).is_some();
+                let is_kept = is_duplicate && trail.claims.iter().any(|claim| claim.keep_on.is_some());
+                if is_duplicate {
                     arrivals.duplicates.insert(delivery.uid);
                 } else {
                     keys_in_batch.extend(keys);
@@ -115,6 +120,7 @@ impl Placement {
                     device: *device,
                     msg_id: message.descriptor.msg_id,
                     trail,
+                    kept: is_kept.then(|| message.clone()),
                 });
             }
         }
@@ -133,8 +139,8 @@ impl Placement {
             return;
         }
         let now_ms = turn.now.wall_ms;
-        let unit = Unit::begin(stores, turn);
-        for KeyedArrival { uid, device, msg_id, trail } in keyed {
+        let mut unit = Unit::begin(stores, turn);
+        for KeyedArrival { uid, device, msg_id, trail, kept } in keyed {
             let state = &mut unit.stores.exit_state;
             match arrivals.outcomes.get(&uid) {
                 Some(Arrival::Discarded) => {
@@ -143,6 +149,9 @@ impl Placement {
                     {
                         let why = state.discard(&duplicate);
                         unit.stores.area.note_discarded_by_exit(None, &msg_id, &why);
+                    }
+                    if let Some(message) = kept {
+                        self.keep_duplicate_order(device, message, &mut unit);
                     }
                 }
                 Some(outcome) => {
@@ -161,6 +170,22 @@ impl Placement {
             }
         }
         unit.commit(self);
+    }
+
+    /// Makes a dead letter of a peer's duplicate, as of a resend that has waited here for its device.
+    fn keep_duplicate_order(&self, device: DeviceName, mut message: DeviceMessage, unit: &mut Unit<'_>) {
+        // Its sender must not be told that the order has failed.
+        message.descriptor.report = ReportOptions::default();
+        let reason = Reason::UNKNOWN_REMOTE_Q_MGR;
+        let letter = DeadLetter::for_device(&message, &device, reason, unit.turn.now.wall_ms);
+        if let Err(refused) =
+            self.dead_letter_to_origin(Some(&device), message.origin_qmgr, letter.clone(), unit)
+            && let Err(reason) = self.fall_back(&letter, message, refused, unit)
+        {
+            let description =
+                format!("the duplicate of a message for device {device} could not be kept: {reason}");
+            unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
+        }
     }
 }
 

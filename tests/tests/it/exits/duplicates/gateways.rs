@@ -325,6 +325,60 @@ fn resend_that_arrives_ahead_of_its_device_is_not_delivered() {
 }
 
 #[test]
+fn resend_ahead_of_its_device_stays_withdrawn_after_a_kill() {
+    let mut peers = Peers::start_with(GATEWAY, &[LISTED, REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    succeeds(old, "devices add DEV2", "");
+    put_at(old, "GATE1", "DEV2", &["read", "waits"]);
+    assert_eq!(pull(old, "DEV2", 1), ["read"]);
+    peers.proxy.refuse(has_order);
+    peers.move_device(0, "DEV2 --to GATE2 --wait 0");
+    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+    put_at(new, "GATE2", "DEV2", &["read"]);
+
+    // The keys arrive, but END does not.
+    peers.proxy.refuse(|frame| frame.windows(5).any(|window| window == b"DEV2\x04"));
+    wait::until("the moved key", TIMEOUT, || {
+        let shown = run_tool(new, &["exits", "state", "show", "deduplicate"]);
+        (shown.matches("at another gateway").count() == 2).then_some(())
+    });
+    put_at(new, "GATE2", "DEV2", &["end"]);
+    peers.gateways[1].kill();
+    peers.gateways[1].restart();
+    peers.proxy.refuse(|_| false);
+    let new = &peers.gateways[1];
+    wait::until("the end of the move", TIMEOUT, || {
+        run_tool(&peers.gateways[0], &["devices", "list", "--state", "moved"]).contains("DEV2").then_some(())
+    });
+    assert_eq!(pull(new, "DEV2", 2), ["waits", "end"]);
+    wait_for_depth(new, DEAD_LETTERS, 1);
+}
+
+#[test]
+fn duplicate_of_a_peers_order_is_kept_and_emits_nothing() {
+    let keep = "keep_discarded = 'DEV.QUEUE.2'\n";
+    let copy = "[[exit]]\nkind = 'copy'\nmay_emit = ['DEV.QUEUE.3']\n\
+                options = { queue = 'DEV.QUEUE.3', queue_manager = 'QM1' }\n";
+    for chain in [[DEDUPLICATE, keep, REWRITE, copy], [REWRITE, DEDUPLICATE, keep, copy]] {
+        let peers = Peers::start_with(GATEWAY, &chain.concat());
+        let [old, new] = &peers.gateways;
+        put_at(old, "GATE1", "DEV1", &["1", "2", "3"]);
+        peers.move_device(0, "DEV1 --to GATE2").assert_success();
+        put_at(new, "GATE2", "DEV1", &["1", "4"]);
+        assert_shell(new, "echo 2 | gw amqsput PRICES%DEV1 GATE2 --property order=2", true, "");
+        assert_shell(new, "echo 3 | gw send DEV1 ORDERS --property order=3", true, "DEV.QUEUE.2");
+        wait_for_depth(new, "GATE2", 0);
+        assert_eq!([new.depth("DEV.QUEUE.2"), new.depth("DEV.QUEUE.3")], [3, 1], "{chain:?}");
+
+        // The old gateway does not know this key, and the new one does not run its exits.
+        put_at(old, "GATE1", "DEV1", &["4", "end"]);
+        assert_eq!(pull(new, "DEV1", 5), ["1", "2", "3", "4", "end"], "{chain:?}");
+        assert_eq!(new.depth(DEAD_LETTERS), 1, "{chain:?}");
+        fails(new, "dead-letters retry --all --yes", "duplicate");
+    }
+}
+
+#[test]
 fn move_reports_an_order_that_both_gateways_have_accepted() {
     let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
     let [old, new] = &peers.gateways;
