@@ -160,11 +160,16 @@ impl Assembly {
             stored = stored_bodies(core, id).await.map_err(JoinError::Interrupted)?;
         }
 
+        let end = self.coverage.offsets().last().unwrap_or(0);
+        let segment = take_segment(end, &mut self.fetched, &mut stored).await?;
+        let is_last_member = segment.descriptor.msg_flags.contains(MessageFlags::LAST_MSG_IN_GROUP);
+        self.fetched.insert(end, segment);
+
         let first = take_segment(0, &mut self.fetched, &mut stored).await?;
         let header = Mqxqh {
             remote_q_name: first.via_queue,
             remote_q_mgr_name: first.via_qmgr,
-            msg_desc: whole_descriptor(&first),
+            msg_desc: whole_descriptor(&first, is_last_member),
             ..Mqxqh::default()
         };
         let (mut descriptor, headers) =
@@ -254,8 +259,11 @@ fn data_of(segment: &DeviceMessage) -> (Option<TextCoding>, Bytes) {
     )
 }
 
-fn whole_descriptor(first: &DeviceMessage) -> Mqmd {
+fn whole_descriptor(first: &DeviceMessage, is_last_member: bool) -> Mqmd {
     let mut md = first.descriptor.clone();
+    if is_last_member {
+        md.msg_flags = md.msg_flags.union(MessageFlags::LAST_MSG_IN_GROUP);
+    }
     // A dead letter that was split again would have its header only in the first segment.
     md.msg_flags.remove(SEGMENT_FLAGS | MessageFlags::SEGMENTATION_ALLOWED);
     if !md.msg_flags.is_partial() {

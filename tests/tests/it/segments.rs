@@ -92,6 +92,31 @@ fn interleaved_and_repeated_segments_are_joined_across_a_kill() {
 }
 
 #[test]
+fn joined_member_is_the_last_if_its_last_segment_is() {
+    let gateway = start(&[JOIN]);
+    let mut sender = app(&gateway);
+    put(&mut sender, part(1, 2, LAST | MessageFlags::LAST_MSG_IN_GROUP), "o");
+    put(&mut sender, part(1, 0, MORE | MessageFlags::MSG_IN_GROUP), "tw");
+    let whole = take(&gateway);
+    assert_eq!((whole.body.as_str(), whole.header("mq-group-last")), ("two", "true"));
+}
+
+#[test]
+fn message_that_begins_again_does_not_get_the_end_of_the_first() {
+    let gateway = start(&[JOIN]);
+    let mut sender = app(&gateway);
+    for (group, end) in [(1, "22"), (2, "00")] {
+        put(&mut sender, part(group, 0, MORE), "total=12");
+        put(&mut sender, part(group, 11, LAST), "00");
+        put(&mut sender, part(group, 0, MORE), "total=12");
+        put(&mut sender, part(group, 8, MORE), format!("{group}{group}."));
+        put(&mut sender, part(group, 11, LAST), end);
+    }
+    assert_eq!(take(&gateway).body, "total=1222.00");
+    wait_for_letters(&gateway, 5);
+}
+
+#[test]
 fn trace_knows_each_segment() {
     with_each_source("", |gateway, hq| {
         let mut sender = app(hq.unwrap_or(gateway));

@@ -1,6 +1,6 @@
 //! Decides whether the segments that have arrived make up a whole message.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mq_wire::Reason;
 
@@ -55,6 +55,8 @@ pub(crate) struct Revision {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Coverage {
     spans: BTreeMap<u32, Span>,
+    /// The segments beyond a gap when the first was repeated. They must be repeated too, or may be those of another message.
+    doubtful: BTreeSet<u32>,
     bytes: u64,
     fault: Option<SegmentFault>,
     revision: Revision,
@@ -91,10 +93,6 @@ impl Span {
     fn precedes(self, next: Self) -> bool {
         !self.is_last && self.offset < next.offset && self.end_of_data() <= next.offset.into()
     }
-
-    fn adjoins(self, next: Self) -> bool {
-        [self.end(), self.end_of_data()].contains(&next.offset.into())
-    }
 }
 
 impl SegmentFault {
@@ -126,6 +124,15 @@ impl Coverage {
             self.bytes += u64::from(span.length);
         } else if next != Some(span) {
             self.fail(SegmentFault::Overlap);
+        } else if span.offset == 0 {
+            self.doubtful = self
+                .first_gap()
+                .into_iter()
+                .flat_map(|at| self.spans.range(at..))
+                .map(|(at, _)| *at)
+                .collect();
+        } else {
+            self.doubtful.remove(&span.offset);
         }
     }
 
@@ -154,12 +161,20 @@ impl Coverage {
         if !last.is_last || self.bytes < last.end() || self.fault.is_some() || !self.spans.contains_key(&0) {
             return None;
         }
-        let mut pairs = self.spans.values().zip(self.spans.values().skip(1));
-        pairs.all(|(span, next)| span.adjoins(*next)).then_some(self.bytes)
+        (self.doubtful.is_empty() && self.first_gap().is_none()).then_some(self.bytes)
     }
 
     pub(crate) fn offsets(&self) -> impl Iterator<Item = u32> {
         self.spans.keys().copied()
+    }
+
+    /// Returns the offset of the first segment that follows a gap. Either all offsets count the properties, or none does.
+    fn first_gap(&self) -> Option<u32> {
+        let gap_by = |end: fn(Span) -> u64| {
+            let mut pairs = self.spans.values().zip(self.spans.values().skip(1));
+            pairs.find(|(span, next)| end(**span) != u64::from(next.offset)).map(|(_, next)| next.offset)
+        };
+        Some(gap_by(Span::end)?.max(gap_by(Span::end_of_data)?))
     }
 }
 
@@ -201,6 +216,8 @@ mod tests {
         for (next, expected) in [(8, Some(50)), (9, None), (48, Some(50))] {
             check(&[Span { property_bytes: 40, ..span(0, 48) }, last(next, 2)], Ok(expected));
         }
+        let with_properties = |offset| Span { property_bytes: 40, ..span(offset, 48) };
+        check(&[with_properties(0), with_properties(8), last(56, 2)], Ok(None));
         check(&[span(0, 8), span(8, 3)], Ok(None));
         check(&[last(i32::MAX as u32, u32::MAX)], Ok(None));
         for conflict in [span(7, 1), span(0, 7), last(0, 8), span(9, 1), Span { digest: 1, ..span(0, 8) }] {
