@@ -87,9 +87,7 @@ pub enum EnqueueError {
         bytes: u64,
     },
     /// The disk is full.
-    #[error(
-        "not enough disk space for a message for device {device}; the message waits until space is available"
-    )]
+    #[error("not enough disk space for a message for device {device}")]
     NoRoom {
         /// The device.
         device: DeviceName,
