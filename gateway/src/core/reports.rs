@@ -22,6 +22,7 @@ use crate::core::storage::Storage;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::DeadLetter;
 use crate::core::unit::Unit;
+use crate::core::unit::parts::needs_whole_part;
 use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
 use crate::refusal::RefusedBy;
@@ -265,7 +266,7 @@ async fn read_for(
 fn read_start_for(kind: ReportKind, body: &BodyRef) -> Result<Option<Record>, StoreError> {
     let OpenRecord { envelope, body, .. } = body.open()?;
     let is_enough = DeviceMessage::from_envelope(&envelope, Bytes::new())
-        .is_ok_and(|message| !kind.needs_whole_message(&message.descriptor));
+        .is_ok_and(|message| !kind.needs_whole_message(&message.descriptor) && !needs_whole_part(&message));
     let record = |body| Record { owner: OwnerId(0), envelope, body, file: None };
     is_enough.then(|| body.read_unverified(0..REPORT_DATA_BYTES_MAX).map(record)).transpose()
 }

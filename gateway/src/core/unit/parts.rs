@@ -3,18 +3,22 @@
 //! A refusal is an incident at once, wherever it occurs. Everything else is derived from a stored record of what the device has
 //! received.
 
+mod coverage;
+mod part;
 mod record;
 mod verdict;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use mq_wire::{GroupId, Mqmd, Reason};
+use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
 use mqe::area::Role;
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 
-use self::record::{Lack, Part, PartsRecord};
+use self::coverage::Lack;
+use self::part::{Part, Position};
+use self::record::PartsRecord;
 use self::verdict::Verdict;
 use super::Unit;
 use super::stores::Stores;
@@ -22,6 +26,8 @@ use crate::core::exit_state::{DeviceKey, Note, NoteTable};
 use crate::core::incidents::{IncidentKind, REPORTED_FOR};
 use crate::core::turn::Turn;
 
+pub(crate) use self::part::is_later_part;
+pub(in crate::core) use self::part::needs_whole_part;
 pub(in crate::core) use self::verdict::EndWait;
 
 const DAY_S: u64 = 86_400;
@@ -50,19 +56,11 @@ struct OpenGroup {
     /// Whether JMS has put it, whose applications often mark no last member.
     is_jms: bool,
     changed_ms: u64,
-    state: GroupState,
+    /// When a second group began in this round.
+    restarted_ms: Option<u64>,
+    /// Whether it is kept only for its report, and in case a further part follows.
+    is_judged: bool,
     report: Option<Report>,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum GroupState {
-    #[default]
-    Changed,
-    /// The device has connected since its last part was overdue, so the rest is not among its waiting messages.
-    Revisited,
-    /// It is kept for its report, and in case a further part follows.
-    Judged,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -86,7 +84,10 @@ impl Unit<'_> {
     pub(in crate::core) fn note_delivered_part(&mut self, device: DeviceName, message: &DeviceMessage) {
         let Some((key, part, mut group)) = self.stores.open_group(device, message, self.turn) else { return };
         group.parts.add_received(part);
-        let ttl_s = if group.parts.is_complete() { 0 } else { YEAR_S };
+        if group.parts.has_several_starts() {
+            group.restarted_ms.get_or_insert(group.changed_ms);
+        }
+        let ttl_s = if group.parts.is_complete() && group.parts.is_at_end() { 0 } else { YEAR_S };
         let note = Note { table: NoteTable::Parts, key: &key, value: &group.to_json(), ttl_s };
         self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
     }
@@ -94,11 +95,10 @@ impl Unit<'_> {
 
 impl Stores {
     pub(crate) fn note_refused_part(&mut self, to: impl Display, md: &Mqmd, reason: Reason) {
-        if let Some(part) = Part::of(md, 0)
+        if let Some(start) = Position::of(md)
             && reason != Reason::SEGMENTS_NOT_SUPPORTED
         {
-            let cause =
-                format!("{} (message {}) was not delivered, with reason {reason}", part.start, md.msg_id);
+            let cause = format!("{start} (message {}) was not delivered, with reason {reason}", md.msg_id);
             let description = format!(
                 "{}; for a group of devices, `deliveries show MESSAGE --missing` lists all that lack it",
                 describe(to, md.group_id, cause)
@@ -109,7 +109,7 @@ impl Stores {
 
     /// Learns from a marked last member that its sender marks them, even if no device ever gets this one.
     pub(in crate::core) fn note_end_mark(&mut self, message: &DeviceMessage, turn: &mut Turn) {
-        if Part::of(&message.descriptor, 0).is_some_and(|part| part.is_member && part.is_last()) {
+        if is_last_member(&message.descriptor) {
             self.set_marks_end(&sender_of(message), true, turn);
         }
     }
@@ -170,21 +170,21 @@ impl Stores {
             return None;
         }
 
-        let is_due = group.state != GroupState::Judged
+        let is_due = !group.is_judged
             && group.changed_ms + QUIET_MS <= now_ms
             && role == Role::Home
             && !self.area.has_pending_reports(&device);
-        let verdict = if is_due { self.judge(&group, view.as_ref(), wait, turn) } else { Verdict::TooEarly };
+        let verdict = if is_due { self.judge(&group, &device, wait, turn) } else { Verdict::TooEarly };
         match verdict {
             Verdict::TooEarly => {}
-            Verdict::Revisited => {
-                group.state = GroupState::Revisited;
-                group.changed_ms = now_ms;
-                self.store_group(key, &group, YEAR_S, turn);
-            }
-            Verdict::Whole => {
+            Verdict::Whole if group.parts.is_complete() => {
                 self.store_group(key, &group, 0, turn);
                 return None;
+            }
+            // The rest of a resend may follow.
+            Verdict::Whole => {
+                group.close_round(group.report.filter(|_| !group.parts.is_whole()));
+                self.store_group(key, &group, WEEK_S, turn);
             }
             Verdict::Unknown => {
                 group.close_round(None);
@@ -192,7 +192,7 @@ impl Stores {
             }
             Verdict::Lacks(lack) => {
                 // A long group is reported once for its gap, and not for each part that follows.
-                let known = group.report.filter(|report| report.lack == lack && !group.parts.has_new_start());
+                let known = group.report.filter(|report| report.lack == lack && !group.parts.has_new_group());
                 if known.is_none() {
                     tracing::warn!(kind = ?IncidentKind::MissingPart, what = problem(lack), "incident");
                 }
@@ -213,17 +213,22 @@ impl Stores {
         turn: &mut Turn,
     ) -> Option<(Vec<u8>, Part, OpenGroup)> {
         let md = &message.descriptor;
-        let part = Part::of(md, message.payload.len())?;
+        let part = Part::of(message)?;
         let key = DeviceKey { device: device.as_str(), rest: &md.group_id.0 }.to_bytes();
         let stored = self.exit_state.note(NoteTable::Parts, &key);
-        let mut group = stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_else(|| OpenGroup {
-            sender: sender_of(message),
-            is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
-            ..OpenGroup::default()
-        });
+        let mut group: OpenGroup =
+            stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_else(|| OpenGroup {
+                sender: sender_of(message),
+                is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
+                ..OpenGroup::default()
+            });
         self.note_end_mark(message, turn);
+        // The group may have begun on another queue.
+        if is_last_member(md) {
+            self.set_marks_end(&group.sender, true, turn);
+        }
         group.changed_ms = turn.now.wall_ms;
-        group.state = GroupState::Changed;
+        group.is_judged = false;
         Some((key, part, group))
     }
 
@@ -250,7 +255,8 @@ impl Stores {
 impl OpenGroup {
     fn close_round(&mut self, report: Option<Report>) {
         self.parts.close_round();
-        self.state = GroupState::Judged;
+        self.restarted_ms = None;
+        self.is_judged = true;
         self.report = report;
     }
 
@@ -259,9 +265,8 @@ impl OpenGroup {
     }
 }
 
-/// Returns whether a message continues a group or a segmented message.
-pub(crate) fn is_later_part(md: &Mqmd) -> bool {
-    Part::of(md, 0).is_some_and(|part| !part.start.is_first())
+fn is_last_member(md: &Mqmd) -> bool {
+    md.msg_flags.contains(MessageFlags::LAST_MSG_IN_GROUP) && md.msg_type != MsgType::REPORT
 }
 
 /// Returns the queue, user and application of a message.

@@ -99,6 +99,120 @@ fn cancelled_end_is_reported_for_each_device_although_other_messages_wait() {
     });
 }
 
+/// Puts members of a group of three whose data is `text`, and lets the device confirm them.
+fn deliver(gateway: &Service, group: u8, numbers: &[i32], text: &str) {
+    let mut sender = app(gateway);
+    for number in numbers {
+        put(&mut sender, member(group, *number), text);
+        take(gateway);
+    }
+}
+
+/// Checks that nothing is reported up to a group that is.
+#[track_caller]
+fn assert_no_report(gateway: &Service) {
+    for number in [1, 3] {
+        put_to(gateway, "Q%DEV_2", member(9, number));
+    }
+    pull(gateway, "DEV_2", 2);
+    gateway.wait_until_problem("only a part");
+    wait_for_only_report(gateway, "DEV_2 may have only a part");
+}
+
+const SHORT_WAIT: &str = "segment_wait_seconds_max = 1\n";
+
+#[test]
+fn group_that_is_sent_again_is_whole() {
+    let gateway = start(&[JOIN, SHORT_WAIT]);
+    deliver(&gateway, 1, &[1, 2, 1, 2, 3], "same");
+    deliver(&gateway, 2, &[1, 3, 1, 2, 3], "same");
+    for number in [2, 3, 1, 2, 3] {
+        put_to(&gateway, "Q%DEV_3", member(3, number));
+    }
+    pull(&gateway, "DEV_3", 5);
+    assert_no_report(&gateway);
+}
+
+#[test]
+fn report_outlasts_other_groups_with_the_same_id() {
+    let gateway = start(&[JOIN, SHORT_WAIT]);
+    deliver(&gateway, 1, &[1, 3], "partial");
+    gateway.wait_until_problem("received number 2");
+    deliver(&gateway, 1, &[1, 2, 3], "other");
+    deliver(&gateway, 2, &[2, 3], "partial");
+    gateway.wait_until_problem("one of 2 such groups");
+    deliver(&gateway, 1, &[2], "partial");
+    wait_for_only_report(&gateway, "0202: there is no record");
+}
+
+#[test]
+fn further_groups_with_the_same_id_do_not_put_off_a_report() {
+    let gateway = start(&[JOIN, "segment_wait_seconds_max = 5\n"]);
+    deliver(&gateway, 1, &[1, 2], "partial");
+    wait::until("the report", TIMEOUT, || {
+        deliver(&gateway, 1, &[1, 2, 3], "other");
+        std::thread::sleep(Duration::from_secs(4));
+        reports(&gateway).pop()
+    });
+}
+
+#[test]
+fn rest_that_waits_for_its_device_is_not_missing() {
+    let gateway = start(&[JOIN, SHORT_WAIT]);
+    for number in [1, 2, 3] {
+        put_to(&gateway, "Q%DEV_1", member(1, number));
+    }
+    take(&gateway);
+    for (group, device) in [(2, "DEV_3"), (3, "DEV_4")] {
+        put_to(&gateway, &format!("Q%{device}"), member(group, 2));
+        pull(&gateway, device, 1);
+        wait::until("the report", TIMEOUT, || {
+            assert_eq!(call(&gateway, "POST queues/DEV.QUEUE.1", &[], "reading").status, 201);
+            reports(&gateway).pop().filter(|report| group == 2 || report.contains("such groups"))
+        });
+    }
+    assert!(reports(&gateway)[0].contains("DEV_3 may have"), "{:?}", reports(&gateway));
+}
+
+#[test]
+fn sender_is_known_to_mark_ends_from_any_group() {
+    for queues in [&["HEAD", "LINES", "TRAILER"][..], &["HEAD"]] {
+        let gateway = start(&[JOIN, SHORT_WAIT]);
+        for (number, queue) in (1..).zip(queues) {
+            let msg_flags = if Some(queue) == queues.last() { LAST_MEMBER } else { MEMBER };
+            put_to(&gateway, &format!("{queue}%DEV_1"), Mqmd { msg_flags, ..member(1, number) });
+            take(&gateway);
+        }
+        for group in [2, 3] {
+            put_to(&gateway, "HEAD%DEV_1", member(group, 1));
+            take(&gateway);
+        }
+        gateway.wait_until_problem("one of 2 such groups");
+    }
+}
+
+#[test]
+fn carried_segments_with_properties_are_followed_exactly() {
+    let gateway = start(&["[gateway]\n", SHORT_WAIT]);
+    let mut properties = Properties::default();
+    properties.set("k", "v".into()).unwrap();
+    let deliver = |mut md: Mqmd, data: &[u8]| {
+        let (description, data) =
+            prepend_properties(&properties, DataDescription::from_md(&md), &data.to_vec().into());
+        description.apply_to(&mut md);
+        put(&mut app(&gateway), md, data);
+        take(&gateway);
+    };
+    deliver(part(1, 0, MORE), b"total=12");
+    deliver(part(1, 8, MORE), b"50.");
+    deliver(part(1, 11, MORE), &vec![b'0'; 300_000]);
+    deliver(part(1, 300_011, LAST), b"0");
+    deliver(part(2, 0, MORE), b"total=12");
+    deliver(part(2, 11, LAST), b"00");
+    gateway.wait_until_problem("only a part");
+    wait_for_only_report(&gateway, "0202: there is no record that it has received number 1 at offset 8");
+}
+
 /// Leaves a device with the first members of two groups, and lets the last of one and the rest of the other wait.
 fn begin_two_groups(queue_manager: &Service, gateway: &Service, device: &str) {
     for (group, number) in [(1, 1), (2, 1), (1, 2), (1, 3), (2, 3)] {

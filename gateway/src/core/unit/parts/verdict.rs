@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mqe::area::DeviceView;
+use mqe::DeviceName;
 
-use super::record::Lack;
-use super::{GroupState, OpenGroup};
+use super::OpenGroup;
+use super::coverage::Lack;
 use crate::core::turn::Turn;
 use crate::core::unit::stores::Stores;
 
@@ -23,8 +23,6 @@ pub(in crate::core) struct EndWait {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Verdict {
     TooEarly,
-    /// The wait must begin again, because the device has returned.
-    Revisited,
     Whole,
     Lacks(Lack),
     /// Nothing shows that the device should have more.
@@ -35,21 +33,25 @@ impl Stores {
     pub(super) fn judge(
         &mut self,
         group: &OpenGroup,
-        device: Option<&DeviceView>,
+        device: &DeviceName,
         wait: EndWait,
         turn: &mut Turn,
     ) -> Verdict {
-        let has_backlog = device.is_some_and(|it| it.waiting + it.away + it.in_doubt + it.arriving > 0);
+        let may_have_parts = self.area.may_have_parts(device);
         let lack = match group.parts.lack() {
             Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
             Some(lack) => lack,
+            None if may_have_parts && (group.parts.is_complete() || !group.parts.has_received()) => {
+                return Verdict::TooEarly;
+            }
             None if group.parts.has_received() => return Verdict::Whole,
-            None if has_backlog => return Verdict::TooEarly,
             None => return Verdict::Unknown,
         };
 
         let now_ms = turn.now.wall_ms;
-        let overdue_ms = group.changed_ms + wait.wait_max.as_millis() as u64;
+        // Further groups with the same id must not put off the report. It waits only for the end of one.
+        let since_ms = group.restarted_ms.filter(|_| group.parts.is_at_end()).unwrap_or(group.changed_ms);
+        let overdue_ms = since_ms + wait.wait_max.as_millis() as u64;
         let grace_ms = if wait.have_sources_run { 0 } else { IDLE_SOURCE_WAIT_MS };
         let is_overdue = now_ms >= overdue_ms + grace_ms;
         let marks_end = self.marks_end(&group.sender);
@@ -60,8 +62,8 @@ impl Stores {
             Lack::End(at) | Lack::Expired(at) => has_end || at.is_inside_member(),
         };
 
-        let was_reported = group.report.is_some();
-        let is_lasting_gap = matches!(lack, Lack::Gap(_)) && (!has_backlog || is_overdue);
+        let was_reported = group.report.is_some() && !group.parts.has_new_group();
+        let is_lasting_gap = matches!(lack, Lack::Gap(_)) && (!may_have_parts || is_overdue);
         if is_certain && (was_reported || is_lasting_gap) {
             return Verdict::Lacks(lack);
         }
@@ -72,10 +74,8 @@ impl Stores {
             return Verdict::Unknown;
         }
 
-        if has_backlog && group.state != GroupState::Revisited {
-            let has_returned =
-                device.is_some_and(|it| it.session.is_some() || it.last_seen_ms > Some(overdue_ms));
-            return if has_returned { Verdict::Revisited } else { Verdict::TooEarly };
+        if may_have_parts {
+            return Verdict::TooEarly;
         }
         // Only the first group that looks endless is reported for a sender that has never marked an end.
         if !is_certain {

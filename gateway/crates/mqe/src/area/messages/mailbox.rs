@@ -20,6 +20,8 @@ use crate::wire::Cursor;
 pub(super) const NEVER: u32 = u32::MAX;
 /// The priority value that marks an exception in a stored delivery mark: a message that was never sent.
 const EXCEPT: u8 = 0xFF;
+/// The length of the longest queue that is searched for parts, which is done repeatedly.
+const SEARCHED_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct Mailbox {
@@ -138,6 +140,14 @@ impl Mailbox {
     /// Returns the in-doubt messages, by id.
     pub(crate) fn in_doubt(&self) -> impl DoubleEndedIterator<Item = &InDoubtMessage> {
         self.active.iter().flat_map(|active| active.in_doubt.values())
+    }
+
+    /// An entry does not tell a part from a message that requests a report.
+    pub(crate) fn may_have_parts(&self) -> bool {
+        let mut entries = self.in_doubt().map(|doubt| doubt.entry).chain(self.queue.iter());
+        self.uncommitted > 0
+            || self.queue.len() > SEARCHED_MAX
+            || entries.any(|entry| entry.requests_report())
     }
 
     pub(crate) fn in_doubt_count(&self) -> usize {

@@ -143,6 +143,15 @@ impl Area {
         self.messages.reports().has_any_for(device)
     }
 
+    /// Returns whether a segment or a member of a message group may be among a device's messages.
+    #[doc(hidden)]
+    pub fn may_have_parts(&self, device: &DeviceName) -> bool {
+        self.registry.find(device).is_some_and(|device| {
+            self.messages.offloaded().backlog(device.number).is_some()
+                || self.messages.mailbox(device.number).may_have_parts()
+        })
+    }
+
     /// Returns the action that is pending for a completed message.
     #[doc(hidden)]
     pub fn pending_report(&self, id: Id) -> Option<PendingReport> {
