@@ -79,6 +79,11 @@ pub trait StateReader: Debug + Send + Sync + 'static {
     /// Returns the size of an exit's state.
     fn bytes(&self, exit: &str) -> u64;
 
+    /// Returns whether an earlier attempt has shown that a claim's message repeats a peer's message with the same key.
+    fn is_repeat(&self, _claim: &Claim) -> bool {
+        false
+    }
+
     /// Returns a member's current term, or 0 before the first. Keys that were claimed in an earlier one are free.
     fn term(&self) -> u8 {
         0
@@ -101,7 +106,6 @@ struct Pending {
     values: BTreeMap<StateKey, Option<Bytes>>,
     /// The number of bytes by which they enlarge each exit's state.
     growth: BTreeMap<Arc<str>, i64>,
-    repeats: Vec<Claim>,
 }
 
 /// A message would enlarge the state of an exit beyond its limit.
@@ -113,15 +117,6 @@ pub(crate) struct StateFull {
 }
 
 impl PendingWrites {
-    /// Makes the messages that made these claims in an earlier attempt duplicates of a peer's messages with the same keys.
-    pub fn expect_repeats(&self, claims: &[Claim]) {
-        lock(&self.0).repeats.extend_from_slice(claims);
-    }
-
-    pub(super) fn is_repeat(&self, claim: &Claim) -> bool {
-        lock(&self.0).repeats.iter().any(|earlier| earlier.is_from_same_message(claim))
-    }
-
     /// Returns a key's value after these writes.
     pub(super) fn get(&self, key: &StateKey, committed: &dyn StateReader) -> Option<Bytes> {
         let pending = lock(&self.0).values.get(key).cloned();

@@ -145,7 +145,7 @@ impl ExitContext {
             return Ok(None);
         }
 
-        // The address may not name the device yet. The gateway then compares a peer's key later, and has the exits run again.
+        // If the address does not show the device yet, the gateway compares a peer's key later, and has the exits run again.
         if let Some(value) = stored.as_deref().and_then(ClaimValue::decode)
             && value.is_from_peer()
             && run.is_some_and(|run| run.is_repeat(&claim))
@@ -154,7 +154,11 @@ impl ExitContext {
         }
 
         let sender = (self.direction() == Direction::FromDevice).then(|| self.source().to_owned());
-        let device = sender.as_ref().map_or(q_mgr, String::as_bytes);
+        let device = match &sender {
+            Some(sender) => sender.as_bytes(),
+            None if is_for_gateway => device_in(header.remote_q_name.trimmed()),
+            None => q_mgr,
+        };
         let applies =
             |stored: &Bytes| ClaimValue::decode(stored).is_none_or(|it| it.applies_to(&claim, device));
         if let Some(stored) = stored.filter(applies) {
@@ -296,9 +300,9 @@ impl Claim {
         self.id & NON_PERSISTENT_BIT == 0
     }
 
-    /// Returns whether both are one message's claims of the same key, whatever address earlier exits have given it.
-    pub(super) fn is_from_same_message(&self, other: &Self) -> bool {
-        self.exit == other.exit && self.key == other.key && self.id << 40 == other.id << 40
+    /// Identifies one message's claim of a key, whatever address earlier exits have given it.
+    pub fn identity(&self) -> (StateKey, u32) {
+        (self.state_key(), self.id as u32 & 0xFF_FFFF)
     }
 
     /// Decodes the key's value, if this claim has written it.
@@ -471,6 +475,12 @@ impl fmt::Display for KeyOwner {
             (None, None) => Ok(()),
         }
     }
+}
+
+/// Returns the device in `QUEUE%DEVICE` or `QUEUE%//DEVICE`, or else nothing.
+fn device_in(queue: &[u8]) -> &[u8] {
+    let device = queue.splitn(2, |byte| *byte == b'%').nth(1).unwrap_or_default();
+    device.strip_prefix(b"//").unwrap_or(device)
 }
 
 /// Returns the MsgId and the device in an owner's name.

@@ -83,7 +83,7 @@ impl Run {
     }
 
     pub(super) fn is_repeat(&self, claim: &Claim) -> bool {
-        self.pending.is_repeat(claim)
+        self.committed.as_ref().is_some_and(|committed| committed.is_repeat(claim))
     }
 
     pub(super) fn read(&self, call: &Call, key: StateKey) -> Result<Option<Bytes>, StateError> {

@@ -169,7 +169,7 @@ impl ExitState {
             None => self.shared.get_at(key, now_ms) == *read,
         };
         let is_current = self.shared.reservations.admit(used)
-            && used.repeats.get().is_none()
+            && !used.is_outdated()
             && used.access.reads.iter().all(is_unchanged);
         if !is_current {
             used.mark_outdated();

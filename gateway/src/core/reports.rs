@@ -208,7 +208,13 @@ fn put_pending_report(
 ) -> Result<(), Reason> {
     match pending {
         PendingReport::DeadLetter(reason) => {
-            let letter = DeadLetter::for_device(&message, device, reason, unit.turn.now.wall_ms);
+            let mut letter = DeadLetter::for_device(&message, device, reason, unit.turn.now.wall_ms);
+            if reason == Reason::UNKNOWN_REMOTE_Q_MGR
+                && let Some(duplicate) = letter.trail().and_then(|trail| unit.find_duplicate(trail))
+            {
+                letter =
+                    letter.explained(Some(format!("{duplicate}; this letter is a duplicate, so discard it")));
+            }
             return placement.dead_letter_to_origin(Some(device), message.origin_qmgr, letter, unit);
         }
 

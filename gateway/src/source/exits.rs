@@ -158,7 +158,7 @@ impl Exits {
                     original.original = fetched.message.clone();
                 }
                 if let Some((used, device)) = state.as_deref().zip(original.delivery.recipient()) {
-                    used.find_peers_orders(device.as_str());
+                    used.find_peers_orders(device.as_str(), core.exit_state());
                 }
                 original.state = state;
                 original.segments = fetched.segments.take();

@@ -1,13 +1,11 @@
 //! Runs the exits for messages that the core will commit. Sources, devices and operators share this.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mqe_exits::{
-    Chain, ChainOutcome, Claim, ExitMessage, PendingWrites, ProcessedBatch, StateAccess, StateKey,
-};
+use mqe_exits::{Chain, ChainOutcome, ExitMessage, PendingWrites, ProcessedBatch, StateAccess, StateKey};
 
 use super::reservations::{Reservation, Ticket};
 use super::shared::SharedState;
@@ -20,10 +18,6 @@ pub(crate) struct StateUse {
     pub(super) access: StateAccess,
     pub(super) ticket: Option<Arc<Ticket>>,
     is_outdated: AtomicBool,
-    /// The message's claims of keys that a peer's order for the same device has, if there are any.
-    pub(super) repeats: OnceLock<Vec<Claim>>,
-    /// Those from earlier attempts. Each clone that an exit emits can need an attempt of its own.
-    known_repeats: Vec<Claim>,
 }
 
 impl StateUse {
@@ -52,7 +46,7 @@ impl StateUse {
         self.access.discarded.as_deref().unwrap_or_default()
     }
 
-    /// Returns whether the core has refused to commit the message until its exits have run again.
+    /// Returns whether the message cannot be committed until its exits have run again.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::Acquire)
     }
@@ -65,8 +59,6 @@ pub(crate) struct ExitAttempt {
     /// The keys that the messages used in the previous attempt, if that lost a conflict.
     contended: BTreeSet<StateKey>,
     exact_exits: BTreeSet<Arc<str>>,
-    /// The claims by which the previous attempts have recognised duplicates of peers' orders.
-    repeats: Vec<Claim>,
     reservation: Option<Reservation>,
     waits_for_key: bool,
 }
@@ -75,15 +67,10 @@ impl ExitAttempt {
     /// Returns the attempt that follows a conflict. It reserves the keys of these messages when it begins.
     pub(crate) fn after_conflict<'a>(uses: impl IntoIterator<Item = &'a Arc<StateUse>>) -> Self {
         let mut attempt = Self::default();
-        for used in uses {
-            let StateAccess { reads, writes, exact_exits, .. } = &used.access;
+        for StateAccess { reads, writes, exact_exits, .. } in uses.into_iter().map(|used| &used.access) {
             attempt.contended.extend(reads.keys().chain(writes.keys()).cloned());
             attempt.exact_exits.extend(exact_exits.iter().cloned());
-            if let Some(repeats) = used.repeats.get() {
-                attempt.repeats.extend(used.known_repeats.iter().chain(repeats).cloned());
-            }
         }
-        attempt.pending.expect_repeats(&attempt.repeats);
         attempt
     }
 
@@ -122,20 +109,9 @@ impl ExitAttempt {
         }
         let ProcessedBatch { outcomes, mut accesses, .. } = processed;
         let ticket = self.reservation.as_ref().map(|reservation| Arc::clone(&reservation.ticket));
-        let known_repeats = self.repeats.clone();
         outcomes.into_iter().enumerate().map(move |(index, outcome)| {
-            let used = |access: StateAccess| StateUse {
-                known_repeats: Vec::from_iter(
-                    known_repeats
-                        .iter()
-                        .filter(|claim| access.reads.contains_key(&claim.state_key()))
-                        .cloned(),
-                ),
-                access,
-                ticket: ticket.clone(),
-                is_outdated: AtomicBool::new(false),
-                repeats: OnceLock::new(),
-            };
+            let used =
+                |access| StateUse { access, ticket: ticket.clone(), is_outdated: AtomicBool::new(false) };
             (outcome, accesses.remove(&index).map(|access| Arc::new(used(access))))
         })
     }

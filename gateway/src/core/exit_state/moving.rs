@@ -93,15 +93,15 @@ impl MovingKeys {
 impl StateUse {
     /// Notes the message's claims of keys that a peer's orders for the same device have. Its exit could not tell, unless the
     /// address had named the device by then. Such a message is outdated, and the exit discards it in the next attempt.
-    pub(crate) fn find_peers_orders(&self, device: &str) {
+    pub(crate) fn find_peers_orders(&self, device: &str, state: &SharedState) {
         let repeats = self.access.writes.iter().filter_map(|(key, write)| {
             let stored = self.access.reads.get(key)?.as_ref()?;
             ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
             Claim::of_stored(&key.exit, &key.key, &write.as_ref()?.value)
         });
-        let repeats = Vec::from_iter(repeats);
-        if !repeats.is_empty() {
-            self.repeats.get_or_init(|| repeats);
+        for claim in repeats {
+            state.add_repeat(&claim);
+            self.mark_outdated();
         }
     }
 }
@@ -138,14 +138,16 @@ impl ExitState {
                 continue;
             }
             let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
-            if let Some(stored) = self.shared.get_at(&key, now_ms).filter(|stored| !is_forwarded(stored)) {
-                let Some(own) = ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) else {
-                    continue;
-                };
-                let claim = Claim::of_stored(&key.exit, &key.key, &stored);
-                match claim.filter(|claim| !watched.with_claim(claim).is_empty()) {
-                    Some(claim) => self.taken_claims.push(claim),
-                    None => repeats.push(duplicate_of(key.clone(), stored, &own)),
+            if let Some(stored) = self.shared.get_at(&key, now_ms) {
+                match ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) {
+                    Some(own) => match Claim::of_stored(&key.exit, &key.key, &stored) {
+                        Some(claim) if !watched.with_claim(&claim).is_empty() => {
+                            self.taken_claims.push(claim);
+                        }
+                        _ => repeats.push(duplicate_of(key.clone(), stored, &own)),
+                    },
+                    None if is_forwarded(&stored) => {}
+                    None => continue,
                 }
             }
             value.checked_by = Some(ClaimValue::PEER);
@@ -175,7 +177,8 @@ impl ExitState {
         })
     }
 
-    /// Gives a peer's message those of its keys that no message has here, for their remaining time.
+    /// Gives a peer's message those of its keys that no message has here, for their remaining time. It also takes that of an order
+    /// which is on its way to a peer, so that order becomes a dead letter if it repeats this one and stays here after all.
     pub(in crate::core) fn claim_for_arrival(
         &mut self,
         trail: &Trail,
@@ -186,9 +189,12 @@ impl ExitState {
     ) {
         for claim in &trail.claims {
             let (key, stored) = self.locate(claim, Some(unit), now_ms);
-            if stored.is_none_or(|stored| is_forwarded(&stored)) {
+            if stored.as_deref().is_none_or(is_forwarded) {
                 let mut value = claim.value(msg_id, None).for_device(device);
                 value.checked_by = Some(ClaimValue::PEER);
+                let repeat =
+                    stored.filter(|it| ClaimValue::decode(it).is_some_and(|own| value.is_repeated_by(&own)));
+                self.taken_claims.extend(repeat.and_then(|it| Claim::of_stored(&key.exit, &key.key, &it)));
                 self.stage_value(key, Some(value.encode()), claim.remaining_s(now_ms), unit, now_ms);
             }
         }

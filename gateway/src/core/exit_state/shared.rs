@@ -1,17 +1,21 @@
 //! The committed state, which the core changes and which exits and operators read from their own threads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use mqe_exits::{StateKey, StateReader};
+use mqe_exits::{Claim, StateKey, StateReader};
 
 use super::notes::NoteTable;
 use super::pages::{KeyRange, Pages};
 use super::reservations::Reservations;
 use super::table::Table;
 use crate::clock;
+
+/// The number of remembered repeats at which all are forgotten. Each is needed only until its message is committed, so this
+/// must exceed the claims of the largest batch.
+const REPEATS_MAX: usize = 100_000;
 
 /// It outlasts a recovery of the store, because the exits do.
 #[derive(Debug, Default)]
@@ -21,6 +25,8 @@ pub(crate) struct SharedState {
     pub(super) term: AtomicU8,
     /// For each exit, the number of duplicates that the gateway has found after their calls.
     late_discards: Mutex<BTreeMap<String, u64>>,
+    /// The identities of the claims whose messages have turned out to repeat a peer's.
+    repeats: Mutex<BTreeSet<(StateKey, u32)>>,
 }
 
 /// The size of an exit's state, including expired keys that have not been removed yet.
@@ -55,6 +61,14 @@ impl SharedState {
     pub(super) fn count_late_discard(&self, exit: &str) {
         let mut counts = self.late_discards.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry(exit.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn add_repeat(&self, claim: &Claim) {
+        let mut repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+        if repeats.len() >= REPEATS_MAX {
+            repeats.clear();
+        }
+        repeats.insert(claim.identity());
     }
 
     /// Returns the first keys of an exit in a range.
@@ -93,6 +107,10 @@ impl StateReader for SharedState {
 
     fn bytes(&self, exit: &str) -> u64 {
         self.tables().get(exit).map_or(0, |table| table.pages().counted_bytes())
+    }
+
+    fn is_repeat(&self, claim: &Claim) -> bool {
+        self.repeats.lock().unwrap_or_else(PoisonError::into_inner).contains(&claim.identity())
     }
 
     fn term(&self) -> u8 {

@@ -148,12 +148,7 @@ impl Placement {
                 Ok(Forwarded::Accepted(None))
             }
             Err(reason) if trail_of(message, None).is_kept => {
-                let q_mgr = unit.stores.queue_manager.name();
-                let mut letter = DeadLetter::of_message(message, queue, q_mgr, reason, unit.turn.now.wall_ms);
-                letter.set_sender(device, Stage::CheckedPut);
-                if let Err(refused) = self.put_dead_letter(letter.clone(), None, unit) {
-                    self.fall_back(&letter, message.clone(), refused, unit).map_err(|_| reason)?;
-                }
+                self.dead_letter_kept(message, Some(device), reason, unit)?;
                 Ok(Forwarded::Accepted(None))
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
@@ -169,6 +164,25 @@ impl Placement {
             }
             Err(reason) => Err(reason),
         }
+    }
+
+    /// Makes a dead letter of a discarded message that its queue at the embedded queue manager has refused to keep.
+    pub(super) fn dead_letter_kept(
+        &self,
+        message: &DeviceMessage,
+        sender: Option<DeviceName>,
+        reason: Reason,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
+        let q_mgr = unit.stores.queue_manager.name();
+        let mut letter = DeadLetter::of_message(message, message.queue, q_mgr, reason, unit.turn.now.wall_ms);
+        if let Some(device) = sender {
+            letter.set_sender(device, Stage::CheckedPut);
+        }
+        if let Err(refused) = self.put_dead_letter(letter.clone(), None, unit) {
+            self.fall_back(&letter, message.clone(), refused, unit).map_err(|_| reason)?;
+        }
+        Ok(())
     }
 
     fn put_to_device(

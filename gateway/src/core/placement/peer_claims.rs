@@ -3,20 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mq_wire::{MsgId, Reason, ReportOptions};
+use mq_wire::{MsgId, QMgrName, QName, Reason};
 use mqe::area::{Area, Arrival, Arrivals, Role};
+use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName, Uid};
 use mqe_exits::{Claim, Stage, Trail};
+use qmgr::{Rights, TransactionalPut};
 use store::Id;
 
 use super::Placement;
 use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::incidents::IncidentKind;
 use crate::core::turn::Turn;
-use crate::core::undelivered::letter::DeadLetter;
-use crate::core::undelivered::trail::trail_of;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
+use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::stores::Stores;
 
 /// A peer's message that owns keys.
@@ -109,7 +111,7 @@ impl Placement {
                 let keys = Vec::from_iter(trail.claims.iter().map(Claim::state_key));
                 let is_duplicate = keys.iter().any(|key| keys_in_batch.contains(key))
                     || stores.exit_state.find_earlier_order(&trail, device.as_str(), None, now_ms).is_some();
-                let is_kept = is_duplicate && trail.claims.iter().any(|claim| claim.keep_on.is_some());
+                let is_kept = is_duplicate && kept_on(&trail).is_some();
                 if is_duplicate {
                     arrivals.duplicates.insert(delivery.uid);
                 } else {
@@ -150,8 +152,13 @@ impl Placement {
                         let why = state.discard(&duplicate);
                         unit.stores.area.note_discarded_by_exit(None, &msg_id, &why);
                     }
-                    if let Some(message) = kept {
-                        self.keep_duplicate_order(device, message, &mut unit);
+                    if let Some(message) = kept
+                        && let Err(reason) = self.keep_duplicate_order(message, &mut unit)
+                    {
+                        let description = format!(
+                            "message {msg_id} for device {device} is a duplicate, and could not be kept: {reason}"
+                        );
+                        unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
                     }
                 }
                 Some(outcome) => {
@@ -172,21 +179,29 @@ impl Placement {
         unit.commit(self);
     }
 
-    /// Makes a dead letter of a peer's duplicate, as of a resend that has waited here for its device.
-    fn keep_duplicate_order(&self, device: DeviceName, mut message: DeviceMessage, unit: &mut Unit<'_>) {
-        // Its sender must not be told that the order has failed.
-        message.descriptor.report = ReportOptions::default();
-        let reason = Reason::UNKNOWN_REMOTE_Q_MGR;
-        let letter = DeadLetter::for_device(&message, &device, reason, unit.turn.now.wall_ms);
-        if let Err(refused) =
-            self.dead_letter_to_origin(Some(&device), message.origin_qmgr, letter.clone(), unit)
-            && let Err(reason) = self.fall_back(&letter, message, refused, unit)
-        {
-            let description =
-                format!("the duplicate of a message for device {device} could not be kept: {reason}");
-            unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
+    /// Puts a peer's duplicate to the queue that keeps those, at the queue manager that it came from.
+    fn keep_duplicate_order(&self, mut message: DeviceMessage, unit: &mut Unit<'_>) -> Result<(), Reason> {
+        let Some(queue) = kept_on(&trail_of(&message, None)) else { return Ok(()) };
+        let trail = Trail::for_kept(&mut message.descriptor);
+        set_trail(&mut message, Some(&trail));
+        message.queue = queue;
+        if let Some(source) = self.source_for(&message.origin_qmgr, unit.stores) {
+            let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: QMgrName::BLANK, message };
+            return unit.add_outbox_entry(&source, None, &entry).map(drop);
+        }
+
+        let Some((md, body)) = message.to_mq_with_properties(unit.turn.now.wall_ms) else { return Ok(()) };
+        let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
+        match unit.put(&gateway_put_identity(Rights::Device), put, message.file.clone()) {
+            Ok(_) => Ok(()),
+            Err(reason) => self.dead_letter_kept(&message, None, reason, unit),
         }
     }
+}
+
+/// Returns the queue that keeps a message if it is a duplicate.
+pub(super) fn kept_on(trail: &Trail) -> Option<QName> {
+    trail.claims.iter().find_map(|claim| QName::new(claim.keep_on.as_ref()?).ok())
 }
 
 /// Returns whether a message is from MQ and has keys of its own, unlike the copy of a group's message.

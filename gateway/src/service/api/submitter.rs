@@ -13,7 +13,7 @@ use super::gather;
 use crate::clock;
 use crate::core::sharding::ShardingError;
 use crate::core::{
-    CoreHandle, Delivery, ExitAttempt, LetterRecord, MessageKey, QueueEntry, Stopped, Submission,
+    CoreHandle, Delivery, ExitAttempt, LetterRecord, MessageKey, QueueEntry, StateUse, Stopped, Submission,
     SubmitError, Submitted, Transfer,
 };
 use crate::schema::{Problem, Scope};
@@ -74,7 +74,10 @@ impl Submitter {
                 .exits
                 .run(core, self.q_mgr, vec![message.clone()], attempt, &mut Joiner::default())
                 .await;
+            let state = resolved.deliveries.first().and_then(|own| own.state.as_deref());
             match resolved.interruption {
+                // A dry run would not learn of that from the core.
+                None if state.is_some_and(StateUse::is_outdated) => *attempt = ExitAttempt::default(),
                 None if resolved
                     .deliveries
                     .iter()

@@ -1,7 +1,7 @@
 //! Passes changes to claimed keys between the gateways. The hub has all keys, and a member also those of its devices' puts.
 
 use bytes::Bytes;
-use mq_wire::{MsgId, QMgrName, QName, Reason};
+use mq_wire::{MsgId, QMgrName, Reason};
 use mqe::outbox::OutboxEntry;
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
@@ -18,6 +18,7 @@ use super::topology::{Member, MemberName, StoreTag, Topology};
 use crate::core::exit_state::{ClaimChange, Risks};
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
+use crate::core::placement::peer_claims::kept_on;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -116,8 +117,7 @@ impl Placement {
         trail: &Trail,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
-        let kept_on = trail.claims.iter().find_map(|claim| QName::new(claim.keep_on.as_ref()?).ok());
-        let Some(queue) = kept_on else { return Ok(()) };
+        let Some(queue) = kept_on(trail) else { return Ok(()) };
         let mut message = DeviceMessage { queue, ..message.clone() };
         let trail = Trail::for_kept(&mut message.descriptor);
         set_trail(&mut message, Some(&trail));

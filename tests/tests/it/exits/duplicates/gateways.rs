@@ -373,8 +373,50 @@ fn duplicate_of_a_peers_order_is_kept_and_emits_nothing() {
         // The old gateway does not know this key, and the new one does not run its exits.
         put_at(old, "GATE1", "DEV1", &["4", "end"]);
         assert_eq!(pull(new, "DEV1", 5), ["1", "2", "3", "4", "end"], "{chain:?}");
-        assert_eq!(new.depth(DEAD_LETTERS), 1, "{chain:?}");
-        fails(new, "dead-letters retry --all --yes", "duplicate");
+        assert_eq!([new.depth("DEV.QUEUE.2"), new.depth(DEAD_LETTERS)], [4, 0], "{chain:?}");
+
+        new.mqsc("ALTER QLOCAL(DEV.QUEUE.2) MAXDEPTH(4)");
+        put_at(new, "GATE2", "DEV1", &["5"]);
+        put_at(old, "GATE1", "DEV1", &["5"]);
+        wait_for_depth(new, DEAD_LETTERS, 1);
+        new.mqsc("ALTER QLOCAL(DEV.QUEUE.2) MAXDEPTH(5)");
+        succeeds(new, "dead-letters retry --all --yes", "");
+        assert_eq!(new.depth("DEV.QUEUE.2"), 5, "{chain:?}");
+    }
+}
+
+#[test]
+fn resends_to_a_moved_device_do_not_reach_later_exits() {
+    let limit = "[[exit]]\nkind = 'rate-limit'\ndata = 'per_second=1 burst=4 action=refuse'\n";
+    let peers = Peers::start_with(GATEWAY, &[DEDUPLICATE, REWRITE, limit].concat());
+    let [old, new] = &peers.gateways;
+    put_at(old, "GATE1", "DEV1", &["1", "2", "3"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    put_at(new, "GATE2", "DEV1", &["1", "2", "3", "1", "2", "3", "4", "5", "6", "7"]);
+    assert_eq!(pull(new, "DEV1", 7), ["1", "2", "3", "4", "5", "6", "7"]);
+    let exits = new.status()["exits"].clone();
+    assert_eq!([&exits[0]["discarded"], &exits[2]["calls"]], [6, 4], "{exits}");
+}
+
+#[test]
+fn resend_that_stays_behind_is_not_delivered_when_its_device_returns() {
+    for has_read in [false, true] {
+        let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+        let [one, two] = &peers.gateways;
+        put_at(one, "GATE1", "DEV1", &["first"]);
+        peers.move_device(0, "DEV1 --to GATE2").assert_success();
+        put_at(two, "GATE2", "DEV1", &["order"]);
+        let mut received = pull(two, "DEV1", 1 + usize::from(has_read));
+
+        peers.proxy.refuse(|frame| frame.windows(6).any(|window| window == b"resend"));
+        put(one, "ORDERS%DEV1", "resend", "--property order=order");
+        wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+        peers.move_device(1, "DEV1 --to GATE1").assert_success();
+        put_at(one, "GATE1", "DEV1", &["end"]);
+        received.extend(pull(one, "DEV1", 2 - usize::from(has_read)));
+        assert_eq!(received, ["first", "order", "end"]);
+        wait_for_depth(one, DEAD_LETTERS, 1);
+        succeeds(one, "dead-letters list --causes", "another message has its key m:order");
     }
 }
 
