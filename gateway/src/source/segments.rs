@@ -196,6 +196,8 @@ impl Assembly {
 
         descriptor.expiry = expiry_ms.map_or(-1, clock::remaining_expiry);
         descriptor.correl_id = first.descriptor.msg_id.into();
+        // The outer descriptor of a retried letter has the flags of its segment.
+        descriptor.msg_flags = MessageFlags::default();
         last.message =
             ExitMessage::new(last.message.origin().clone(), descriptor, bytes).in_place_of(&last.message);
         last.expiry_ms = expiry_ms.unwrap_or(0);

@@ -13,9 +13,12 @@ use integration_tests::peers::{Peers, move_device};
 use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::{expect, remote, wait};
-use mq_wire::{Ccsid, GroupId, MessageFlags, Mqmd, Reason, ReportOptions};
+use mq_wire::{
+    Ccsid, DataDescription, GroupId, MessageFlags, Mqmd, MsgId, Properties, Reason, ReportOptions,
+    prepend_properties,
+};
 
-use crate::groups::{start, succeeds};
+use crate::groups::{fails, start, succeeds};
 use crate::http::{Response, call};
 use crate::large_messages::expect_notice;
 use crate::{DEVICE_SIM, GATEWAY};
@@ -264,6 +267,51 @@ fn retried_letters_of_segments_are_joined() {
     wait_for_letters(&gateway, 2);
     succeeds(&gateway, "dead-letters retry --all --yes", "");
     assert_eq!(take(&gateway).body, "too late");
+}
+
+#[test]
+fn message_from_retried_letters_is_checked_for_duplicates() {
+    let exits = "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:order'\n";
+    let gateway = start(&[JOIN, "segment_wait_seconds_max = 2\n", exits]);
+    let put_order = |order: u8, md: Mqmd, text: &'static str| {
+        let mut properties = Properties::default();
+        properties.set("order", order.to_string().as_str().into()).unwrap();
+        let mut md = Mqmd { msg_id: MsgId([order; 24]), ..md };
+        let (description, data) =
+            prepend_properties(&properties, DataDescription::from_md(&md), &text.into());
+        description.apply_to(&mut md);
+        put(&mut app(&gateway), md, data);
+    };
+    for order in [1, 2] {
+        put_order(order, part(order, 0, MORE), "too ");
+    }
+    wait_for_letters(&gateway, 2);
+    for order in [1, 2] {
+        put_order(order, part(order, 4, LAST), "late");
+    }
+    wait_for_letters(&gateway, 4);
+
+    put_order(1, mq::persistent(), "resent");
+    assert_eq!(take(&gateway).body, "resent");
+    fails(&gateway, "dead-letters retry --all --yes", "key m:1");
+    put_order(2, mq::persistent(), "resent");
+    put_order(3, mq::persistent(), "end");
+    assert_eq!([(); 2].map(|()| take(&gateway).body), ["too late", "end"]);
+}
+
+#[test]
+fn letters_of_a_message_that_began_again_have_a_remedy() {
+    let gateway = start(&[JOIN, "segment_wait_seconds_max = 2\n"]);
+    let mut sender = app(&gateway);
+    put(&mut sender, part(1, 0, MORE), "total=12");
+    put(&mut sender, part(1, 11, LAST), "00");
+    let repeat = sender.put_md("Q%DEV_1", "GATE1", part(1, 0, MORE), "total=12").unwrap().msg_id;
+    put(&mut sender, part(1, 8, MORE), "50.");
+    wait_for_letters(&gateway, 4);
+    gateway.wait_until_problem("discard all letters of the first segment but one");
+    succeeds(&gateway, &format!("dead-letters discard {repeat} --yes"), "");
+    succeeds(&gateway, "dead-letters retry --all --yes", "");
+    assert_eq!(take(&gateway).body, "total=1250.00");
 }
 
 /// Replaces a part of the configuration, and applies that.

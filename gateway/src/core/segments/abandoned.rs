@@ -50,7 +50,7 @@ impl SegmentStore {
             } else if idle_sources.iter().any(|source| owner_of(source) == message.owner) {
                 message.since = now;
             } else {
-                message.coverage.fail(SegmentFault::Overdue);
+                message.coverage.time_out();
             }
             self.insert(id, message);
         }

@@ -22,6 +22,11 @@ pub(crate) struct Span {
 pub(crate) enum SegmentFault {
     #[error("its other segments did not arrive within [gateway] segment_wait_seconds_max")]
     Overdue,
+    #[error(
+        "its first segment was repeated and the later ones were not, so they may belong to two messages; if they belong to one, \
+         discard all letters of the first segment but one, and retry the others"
+    )]
+    BegunAgain,
     #[error("it was the oldest of too many incomplete messages")]
     Crowded,
     #[error("its earlier segments have become dead letters")]
@@ -99,7 +104,7 @@ impl SegmentFault {
     pub(crate) fn reason(self) -> Reason {
         match self {
             Self::Overdue | Self::Crowded | Self::Late | Self::Unreadable => Reason::INCOMPLETE_MSG,
-            Self::Overlap => Reason::OFFSET_ERROR,
+            Self::Overlap | Self::BegunAgain => Reason::OFFSET_ERROR,
             Self::Ambiguous => Reason::GROUP_ID_ERROR,
             Self::TooLong => Reason::MSG_TOO_BIG_FOR_Q,
             Self::MixedCcsids => Reason::INCONSISTENT_CCSIDS,
@@ -147,6 +152,11 @@ impl Coverage {
         self.revision.has_fault = true;
     }
 
+    /// Gives up on a message for which no further segment has arrived.
+    pub(crate) fn time_out(&mut self) {
+        self.fail(if self.length().is_some() { SegmentFault::BegunAgain } else { SegmentFault::Overdue });
+    }
+
     pub(crate) fn fault(&self) -> Option<SegmentFault> {
         self.fault
     }
@@ -157,15 +167,18 @@ impl Coverage {
 
     /// Returns the length of the message, if all of it has arrived.
     pub(crate) fn whole_length(&self) -> Option<u64> {
-        let (_, last) = self.spans.last_key_value()?;
-        if !last.is_last || self.bytes < last.end() || self.fault.is_some() || !self.spans.contains_key(&0) {
-            return None;
-        }
-        (self.doubtful.is_empty() && self.first_gap().is_none()).then_some(self.bytes)
+        (self.fault.is_none() && self.doubtful.is_empty()).then(|| self.length())?
     }
 
     pub(crate) fn offsets(&self) -> impl Iterator<Item = u32> {
         self.spans.keys().copied()
+    }
+
+    /// Returns the length of the segments, if they reach from the start to the end without a gap.
+    fn length(&self) -> Option<u64> {
+        let (_, last) = self.spans.last_key_value()?;
+        let has_both_ends = last.is_last && self.spans.contains_key(&0);
+        (has_both_ends && self.bytes >= last.end() && self.first_gap().is_none()).then_some(self.bytes)
     }
 
     /// Returns the offset of the first segment that follows a gap. Either all offsets count the properties, or none does.

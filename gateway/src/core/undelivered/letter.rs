@@ -8,7 +8,7 @@ use mq_wire::{
 use mqe::area::CopyState;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{ExitMessage, Stage, Trail};
+use mqe_exits::{ExitMessage, StableId, Stage, Trail};
 use qmgr::{TransactionalPut, UndeliverableMessage};
 use store::{Batch, BodyFile};
 
@@ -68,7 +68,11 @@ impl DeadLetter {
 
     /// Returns the letter of a stored segment, which has the address that its application used.
     pub(in crate::core) fn of_segment(segment: &DeviceMessage, reason: Reason, wall_ms: u64) -> Self {
-        Self::of_message(segment, segment.via_queue, segment.via_qmgr, reason, wall_ms)
+        let mut letter = Self::of_message(segment, segment.via_queue, segment.via_qmgr, reason, wall_ms);
+        // The id shows that it was refused at its source, and so has claimed no key, whichever message has its MsgId.
+        let id = StableId::derive(&[b"segment", &segment.descriptor.msg_id.0, &wall_ms.to_be_bytes()]);
+        letter.trail.get_or_insert_default().first_id = Some(id.to_string());
+        letter
     }
 
     /// Like [`Self::of_message`], for a message that is addressed to a device or group.
