@@ -30,7 +30,8 @@ pub(crate) use self::part::is_later_part;
 pub(in crate::core) use self::part::needs_whole_part;
 pub(in crate::core) use self::verdict::EndWait;
 
-const DAY_S: u64 = 86_400;
+const HOUR_S: u64 = 3_600;
+const DAY_S: u64 = 24 * HOUR_S;
 const WEEK_S: u64 = 7 * DAY_S;
 const YEAR_S: u64 = 365 * DAY_S;
 /// How long a record must be unchanged before it is judged, because further parts may be about to be read.
@@ -87,9 +88,14 @@ impl Unit<'_> {
         if group.parts.has_several_starts() {
             group.restarted_ms.get_or_insert(group.changed_ms);
         }
-        let ttl_s = if group.parts.is_complete() && group.parts.is_at_end() { 0 } else { YEAR_S };
-        let note = Note { table: NoteTable::Parts, key: &key, value: &group.to_json(), ttl_s };
-        self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
+        let is_complete = group.parts.is_complete() && group.parts.is_at_end();
+        let value = &group.to_json();
+        let open =
+            Note { table: NoteTable::Parts, key: &key, value, ttl_s: if is_complete { 0 } else { YEAR_S } };
+        let whole = is_complete.then_some(Note { table: NoteTable::WholeGroups, ttl_s: HOUR_S, ..open });
+        for note in whole.into_iter().chain([open]) {
+            self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
+        }
     }
 }
 
@@ -215,13 +221,14 @@ impl Stores {
         let md = &message.descriptor;
         let part = Part::of(message)?;
         let key = DeviceKey { device: device.as_str(), rest: &md.group_id.0 }.to_bytes();
-        let stored = self.exit_state.note(NoteTable::Parts, &key);
-        let mut group: OpenGroup =
-            stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_else(|| OpenGroup {
-                sender: sender_of(message),
-                is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
-                ..OpenGroup::default()
-            });
+        let stored = |table| serde_json::from_slice::<OpenGroup>(&self.exit_state.note(table, &key)?).ok();
+        let mut group = stored(NoteTable::Parts).unwrap_or_else(|| OpenGroup {
+            // The part may repeat one of a group that the device has.
+            parts: stored(NoteTable::WholeGroups).map(|whole| whole.parts.into_earlier()).unwrap_or_default(),
+            sender: sender_of(message),
+            is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
+            ..OpenGroup::default()
+        });
         self.note_end_mark(message, turn);
         // The group may have begun on another queue.
         if is_last_member(md) {

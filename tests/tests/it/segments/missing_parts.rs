@@ -126,11 +126,22 @@ fn group_that_is_sent_again_is_whole() {
     let gateway = start(&[JOIN, SHORT_WAIT]);
     deliver(&gateway, 1, &[1, 2, 1, 2, 3], "same");
     deliver(&gateway, 2, &[1, 3, 1, 2, 3], "same");
+    deliver(&gateway, 4, &[1, 2, 3, 3], "same");
+    deliver(&gateway, 5, &[1, 2, 3, 1], "same");
     for number in [2, 3, 1, 2, 3] {
         put_to(&gateway, "Q%DEV_3", member(3, number));
     }
     pull(&gateway, "DEV_3", 5);
     assert_no_report(&gateway);
+}
+
+#[test]
+fn whole_group_does_not_hide_another_with_the_same_id() {
+    let gateway = start(&[JOIN, SHORT_WAIT]);
+    deliver(&gateway, 1, &[1, 2, 3], "first");
+    deliver(&gateway, 1, &[1, 2, 3], "second");
+    deliver(&gateway, 1, &[3], "third");
+    wait_for_only_report(&gateway, "received number 1");
 }
 
 #[test]

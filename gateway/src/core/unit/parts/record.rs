@@ -28,6 +28,9 @@ impl PartsRecord {
 
     pub(super) fn add_expired(&mut self, part: Part) {
         self.has_end_mark |= part.is_last() || !part.is_member;
+        if self.earlier.compare(part) == Likeness::Different {
+            self.likeness = Likeness::Different;
+        }
         self.latest.add_expired(Some(part.start));
     }
 
@@ -71,6 +74,11 @@ impl PartsRecord {
         }
         self.latest = Coverage::default();
         self.likeness = Likeness::Unknown;
+    }
+
+    /// Returns a new record that has these parts as its earlier ones.
+    pub(super) fn into_earlier(self) -> Self {
+        Self { earlier: self.merged(), has_end_mark: self.has_end_mark, ..Self::default() }
     }
 
     fn merged(&self) -> Coverage {
