@@ -159,8 +159,7 @@ impl ExitContext {
             None if is_for_gateway => device_in(header.remote_q_name.trimmed()),
             None => q_mgr,
         };
-        let applies =
-            |stored: &Bytes| ClaimValue::decode(stored).is_none_or(|it| it.applies_to(&claim, device));
+        let applies = |stored: &Bytes| ClaimValue::decode(stored).is_none_or(|it| it.applies_to(&claim));
         if let Some(stored) = stored.filter(applies) {
             // A member of version 0.1.14 makes letters without their claims. One that was refused before it had any has an id.
             let is_own_letter = |owner: &KeyOwner| {
@@ -169,7 +168,7 @@ impl ExitContext {
                         .retry_of()
                         .is_some_and(|it| it.stable_id.is_none() && owner.msg_id == Some(it.msg_id))
             };
-            if let Some(owner) = claim.owner_in(&stored).filter(|owner| !is_own_letter(owner)) {
+            if let Some(owner) = claim.owner_in(&stored, Some(device)).filter(|owner| !is_own_letter(owner)) {
                 return Ok(Some(owner));
             }
         }
@@ -310,8 +309,9 @@ impl Claim {
         ClaimValue::decode(stored).filter(|value| value.id == self.id)
     }
 
-    /// Returns the message that has the key, unless that value leaves the key free for this claim.
-    pub fn owner_in(&self, stored: &[u8]) -> Option<KeyOwner> {
+    /// Returns the message that has the key, unless that value leaves the key free for this claim. `device` is the sender of a
+    /// put or the recipient of a message from MQ. If it is unknown, a peer's key applies to the same address.
+    pub fn owner_in(&self, stored: &[u8], device: Option<&[u8]>) -> Option<KeyOwner> {
         let key = self.key.clone();
         let Some(value) = ClaimValue::decode(stored) else {
             return Some(KeyOwner { key, msg_id: None, device: None });
@@ -320,6 +320,12 @@ impl Claim {
             // The key has expired at that member, or an operator has removed it there, unless it leaves the check to the hub.
             _ if self.checked_by.is_some() && self.checked_by == value.checked_by => value.is_persistent(),
             ClaimState::Held | ClaimState::Forwarded if !value.is_from_peer() => false,
+            // Two gateways can use the same keys for different devices.
+            _ if value.is_from_peer()
+                && let Some(device) = device =>
+            {
+                !value.is_for(device) && split_name(&value.name).1.map(str::as_bytes) != Some(device)
+            }
             _ => value.id >> 24 != self.id >> 24,
         };
         (!is_free).then(|| value.to_owner(key))
@@ -405,12 +411,8 @@ impl ClaimValue {
         split_name(Self::split(stored)?.1).1
     }
 
-    /// Returns whether an exit must compare a new claim for a device with this value.
-    fn applies_to(&self, claim: &Claim, device: &[u8]) -> bool {
-        // Two gateways can use the same keys for different devices.
-        if self.is_from_peer() {
-            return self.is_for(device) || split_name(&self.name).1.map(str::as_bytes) == Some(device);
-        }
+    /// Returns whether an exit must compare a new claim with this value.
+    fn applies_to(&self, claim: &Claim) -> bool {
         // Only the hub knows whether its restart has deleted a member's non-persistent put.
         let is_left_to_hub = self.term > 0 && !self.is_persistent();
         self.counts_in(claim.term) && !is_left_to_hub

@@ -29,6 +29,8 @@ use crate::{clock, system};
 /// frozen for a move waits too.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// How often keys are offered to the core before the link is closed, so that the peer begins again.
+const IMPORT_ATTEMPTS: usize = 100;
 /// Starts a frame with exits' keys, which has no response. A batch of requests starts with its version instead.
 const KEYS_FRAME: &[u8] = b"K";
 
@@ -113,9 +115,19 @@ pub(crate) async fn respond(
     let Some(keys) = frame.strip_prefix(KEYS_FRAME) else {
         return apply_requests(core, peer, frame).await.map(Some);
     };
-    let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
-    core.call(Lane::Request, |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder })).await?;
-    Ok(None)
+    let mut keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
+    for _ in 0..IMPORT_ATTEMPTS {
+        keys = core
+            .call(Lane::Request, |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder }))
+            .await?;
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        tokio::time::sleep(RETRY_FIRST).await;
+    }
+    anyhow::bail!(
+        "a device cannot move here until a source has completed its batch, which has a duplicate of the device's message"
+    )
 }
 
 async fn apply_requests(core: &CoreHandle, peer: QMgrName, batch: &Bytes) -> anyhow::Result<Vec<u8>> {

@@ -40,8 +40,8 @@ pub(crate) enum PeerCommand {
     Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)>, holds_scheduled: bool },
     /// Returns those of the leaving devices' keys that may be sent.
     ExportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
-    /// Stores the keys of devices whose END follows. The response to that shows that they are durable.
-    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<()> },
+    /// Stores the keys of devices whose END follows. The response to that shows that they are durable. Returns those that must wait.
+    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
     /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
@@ -103,7 +103,8 @@ impl Devices {
                 stores.exit_state.keep_final(&mut keys, &stores.watched, now.wall_ms);
                 reply(responder, keys);
             }
-            PeerCommand::ImportKeys { keys, responder } => {
+            PeerCommand::ImportKeys { mut keys, responder } => {
+                let undecided = stores.exit_state.take_undecided(&mut keys);
                 for repeat in stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch) {
                     let description = format!(
                         "a device that moves here may get a message twice, because both gateways have accepted it ({repeat}); cancel the \
@@ -111,7 +112,7 @@ impl Devices {
                     );
                     stores.incidents.push((IncidentKind::RepeatedOrder, description));
                 }
-                reply(responder, ());
+                reply(responder, undecided);
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());

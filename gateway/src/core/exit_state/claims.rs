@@ -77,7 +77,8 @@ impl ExitState {
             if claim.checked_by.is_none() && claim.own_value(&stored).is_some() {
                 return None;
             }
-            Some(Duplicate { owner: claim.owner_in(&stored)?, key, stored })
+            let owner = claim.owner_in(&stored, trail.sender().map(str::as_bytes))?;
+            Some(Duplicate { key, stored, owner })
         })
     }
 
@@ -234,7 +235,7 @@ impl ExitState {
         self.undecided(key, Some(unit)).map_or_else(|| self.shared.expiry_of(key), |write| write.expires_s)
     }
 
-    fn undecided(&self, key: &StateKey, unit: Option<UnitId>) -> Option<&Write> {
+    pub(super) fn undecided(&self, key: &StateKey, unit: Option<UnitId>) -> Option<&Write> {
         let staged = unit.and_then(|unit| self.staged.get(&unit));
         let mut undecided = staged.into_iter().chain(self.held.values().map(|held| &held.writes));
         undecided.find_map(|writes| writes.get(key))

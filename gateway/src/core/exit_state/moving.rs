@@ -56,6 +56,10 @@ impl MovingKeys {
         parts
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         encode_writes(&self.0)
     }
@@ -119,6 +123,16 @@ impl ExitState {
         for claim in watched.claims_at_risk() {
             keys.0.remove(&claim.state_key());
         }
+    }
+
+    /// Removes and returns the keys that a resend has claimed in a transaction whose outcome is still open. It could not be
+    /// withdrawn yet, and would replace the key.
+    pub(in crate::core) fn take_undecided(&self, keys: &mut MovingKeys) -> MovingKeys {
+        let is_resent = |key: &StateKey, write: &mut Write| {
+            let own = self.undecided(key, None).and_then(|own| ClaimValue::decode(&own.value));
+            own.is_some_and(|own| ClaimValue::decode(&write.value).is_some_and(|it| it.is_repeated_by(&own)))
+        };
+        MovingKeys(keys.0.extract_if(.., is_resent).collect())
     }
 
     /// Stores another gateway's notes, and its keys unless they are in use here for other devices. An order here that repeats one

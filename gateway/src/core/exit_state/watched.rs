@@ -35,7 +35,7 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_superseded: bool,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
-    /// Its expiry, if it is in an outbox or on a transmission queue.
+    /// Its expiry, if it is in an outbox, on a transmission queue or on its way to a peer.
     pub(in crate::core) expiry_ms: Option<u64>,
     /// Whether it waits for its time or its waves.
     pub(in crate::core) is_held: bool,
@@ -217,19 +217,17 @@ impl WatchedMessages {
         for (id, is_lost) in ended {
             let parked_for = self.parked_for(id);
             let Some(message) = self.remove(id, commit) else { continue };
+            let moving_device = message.risks.moving_device.as_deref();
             let change = match (message.risks.group_slots, parked_for) {
                 (Some(slots), _) => {
                     (!has_reached_a_member(id, area)).then_some(ClaimChange::Missed { slots })
                 }
                 // A peer that has the message has its keys too, and alone knows when they are free.
-                _ if message.risks.is_offered
-                    && let Some(device) = &message.risks.moving_device =>
-                {
-                    Some(if is_served_here(device, area) {
-                        ClaimChange::Unparked
-                    } else {
-                        ClaimChange::Undelivered
-                    })
+                _ if moving_device.is_some_and(|device| !is_served_here(device, area)) => {
+                    Some(ClaimChange::Undelivered)
+                }
+                _ if moving_device.is_some() && !message.risks.is_non_persistent => {
+                    Some(ClaimChange::Unparked)
                 }
                 _ if message.risks.is_at_hub => None,
                 _ if message.risks.is_held => Some(ClaimChange::Missed { slots: SLOTS }),

@@ -166,7 +166,10 @@ impl Placement {
                 risks.is_held = true;
                 risks.parked_for = unknown_device.map(|device| device.to_string());
             }
-            Stay::Moving(device) => risks.moving_device = Some(device.to_string()),
+            Stay::Moving(device) => {
+                risks.moving_device = Some(device.to_string());
+                risks.expiry_ms = message.expiry_ms;
+            }
             Stay::Group { slots } => risks.group_slots = Some(slots),
             Stay::Transit => risks.expiry_ms = message.expiry_ms,
             Stay::Put(QueueAddress { queue, q_mgr }) => {

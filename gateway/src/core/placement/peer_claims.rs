@@ -38,12 +38,13 @@ pub(crate) struct LeavingOrder {
     record: Id,
     device: DeviceName,
     trail: Trail,
+    expiry_ms: Option<u64>,
 }
 
 impl LeavingOrder {
     pub(crate) fn of(record: Id, device: DeviceName, message: &DeviceMessage) -> Option<Self> {
         let trail = trail_of(message, None);
-        is_order(&trail).then_some(Self { record, device, trail })
+        is_order(&trail).then_some(Self { record, device, trail, expiry_ms: message.expiry_ms })
     }
 }
 
@@ -59,7 +60,7 @@ impl Placement {
         let now_ms = turn.now.wall_ms;
         let mut unit = Unit::begin(stores, turn);
         let mut changed = BTreeMap::new();
-        for LeavingOrder { record, device, mut trail } in orders {
+        for LeavingOrder { record, device, mut trail, expiry_ms } in orders {
             // A peer's message may have taken a marked key since the first attempt.
             let offered = unit.stores.watched.offered(record);
             let offered_before = offered.is_some();
@@ -77,7 +78,8 @@ impl Placement {
             }
 
             // This also ends the watch of a message that was deleted while it was being read.
-            let expiry_ms = trail.claims.iter().map(|claim| claim.until_s.saturating_mul(1_000)).max();
+            let until_ms = trail.claims.iter().map(|claim| claim.until_s.saturating_mul(1_000)).max();
+            let expiry_ms = expiry_ms.into_iter().chain(until_ms).min();
             let moving_device = Some(device.to_string());
             let risks = Risks { moving_device, is_offered: true, expiry_ms, ..Risks::default() };
             unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
@@ -114,6 +116,9 @@ impl Placement {
                 let is_kept = is_duplicate && kept_on(&trail).is_some();
                 if is_duplicate {
                     arrivals.duplicates.insert(delivery.uid);
+                } else if (1..=now_ms).contains(&delivery.expiry_ms) && delivery.doubt.is_none() {
+                    // It has expired on its way, so its sender may send it again.
+                    continue;
                 } else {
                     keys_in_batch.extend(keys);
                 }

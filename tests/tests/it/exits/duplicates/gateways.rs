@@ -1,6 +1,8 @@
 //! A device's duplicate is found whichever gateway gets it.
 
+use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::peers::Peers;
+use integration_tests::remote;
 
 use super::*;
 
@@ -186,7 +188,9 @@ fn keys_of_puts_follow_their_device_to_a_peer() {
         gateway.restart();
     }
     let [old, new] = &peers.gateways;
+    assert_eq!(post_order(new, "DEV1", "DEV.QUEUE.2", "1"), 201);
     assert_eq!(arrivals(new, "DEV1", &["1", long, "lost", "stays"], new), ["lost", "stays"]);
+    assert_eq!(new.depth("DEV.QUEUE.2"), 0);
     assert_eq!(arrivals(new, "DEV3", &[long], new), [long.as_str()]);
     peers.move_device(1, "DEV1 --to GATE1").assert_success();
     assert_eq!(arrivals(old, "DEV1", &["1", "lost", "2"], old), ["2"]);
@@ -352,6 +356,67 @@ fn resend_ahead_of_its_device_stays_withdrawn_after_a_kill() {
     });
     assert_eq!(pull(new, "DEV2", 2), ["waits", "end"]);
     wait_for_depth(new, DEAD_LETTERS, 1);
+}
+
+#[test]
+fn move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let link = FaultProxy::start(hq.mq()).unwrap();
+    let mut peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let one = &mut peers.gateways[0];
+    let source = format!(
+        "[[source]]\nname = 'hq'\nconnect = 'DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})'\n",
+        link.address().port()
+    );
+    fs::write(one.config_file(), fs::read_to_string(one.config_file()).unwrap() + &source).unwrap();
+    one.stop();
+    one.restart();
+
+    let [one, two] = &peers.gateways;
+    put(&hq, "ORDERS%DEV1", "first", "--property order=first");
+    wait_for_keys(one, &["m:first"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    put_at(two, "GATE2", "DEV1", &["order", "other"]);
+    assert_eq!(pull(two, "DEV1", 3), ["first", "order", "other"]);
+
+    link.arm(Fault::HoldCommit(1), None);
+    put(&hq, "ORDERS%DEV1", "resend", "--property order=order");
+    let commit = link.wait_for_held(TIMEOUT);
+    peers.move_device(1, "DEV1 --to GATE1 --wait 0");
+    wait::until("the keys", TIMEOUT, || {
+        keys(one, "deduplicate").contains(&"m:other".to_owned()).then_some(())
+    });
+    commit.release();
+    wait::until("the end of the move", TIMEOUT, || {
+        run_tool(two, &["devices", "list", "--state", "moved"]).contains("DEV1").then_some(())
+    });
+    put(&hq, "ORDERS%DEV1", "end", "");
+    assert_eq!(pull(one, "DEV1", 1), ["end"]);
+}
+
+#[test]
+fn order_that_ends_on_its_way_to_a_peer_can_be_sent_again() {
+    let mut peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    put_at(&peers.gateways[0], "GATE1", "DEV1", &["first"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    let old = &peers.gateways[0];
+    peers.proxy.refuse(has_order);
+    succeeds(old, "send DEV1 ORDERS offered --property order=1 --expiry 3s", "");
+    wait_until_free(old, "m:1");
+
+    peers.gateways[1].kill();
+    let old = &peers.gateways[0];
+    succeeds(old, "send DEV1 ORDERS waits --property order=2 --expiry 2s", "");
+    wait_until_free(old, "m:2");
+    put_at(old, "GATE1", "DEV1", &["2"]);
+    peers.proxy.refuse(|_| false);
+    peers.gateways[1].restart();
+
+    let new = &peers.gateways[1];
+    assert_eq!(pull(new, "DEV1", 2), ["first", "2"]);
+    put_at(new, "GATE2", "DEV1", &["1", "2", "end"]);
+    assert_eq!(pull(new, "DEV1", 2), ["1", "end"]);
 }
 
 #[test]
