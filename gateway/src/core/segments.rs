@@ -10,7 +10,7 @@
 //! |---|---|
 //! | owner | the outbox's bits, bit 31, and a digest of the source's name |
 //! | tags | the message's key; the segment's offset, last flag and digest |
-//! | order | the lengths of the segment and of its properties, or [`JOINED`] in a record that marks its message as joined by a prepared unit |
+//! | order | the lengths of the segment and of its properties, and a digest of its MsgId; or [`JOINED`] in a record that marks its message as joined by a prepared unit |
 
 mod abandoned;
 pub(super) mod coverage;

@@ -245,9 +245,10 @@ fn span_of(segment: &DeviceMessage) -> Span {
     Span {
         offset: u32::try_from(md.offset).unwrap_or(i32::MAX.unsigned_abs()),
         length: length_as_put,
-        property_bytes: length_as_put.saturating_sub(data.len() as u32),
+        property_bytes: length_as_put.saturating_sub(data.len() as u32).try_into().unwrap_or(u16::MAX),
         is_last: md.msg_flags.contains(MessageFlags::LAST_SEGMENT),
         digest: XxHash64::oneshot(0, &data) as u32,
+        id_digest: XxHash64::oneshot(0, &md.msg_id.0) as u16,
     }
 }
 

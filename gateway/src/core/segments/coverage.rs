@@ -11,10 +11,12 @@ pub(crate) struct Span {
     pub(crate) offset: u32,
     pub(crate) length: u32,
     /// The part of the length that properties take. An application that sets its own offsets does not count it.
-    pub(crate) property_bytes: u32,
+    pub(crate) property_bytes: u16,
     pub(crate) is_last: bool,
     /// A digest of the data, by which a repeat is told from a conflict.
     pub(crate) digest: u32,
+    /// A digest of the MsgId, by which a repeat is told from the start of another message with the same data.
+    pub(crate) id_digest: u16,
 }
 
 /// The reason why the segments of a message become dead letters.
@@ -23,8 +25,8 @@ pub(crate) enum SegmentFault {
     #[error("its other segments did not arrive within [gateway] segment_wait_seconds_max")]
     Overdue,
     #[error(
-        "its first segment was repeated and the later ones were not, so they may belong to two messages; if they belong to one, \
-         discard all letters of the first segment but one, and retry the others"
+        "its first segment was put again with another MsgId, and a later one was not, so they may belong to two messages; if they \
+         belong to one, discard all letters of the first segment but one, and retry the others"
     )]
     BegunAgain,
     #[error("it was the oldest of too many incomplete messages")]
@@ -60,7 +62,7 @@ pub(crate) struct Revision {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Coverage {
     spans: BTreeMap<u32, Span>,
-    /// The segments beyond a gap when the first was repeated. They must be repeated too, or may be those of another message.
+    /// The segments beyond a gap when the first came again with another MsgId. They must be repeated too, or may be those of another message.
     doubtful: BTreeSet<u32>,
     bytes: u64,
     fault: Option<SegmentFault>,
@@ -72,22 +74,23 @@ impl Span {
         u64::from(self.offset) + u64::from(self.length)
     }
 
-    /// Returns all fields but the lengths.
+    /// Returns the fields that [`Self::packed_lengths`] leaves out.
     pub(super) fn to_tag(self) -> u64 {
         u64::from(self.digest) << 32 | u64::from(self.offset) << 1 | u64::from(self.is_last)
     }
 
     pub(super) fn packed_lengths(self) -> u64 {
-        u64::from(self.property_bytes) << 32 | u64::from(self.length)
+        u64::from(self.id_digest) << 48 | u64::from(self.property_bytes) << 32 | u64::from(self.length)
     }
 
     pub(super) fn unpack(tag: u64, lengths: u64) -> Self {
         Self {
             offset: tag as u32 >> 1,
             length: lengths as u32,
-            property_bytes: (lengths >> 32) as u32,
+            property_bytes: (lengths >> 32) as u16,
             is_last: tag & 1 != 0,
             digest: (tag >> 32) as u32,
+            id_digest: (lengths >> 48) as u16,
         }
     }
 
@@ -127,17 +130,14 @@ impl Coverage {
         if previous.is_none_or(|it| it.precedes(span)) && next.is_none_or(|it| span.precedes(it)) {
             self.spans.insert(span.offset, span);
             self.bytes += u64::from(span.length);
-        } else if next != Some(span) {
+        } else if next.is_none_or(|it| Span { id_digest: span.id_digest, ..it } != span) {
             self.fail(SegmentFault::Overlap);
-        } else if span.offset == 0 {
-            self.doubtful = self
-                .first_gap()
-                .into_iter()
-                .flat_map(|at| self.spans.range(at..))
-                .map(|(at, _)| *at)
-                .collect();
-        } else {
+        } else if span.offset > 0 {
             self.doubtful.remove(&span.offset);
+        } else if next != Some(span) {
+            self.spans.insert(0, span);
+            let beyond_gap = self.first_gap().into_iter().flat_map(|at| self.spans.range(at..));
+            self.doubtful = beyond_gap.map(|(at, _)| *at).collect();
         }
     }
 
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     const fn span(offset: u32, length: u32) -> Span {
-        Span { offset, length, property_bytes: 0, is_last: false, digest: u32::MAX }
+        Span { offset, length, property_bytes: 0, is_last: false, digest: u32::MAX, id_digest: u16::MAX }
     }
 
     const fn last(offset: u32, length: u32) -> Span {
@@ -225,6 +225,7 @@ mod tests {
         check(&[last(0, 0)], Ok(Some(0)));
         check(&[span(0, 8), span(8, 3), last(11, 2)], Ok(Some(13)));
         check(&[span(0, 8), span(0, 8), last(8, 0)], Ok(Some(8)));
+        check(&[span(0, 8), last(11, 2), span(0, 8), span(8, 3)], Ok(Some(13)));
         check(&[span(0, 8), last(11, 2)], Ok(None));
         for (next, expected) in [(8, Some(50)), (9, None), (48, Some(50))] {
             check(&[Span { property_bytes: 40, ..span(0, 48) }, last(next, 2)], Ok(expected));
