@@ -167,7 +167,10 @@ impl Coverage {
 
     /// Returns the length of the message, if all of it has arrived.
     pub(crate) fn whole_length(&self) -> Option<u64> {
-        (self.fault.is_none() && self.doubtful.is_empty()).then(|| self.length())?
+        if self.fault.is_some() || !self.doubtful.is_empty() {
+            return None;
+        }
+        self.length()
     }
 
     pub(crate) fn offsets(&self) -> impl Iterator<Item = u32> {

@@ -92,7 +92,7 @@ impl Unit<'_> {
         let value = &group.to_json();
         let open =
             Note { table: NoteTable::Parts, key: &key, value, ttl_s: if is_complete { 0 } else { YEAR_S } };
-        let whole = is_complete.then_some(Note { table: NoteTable::WholeGroups, ttl_s: HOUR_S, ..open });
+        let whole = is_complete.then(|| whole_note(&key, value));
         for note in whole.into_iter().chain([open]) {
             self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
         }
@@ -184,6 +184,7 @@ impl Stores {
         match verdict {
             Verdict::TooEarly => {}
             Verdict::Whole if group.parts.is_complete() => {
+                self.exit_state.commit_note(&whole_note(key, &group.to_json()), now_ms, &mut turn.batch);
                 self.store_group(key, &group, 0, turn);
                 return None;
             }
@@ -270,6 +271,10 @@ impl OpenGroup {
     fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
+}
+
+fn whole_note<'a>(key: &'a [u8], value: &'a [u8]) -> Note<'a> {
+    Note { table: NoteTable::WholeGroups, key, value, ttl_s: HOUR_S }
 }
 
 fn is_last_member(md: &Mqmd) -> bool {

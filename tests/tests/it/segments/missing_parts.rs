@@ -1,5 +1,7 @@
 //! `status` names a device that is left with a part of a group, whatever has removed the rest.
 
+use std::time::Instant;
+
 use integration_tests::shards::{Layout, Shards};
 use mq_wire::{DataDescription, MsgId, Properties, prepend_properties};
 
@@ -160,9 +162,12 @@ fn report_outlasts_other_groups_with_the_same_id() {
 fn further_groups_with_the_same_id_do_not_put_off_a_report() {
     let gateway = start(&[JOIN, "segment_wait_seconds_max = 5\n"]);
     deliver(&gateway, 1, &[1, 2], "partial");
+    let mut next_group_at = Instant::now();
     wait::until("the report", TIMEOUT, || {
-        deliver(&gateway, 1, &[1, 2, 3], "other");
-        std::thread::sleep(Duration::from_secs(4));
+        if Instant::now() >= next_group_at {
+            deliver(&gateway, 1, &[1, 2, 3], "other");
+            next_group_at = Instant::now() + Duration::from_secs(4);
+        }
         reports(&gateway).pop()
     });
 }
