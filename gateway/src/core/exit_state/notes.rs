@@ -16,8 +16,6 @@ pub(in crate::core) enum NoteTable {
     SegmentedIds,
     /// What devices have received of incomplete message groups, by [`DeviceKey`]. These notes move with their devices.
     Parts,
-    /// The same for the groups that have recently become complete. These stay behind.
-    WholeGroups,
     /// For each sender, whether its message groups have a marked last member. A moving device takes along a copy of all.
     EndMarks,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
@@ -57,24 +55,15 @@ impl<'a> DeviceKey<'a> {
 
 impl NoteTable {
     pub(super) fn is_name(name: &str) -> bool {
-        [
-            Self::SegmentedIds,
-            Self::Parts,
-            Self::WholeGroups,
-            Self::EndMarks,
-            Self::OldScopes,
-            Self::Term,
-            Self::Incidents,
-        ]
-        .map(Self::name)
-        .contains(&name)
+        [Self::SegmentedIds, Self::Parts, Self::EndMarks, Self::OldScopes, Self::Term, Self::Incidents]
+            .map(Self::name)
+            .contains(&name)
     }
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::SegmentedIds => "(segmented ids)",
             Self::Parts => "(parts)",
-            Self::WholeGroups => "(whole groups)",
             Self::EndMarks => "(end marks)",
             Self::OldScopes => StateKey::OLD_SCOPES,
             Self::Term => "(term)",

@@ -30,8 +30,7 @@ pub(crate) use self::part::is_later_part;
 pub(in crate::core) use self::part::needs_whole_part;
 pub(in crate::core) use self::verdict::EndWait;
 
-const HOUR_S: u64 = 3_600;
-const DAY_S: u64 = 24 * HOUR_S;
+const DAY_S: u64 = 86_400;
 const WEEK_S: u64 = 7 * DAY_S;
 const YEAR_S: u64 = 365 * DAY_S;
 /// How long a record must be unchanged before it is judged, because further parts may be about to be read.
@@ -88,14 +87,9 @@ impl Unit<'_> {
         if group.parts.has_several_starts() {
             group.restarted_ms.get_or_insert(group.changed_ms);
         }
-        let is_complete = group.parts.is_complete() && group.parts.is_at_end();
-        let value = &group.to_json();
-        let open =
-            Note { table: NoteTable::Parts, key: &key, value, ttl_s: if is_complete { 0 } else { YEAR_S } };
-        let whole = is_complete.then(|| whole_note(&key, value));
-        for note in whole.into_iter().chain([open]) {
-            self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
-        }
+        let ttl_s = if group.parts.is_complete() && group.parts.is_at_end() { 0 } else { YEAR_S };
+        let note = Note { table: NoteTable::Parts, key: &key, value: &group.to_json(), ttl_s };
+        self.stores.exit_state.stage_note(&note, self.id, self.turn.now.wall_ms);
     }
 }
 
@@ -167,7 +161,12 @@ impl Stores {
         let now_ms = turn.now.wall_ms;
         let DeviceKey { device, rest } = DeviceKey::parse(key)?;
         let device = DeviceName::parse_name_or_class(device).ok()?;
-        let problem = |lack: Lack| describe(device, GroupId(rest.try_into().unwrap_or_default()), lack);
+        let problem = |lack: Lack| {
+            // A whole group leaves no record, because a repeat of its parts looks like the next group without the others.
+            let cause =
+                format!("{lack}, unless its sender has only repeated parts of a group that was whole");
+            describe(device, GroupId(rest.try_into().unwrap_or_default()), cause)
+        };
         let view = self.area.device(&device);
         let role = view.as_ref().and_then(|view| Some(view.moving.as_ref()?.role)).unwrap_or_default();
         // The device has been removed, or has taken its records to another gateway.
@@ -183,8 +182,9 @@ impl Stores {
         let verdict = if is_due { self.judge(&group, &device, wait, turn) } else { Verdict::TooEarly };
         match verdict {
             Verdict::TooEarly => {}
-            Verdict::Whole if group.parts.is_complete() => {
-                self.exit_state.commit_note(&whole_note(key, &group.to_json()), now_ms, &mut turn.batch);
+            Verdict::Whole
+                if group.parts.is_complete() || group.parts.is_whole() && group.parts.is_at_end() =>
+            {
                 self.store_group(key, &group, 0, turn);
                 return None;
             }
@@ -222,14 +222,13 @@ impl Stores {
         let md = &message.descriptor;
         let part = Part::of(message)?;
         let key = DeviceKey { device: device.as_str(), rest: &md.group_id.0 }.to_bytes();
-        let stored = |table| serde_json::from_slice::<OpenGroup>(&self.exit_state.note(table, &key)?).ok();
-        let mut group = stored(NoteTable::Parts).unwrap_or_else(|| OpenGroup {
-            // The part may repeat one of a group that the device has.
-            parts: stored(NoteTable::WholeGroups).map(|whole| whole.parts.into_earlier()).unwrap_or_default(),
-            sender: sender_of(message),
-            is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
-            ..OpenGroup::default()
-        });
+        let stored = self.exit_state.note(NoteTable::Parts, &key);
+        let mut group: OpenGroup =
+            stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_else(|| OpenGroup {
+                sender: sender_of(message),
+                is_jms: JMS_PROPERTIES.iter().any(|name| message.properties.get(name).is_some()),
+                ..OpenGroup::default()
+            });
         self.note_end_mark(message, turn);
         // The group may have begun on another queue.
         if is_last_member(md) {
@@ -271,10 +270,6 @@ impl OpenGroup {
     fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
-}
-
-fn whole_note<'a>(key: &'a [u8], value: &'a [u8]) -> Note<'a> {
-    Note { table: NoteTable::WholeGroups, key, value, ttl_s: HOUR_S }
 }
 
 fn is_last_member(md: &Mqmd) -> bool {

@@ -128,8 +128,6 @@ fn group_that_is_sent_again_is_whole() {
     let gateway = start(&[JOIN, SHORT_WAIT]);
     deliver(&gateway, 1, &[1, 2, 1, 2, 3], "same");
     deliver(&gateway, 2, &[1, 3, 1, 2, 3], "same");
-    deliver(&gateway, 4, &[1, 2, 3, 3], "same");
-    deliver(&gateway, 5, &[1, 2, 3, 1], "same");
     for number in [2, 3, 1, 2, 3] {
         put_to(&gateway, "Q%DEV_3", member(3, number));
     }
@@ -141,9 +139,27 @@ fn group_that_is_sent_again_is_whole() {
 fn whole_group_does_not_hide_another_with_the_same_id() {
     let gateway = start(&[JOIN, SHORT_WAIT]);
     deliver(&gateway, 1, &[1, 2, 3], "first");
-    deliver(&gateway, 1, &[1, 2, 3], "second");
-    deliver(&gateway, 1, &[3], "third");
-    wait_for_only_report(&gateway, "received number 1");
+    deliver(&gateway, 1, &[1, 3], "first");
+    wait_for_only_report(&gateway, "received number 2 at offset 0, unless its sender has only repeated");
+}
+
+#[test]
+fn slow_group_that_begins_like_a_reported_one_is_judged_at_its_end() {
+    let gateway = start(&[JOIN]);
+    let report_another = |group, count: &str| {
+        deliver(&gateway, group, &[2, 3], "other");
+        gateway.wait_until_problem(count);
+    };
+    deliver(&gateway, 1, &[1, 3], "first");
+    gateway.wait_until_problem("received number 2");
+    deliver(&gateway, 1, &[2], "first");
+    wait::until("the end of the report", TIMEOUT, || reports(&gateway).is_empty().then_some(()));
+
+    deliver(&gateway, 1, &[1], "first");
+    report_another(2, "0202");
+    deliver(&gateway, 1, &[2, 3], "second");
+    report_another(3, "one of 2 such groups");
+    assert!(!reports(&gateway)[0].contains("0101"), "{:?}", reports(&gateway));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::part::{Part, Position};
 
 /// The number of boundaries beyond which counting ends, because the counts are stored again for each part.
 const BOUNDARIES_MAX: usize = 500;
-/// The number of parts whose data later ones are compared with: the lowest ones, and the highest.
+/// The number of parts whose data later ones are compared with.
 const SAMPLES_MAX: usize = 8;
 
 /// The first part that a device lacks.
@@ -133,11 +133,8 @@ impl Coverage {
     }
 
     fn add_sample(&mut self, start: Position, digest: u32) {
-        self.samples.entry(start).or_insert(digest);
-        if self.samples.len() > SAMPLES_MAX {
-            let highest = self.samples.pop_last();
-            self.samples.pop_last();
-            self.samples.extend(highest);
+        if self.samples.len() < SAMPLES_MAX {
+            self.samples.entry(start).or_insert(digest);
         }
     }
 }

@@ -58,6 +58,11 @@ impl PartsRecord {
         self.latest.starts > 0 || self.likeness == Likeness::Different
     }
 
+    /// Returns whether this round has begun again after earlier parts, and lacks nothing but its end so far.
+    pub(super) fn is_restarting(&self) -> bool {
+        self.earlier.has_received() && matches!(self.latest.lack(), Some(Lack::End(_)))
+    }
+
     pub(super) fn has_several_starts(&self) -> bool {
         self.latest.starts > 1
     }
@@ -76,11 +81,6 @@ impl PartsRecord {
         self.likeness = Likeness::Unknown;
     }
 
-    /// Returns a new record that has these parts as its earlier ones.
-    pub(super) fn into_earlier(self) -> Self {
-        Self { earlier: self.merged(), has_end_mark: self.has_end_mark, ..Self::default() }
-    }
-
     fn merged(&self) -> Coverage {
         self.earlier.merged(&self.latest, self.likeness)
     }
@@ -89,7 +89,11 @@ impl PartsRecord {
     fn current(&self) -> Coverage {
         let all = self.merged();
         let is_other_group = all.likeness == Likeness::Different && self.has_new_group();
-        if is_other_group && all.gap().is_some() { self.latest.clone() } else { all }
+        if is_other_group && (all.gap().is_some() || self.latest.expired.is_some()) {
+            self.latest.clone()
+        } else {
+            all
+        }
     }
 }
 

@@ -37,6 +37,17 @@ impl Stores {
         wait: EndWait,
         turn: &mut Turn,
     ) -> Verdict {
+        let now_ms = turn.now.wall_ms;
+        // Further groups with the same id must not put off the report. It waits only for the end of one.
+        let since_ms = group.restarted_ms.filter(|_| group.parts.is_at_end()).unwrap_or(group.changed_ms);
+        let overdue_ms = since_ms + wait.wait_max.as_millis() as u64;
+        let grace_ms = if wait.have_sources_run { 0 } else { IDLE_SOURCE_WAIT_MS };
+        let is_overdue = now_ms >= overdue_ms + grace_ms;
+        // Only its later parts may show whether this is a resend or another group.
+        if group.parts.is_restarting() && !is_overdue {
+            return Verdict::TooEarly;
+        }
+
         let may_have_parts = self.area.may_have_parts(device);
         let lack = match group.parts.lack() {
             Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
@@ -48,12 +59,6 @@ impl Stores {
             None => return Verdict::Unknown,
         };
 
-        let now_ms = turn.now.wall_ms;
-        // Further groups with the same id must not put off the report. It waits only for the end of one.
-        let since_ms = group.restarted_ms.filter(|_| group.parts.is_at_end()).unwrap_or(group.changed_ms);
-        let overdue_ms = since_ms + wait.wait_max.as_millis() as u64;
-        let grace_ms = if wait.have_sources_run { 0 } else { IDLE_SOURCE_WAIT_MS };
-        let is_overdue = now_ms >= overdue_ms + grace_ms;
         let marks_end = self.marks_end(&group.sender);
         let has_end = group.parts.has_end_mark || marks_end == Some(true);
         let is_certain = match lack {
