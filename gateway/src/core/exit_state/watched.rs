@@ -35,7 +35,7 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_superseded: bool,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
-    /// Its expiry, if it is in an outbox, on a transmission queue or on its way to a peer.
+    /// Its expiry, if it is parked, in an outbox, on a transmission queue or on its way to a peer.
     pub(in crate::core) expiry_ms: Option<u64>,
     /// Whether it waits for its time or its waves.
     pub(in crate::core) is_held: bool,
@@ -231,6 +231,12 @@ impl WatchedMessages {
                 }
                 _ if message.risks.is_at_hub => None,
                 _ if message.risks.is_held => Some(ClaimChange::Missed { slots: SLOTS }),
+                // It has reached its device's queue before it expired.
+                _ if message.risks.expiry_ms.is_some_and(|at| at <= now_ms)
+                    && message.device().is_some_and(|device| area.has_device(&device)) =>
+                {
+                    Some(ClaimChange::Unparked)
+                }
                 _ if is_lost => Some(ClaimChange::Undelivered),
                 (_, Some(device)) if area.has_device(&device) => Some(ClaimChange::Unparked),
                 (_, Some(_)) => Some(ClaimChange::Undelivered),

@@ -161,7 +161,10 @@ impl Placement {
         let Some((record, is_persistent)) = first_written(&unit.turn.batch.ops()[first_op..]) else { return };
         let mut risks = Risks { is_non_persistent: !is_persistent, ..Risks::default() };
         match stay {
-            Stay::Parked(device) => risks.parked_for = Some(device.to_string()),
+            Stay::Parked(device) => {
+                risks.parked_for = Some(device.to_string());
+                risks.expiry_ms = message.expiry_ms;
+            }
             Stay::Held { unknown_device } => {
                 risks.is_held = true;
                 risks.parked_for = unknown_device.map(|device| device.to_string());

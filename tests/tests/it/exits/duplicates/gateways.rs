@@ -396,6 +396,28 @@ fn move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
 }
 
 #[test]
+fn order_that_expires_ahead_of_its_device_can_be_sent_again() {
+    let gateway = start(&[LISTED, REWRITE, DEDUPLICATE]);
+    let put_expiring = |address: &str, order: &str, expiry| {
+        let mut properties = Properties::default();
+        properties.set("order", order.into()).unwrap();
+        let mut md = Mqmd { expiry, ..mq::persistent() };
+        let (description, data) =
+            prepend_properties(&properties, DataDescription::from_md(&md), &"early".into());
+        description.apply_to(&mut md);
+        app(&gateway).put_md(address, "GATE1", md, data).unwrap();
+        wait_for_depth(&gateway, "GATE1", 0);
+    };
+    put_expiring("ORDERS%DEV2", "1", 20);
+    wait::until("the free keys", Duration::from_secs(15), || {
+        keys(&gateway, "deduplicate").is_empty().then_some(())
+    });
+    succeeds(&gateway, "devices add DEV2", "");
+    put_at(&gateway, "GATE1", "DEV2", &["1"]);
+    assert_eq!(pull(&gateway, "DEV2", 1), ["1"]);
+}
+
+#[test]
 fn order_that_ends_on_its_way_to_a_peer_can_be_sent_again() {
     let mut peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
     put_at(&peers.gateways[0], "GATE1", "DEV1", &["first"]);
