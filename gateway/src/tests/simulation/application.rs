@@ -101,6 +101,9 @@ impl Application {
                 let mut puts = self.puts_of(message);
                 last_puts.extend(puts.pop());
                 for (od, md, data) in puts {
+                    if md.offset == 0 {
+                        self.run.record(message.number, Event::FirstSegmentStarted);
+                    }
                     session.connection.put1(od, md, syncpoint_options(), data).await?;
                 }
             }

@@ -49,6 +49,8 @@ pub(super) enum Event {
     Refused,
     /// The application or the operator began to send the message. Without a further event, the outcome is unknown.
     SendStarted,
+    /// The first segment is about to be put, ahead of the one that completes the message. It has the message's put time.
+    FirstSegmentStarted,
     /// The operator found a dead letter of the message, and began to retry that of one device, or all of them.
     RetryStarted {
         device: Option<usize>,

@@ -97,7 +97,10 @@ impl Model<'_> {
 
     /// Returns the earliest time at which a message can count as put.
     pub(super) fn put_time(&self, message: &Message) -> Duration {
-        self.timeline(message).life.start.max(message.not_before.unwrap_or_default())
+        let segment =
+            self.entries[message.number].iter().rfind(|entry| entry.event == Event::FirstSegmentStarted);
+        let start = segment.map_or(self.timeline(message).life.start, |entry| entry.at);
+        start.max(message.not_before.unwrap_or_default())
     }
 
     /// Returns the time of a message's first event of a kind, or the end of time.
