@@ -173,7 +173,12 @@ impl ExitState {
             // The retention runs from the claim, because the key may be used again after it.
             let (key, _) = self.locate(claim, Some(unit), now_ms);
             let expires_s = self.expiry_of(&key, unit);
-            self.stage_write(key, Write { value: value.encode(), expires_s }, unit);
+            let write = Write { value: value.encode(), expires_s };
+            // The key must not be committed ahead of its message, whose batch can still be backed out.
+            match self.held.values_mut().find_map(|held| held.writes.get_mut(&key)) {
+                Some(held) => *held = write,
+                None => self.stage_write(key, write, unit),
+            }
         }
     }
 

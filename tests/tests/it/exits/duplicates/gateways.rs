@@ -396,6 +396,26 @@ fn move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
 }
 
 #[test]
+fn order_whose_device_is_added_during_a_failed_batch_is_no_duplicate_of_itself() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let link = FaultProxy::start(hq.mq()).unwrap();
+    let config = ["[gateway]\nlocal = false\n", LISTED, REWRITE, DEDUPLICATE].concat();
+    let mut gateway = remote::gateway_at(GATEWAY, link.address(), "", &config);
+    gateway.restart();
+    put(&hq, "ORDERS%DEV1", "first", "");
+    assert_eq!(pull(&gateway, "DEV1", 1), ["first"]);
+
+    link.arm(Fault::HoldCommit(1), None);
+    put(&hq, "ORDERS%DEV2", "order", "--property order=1");
+    let commit = link.wait_for_held(TIMEOUT);
+    succeeds(&gateway, "devices add DEV2", "");
+    drop(commit);
+    put(&hq, "ORDERS%DEV2", "end", "");
+    assert_eq!(pull(&gateway, "DEV2", 1), ["order"]);
+}
+
+#[test]
 fn order_that_expires_ahead_of_its_device_can_be_sent_again() {
     let gateway = start(&[LISTED, REWRITE, DEDUPLICATE]);
     let put_expiring = |address: &str, order: &str, expiry| {
