@@ -8,7 +8,9 @@ use crate::tests::simulation::device::REJECTED;
 use crate::tests::simulation::exits::final_action;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Event, Location, ReportKind};
-use crate::tests::simulation::scenario::{MEMBERS, RELEASES_MAX, REMOVED_DEVICE, Session, UNKNOWN_DEVICE};
+use crate::tests::simulation::scenario::{
+    MEMBERS, RELEASES_MAX, REMOVED_DEVICE, ROAMING_DEVICE, Session, UNKNOWN_DEVICE,
+};
 use crate::tests::simulation::workload::{ExitAction, Message, Reaction, Route};
 
 bitflags::bitflags! {
@@ -313,7 +315,13 @@ impl Model<'_> {
                 is_removed
                     || self.applied_in(life, &Event::RefuseNewMessages { device }, &Event::Enabled { device })
             }),
-            Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || is_removed,
+            Reason::UNKNOWN_REMOTE_Q_MGR => {
+                // A resend that waits for its device to arrive is returned, where otherwise it would be discarded.
+                let is_early_resend = device == Some(ROAMING_DEVICE)
+                    && self.occurred_in(life, |event| *event == Event::ReturnStarted)
+                    && self.may_be_discarded_as_duplicate(message);
+                device == Some(UNKNOWN_DEVICE) || is_removed || is_early_resend
+            }
             Reason::Q_DELETED => is_removed,
             // A parked letter is put again with the descriptor that its exit has left.
             Reason::MSG_TYPE_ERROR => {
