@@ -126,7 +126,7 @@ impl Devices {
                 let mut arrivals = Arrivals::default();
                 arrivals.records = records;
                 let keyed = placement.check_arrivals(&requests, &mut arrivals, stores, now.wall_ms);
-                let responses = stores.area.peer_requests_with_records(
+                let responses = stores.area.peer_requests_with_arrivals(
                     now,
                     (peer, link),
                     (requests, &mut arrivals),

@@ -49,12 +49,26 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Option<Vec<Response>> {
-        self.peer_requests_with_records(now, (from, link), (requests, &mut Arrivals::default()), batch, out)
+        self.peer_requests_with_records(now, (from, link), (requests, &MovedRecords::new()), batch, out)
+    }
+
+    /// Like [`Self::peer_requests`], with the delivery records of the messages.
+    #[doc(hidden)]
+    pub fn peer_requests_with_records(
+        &mut self,
+        now: Now,
+        (from, link): (QMgrName, ConnId),
+        (requests, records): (Vec<(DeviceName, Request)>, &MovedRecords),
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) -> Option<Vec<Response>> {
+        let mut arrivals = Arrivals { records: records.clone(), ..Arrivals::default() };
+        self.peer_requests_with_arrivals(now, (from, link), (requests, &mut arrivals), batch, out)
     }
 
     /// Like [`Self::peer_requests`], with further details of the messages.
     #[doc(hidden)]
-    pub fn peer_requests_with_records(
+    pub fn peer_requests_with_arrivals(
         &mut self,
         now: Now,
         (from, link): (QMgrName, ConnId),
