@@ -115,7 +115,7 @@ pub(crate) async fn read_shareable(body: BodyRef) -> Result<ShareableRecord, Sto
     read_blocking(move || body.read_shareable()).await
 }
 
-/// Opens a durable record, without reading its body file. The caller must hold a permit for the rest.
+/// Opens a record, without reading its body file. The caller must hold a permit for the rest.
 pub(crate) async fn open(body: BodyRef) -> Result<OpenRecord, StoreError> {
     read_blocking(move || body.open()).await
 }

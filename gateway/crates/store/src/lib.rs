@@ -296,7 +296,7 @@ impl BodyRef {
         self.source.try_read_shareable(self.id, self.location)
     }
 
-    /// Opens a durable message for reading its body in ranges. This may block, and reads all but the body file.
+    /// Opens a message for reading its body in ranges. This may block, and reads all but the body file.
     #[doc(hidden)]
     pub fn open(&self) -> Result<OpenRecord, StoreError> {
         self.source.open(self.id, self.location)

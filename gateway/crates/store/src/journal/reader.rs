@@ -200,6 +200,33 @@ impl MessageSource {
             shares_body: head.shares_tail(),
         })
     }
+
+    fn open_written(&self, id: Id, location: Location) -> Result<OpenRecord, StoreError> {
+        let Some(segment) = self.segment.get() else { return MissingSource.open(id, location) };
+        let bytes = segment.record(location.offset)?.into();
+        let read = self.decode(segment, bytes, id, location, |content, rest| match rest {
+            Rest::File(_) => Ok(content.body(Bytes::new())),
+            Rest::Tail(tail) => segment.read_tail(tail).map(|tail| content.body(tail)),
+        })?;
+        let Record { envelope, body, file, .. } = &read.record;
+        let body = match (file, read.place) {
+            (Some(file), _) => BodyReader::new(body, file.open()?),
+            (None, Some(BodyPlace { tail, .. })) => {
+                let (front, rest) = body.split_at(body.len() - tail.length as usize);
+                let place = TailPlace {
+                    display_path: segment.display_path.clone(),
+                    offset: tail.offset().into(),
+                    length: rest.len(),
+                    checksum: crc32fast::hash(rest),
+                };
+                let file = Arc::clone(&segment.file);
+                BodyReader::new(front, TailInFile { file, place, segment: Some(Arc::clone(segment)) })
+            }
+            (None, None) => return Ok(read.record.into()),
+        };
+        // A slice would keep the whole record in memory.
+        Ok(OpenRecord { envelope: Bytes::copy_from_slice(envelope), body })
+    }
 }
 
 /// The part of a body that is outside its record.
@@ -240,30 +267,9 @@ impl ReadRecord for MessageSource {
     }
 
     fn open(&self, id: Id, location: Location) -> Result<OpenRecord, StoreError> {
-        let Some(segment) = self.segment.get() else { return self.read(id, location).map(OpenRecord::from) };
-        let bytes = segment.record(location.offset)?.into();
-        let read = self.decode(segment, bytes, id, location, |content, rest| match rest {
-            Rest::File(_) => Ok(content.body(Bytes::new())),
-            Rest::Tail(tail) => segment.read_tail(tail).map(|tail| content.body(tail)),
-        })?;
-        let Record { envelope, body, file, .. } = &read.record;
-        let body = match (file, read.place) {
-            (Some(file), _) => BodyReader::new(body, file.open()?),
-            (None, Some(BodyPlace { tail, .. })) => {
-                let (front, rest) = body.split_at(body.len() - tail.length as usize);
-                let place = TailPlace {
-                    display_path: segment.display_path.clone(),
-                    offset: tail.offset().into(),
-                    length: rest.len(),
-                    checksum: crc32fast::hash(rest),
-                };
-                let file = Arc::clone(&segment.file);
-                BodyReader::new(front, TailInFile { file, place, segment: Some(Arc::clone(segment)) })
-            }
-            (None, None) => return Ok(read.record.into()),
-        };
-        // A slice would keep the whole record in memory.
-        Ok(OpenRecord { envelope: Bytes::copy_from_slice(envelope), body })
+        // The batch may not have been written yet. It is the last resort, because the reader would keep its whole body.
+        let batch = self.batch.upgrade();
+        self.open_written(id, location).or_else(|error| batch.ok_or(error)?.open(id, location))
     }
 
     fn file_bytes(&self) -> usize {

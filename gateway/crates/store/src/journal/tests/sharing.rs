@@ -132,6 +132,18 @@ fn recurring_bodies_are_found_by_content() {
 }
 
 #[test]
+fn body_can_be_opened_before_its_record_is_written() {
+    let mut rig = Rig::new();
+    rig.put(10);
+    let file = rig.journal().body_files().write(&message(500).body).ok();
+    let stored = rig.submit(|batch| batch.message(NewMessage { file, ..message(500) }));
+
+    let opened = rig.journal().body(stored.id, stored.place).open().unwrap();
+    assert_eq!(opened.envelope, message(0).envelope);
+    assert_eq!(opened.body.read_unverified(0..500).unwrap(), message(500).body);
+}
+
+#[test]
 fn body_file_is_reused_until_its_last_message_is_deleted() {
     let mut rig = Rig::new();
     let put = |rig: &mut Rig| {
