@@ -203,6 +203,8 @@ pub(super) enum Event {
     },
     /// The operator successfully ran a command that `status` gave.
     Remedy(String),
+    /// The gateway accepted the command to move the roaming device to the peer.
+    DepartureStarted,
     /// The peer accepted the command to move the roaming device back to the gateway.
     ReturnStarted,
     /// The link between the gateway and its peer broke.

@@ -256,9 +256,11 @@ impl<'a> Model<'a> {
                 "the put was refused without a cause",
             );
             // A put that is set aside, or refused after its acknowledgement, is parked if the dead-letter queue refuses it.
+            // The letter of one that is too long for the outbox is too long as well.
+            let has_refused_letter = to_unknown_queue && self.scenario.has(Feature::BlockedDeadLetterQueue)
+                || self.scenario.has(Feature::Sharding) && self.exceeds_outbox(message);
             let may_be_purged = self.may_be_set_aside(message) && self.meets_purge(message, None)
-                || to_unknown_queue
-                    && self.scenario.has(Feature::BlockedDeadLetterQueue)
+                || has_refused_letter
                     && super::history::is_deleted_by_park_purge(self.history, message.number);
             let is_discarded =
                 message.exit == ExitAction::Split(0) || may_be_purged || self.may_be_duplicate_put(message);

@@ -137,9 +137,9 @@ impl Operator<'_> {
         if chance(15) {
             self.operate(Operation::AbandonMove { device }).await;
         } else if self.operate(Operation::MoveDevice { device, to: MoveTarget::Peer(peer.to_owned()) }).await
-            && !self.host.is_gateway()
         {
-            self.host.run.record_global(Event::ReturnStarted);
+            let event = if self.host.is_gateway() { Event::DepartureStarted } else { Event::ReturnStarted };
+            self.host.run.record_global(event);
         }
     }
 

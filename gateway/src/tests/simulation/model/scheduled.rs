@@ -129,7 +129,15 @@ impl Model<'_> {
             .copied()
             .find(is_back)
             .map_or(Duration::MAX, |entry| entry.at);
-        if self.entries[other.number].iter().any(|entry| entry.at < back && is_at_peer(&entry.event)) {
+        // The backlog of a device that moves there again goes ahead of what waits to be forwarded.
+        let recent = entered.saturating_sub(DELAY_MAX).max(due);
+        let is_forwarded = |entry: &&Entry| {
+            let before = Period { start: recent, end: entry.at };
+            entry.at < back
+                && is_at_peer(&entry.event)
+                && !self.occurred_in(before, |event| *event == Event::DepartureStarted)
+        };
+        if self.entries[other.number].iter().any(is_forwarded) {
             return false;
         }
 

@@ -2,7 +2,7 @@
 
 use super::history::{Case, case};
 use super::*;
-use crate::tests::simulation::scenario::REMOVED_DEVICE;
+use crate::tests::simulation::scenario::{OUTBOX_BYTES_MAX, REMOVED_DEVICE, ROAMING_DEVICE};
 use Event::*;
 use Feature::*;
 
@@ -181,4 +181,53 @@ fn exit_state_is_committed_once() {
     tallied(1)
         .event(0, 2, dead_letter(mqe_exits::STOPPED_BY_MSG_EXIT))
         .rejects("refused, but its exit's state");
+}
+
+#[test]
+fn park_purge_excuses_only_a_put_that_a_hub_could_never_pass_on() {
+    let purged = |features: &[Feature], filler_bytes, at| {
+        let route = Route::FromDevice { device: 0, over_http: true, to_unknown_queue: false };
+        let parked = dropped(features, Message { route, filler_bytes, ..Message::default() });
+        parked.event(0, 11, Accepted).global(at, Purge { device: None }).global(at, OperationEnded)
+    };
+    let sharded = &[RemoteSource, InvalidMessages, Sharding];
+    purged(sharded, OUTBOX_BYTES_MAX, 12).accepts();
+    purged(sharded, OUTBOX_BYTES_MAX, 5).rejects("lost");
+    purged(sharded, 100, 12).rejects("lost");
+    purged(&sharded[..2], OUTBOX_BYTES_MAX, 12).rejects("lost");
+}
+
+#[test]
+fn only_a_resend_that_waits_for_a_returning_device_becomes_a_letter_for_an_unknown_one() {
+    let device = ROAMING_DEVICE;
+    let returned = |duplicates, return_started| {
+        let first = Message { route: Route::ToDevice(device), ..device_message() };
+        let letter = DeadLetter { device: Some(device), reason: Reason::UNKNOWN_REMOTE_Q_MGR };
+        case(&[Moves, Deduplication], [first.clone(), Message { duplicates, ..first }])
+            .waits(0, 1..2)
+            .event(0, 2, Read { device })
+            .event(0, 2, Stored { device })
+            .waits(1, 10..12)
+            .event(1, 12, letter)
+            .global(return_started, ReturnStarted)
+    };
+    returned(Some(0), 11).accepts();
+    returned(Some(0), 5).rejects("without a cause");
+    returned(None, 11).rejects("without a cause");
+}
+
+#[test]
+fn message_may_precede_a_scheduled_one_only_if_its_first_segment_was_put_before_that_was_due() {
+    let overtaking = |first_segment| {
+        let scheduled = Message { not_before: Some(Duration::from_secs(5)), ..device_message() };
+        case(&[], [scheduled, device_message()])
+            .waits(0, 1..5)
+            .stays(0, 5..9)
+            .event(1, first_segment, FirstSegmentStarted)
+            .waits(1, 7..8)
+            .arrives(1, 8)
+            .arrives(0, 9)
+    };
+    overtaking(4).accepts();
+    overtaking(6).rejects("1 overtook message 0");
 }

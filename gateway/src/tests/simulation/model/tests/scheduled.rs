@@ -123,6 +123,10 @@ fn message_may_be_overtaken_only_while_it_is_at_the_peer_that_its_device_has_lef
     overtaken(8, 13).accepts();
     overtaken(8, 13).stays_at("east", 1, 14..15).accepts();
     overtaken(8, 13).stays_at("east", 1, 12..13).rejects("1 overtook message 0");
+    let departed = |at| overtaken(8, 13).global(at, Event::DepartureStarted).stays_at("east", 1, 12..13);
+    departed(11).accepts();
+    departed(7).rejects("1 overtook message 0");
+    departed(13).rejects("1 overtook message 0");
     overtaken(8, 10).rejects("1 overtook message 0");
     overtaken(12, 13).rejects("1 overtook message 0");
 }
