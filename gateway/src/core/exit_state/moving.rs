@@ -40,6 +40,8 @@ impl MovingKeys {
                 &is_note
             } else if *exit == *NoteTable::EndMarks.name() {
                 &|entry| entry.value == [1]
+            } else if *exit == *NoteTable::ScheduledParts.name() {
+                &|_| true
             } else if is_for_peer {
                 &is_claim
             } else {

@@ -18,6 +18,9 @@ pub(in crate::core) enum NoteTable {
     Parts,
     /// For each sender, whether its message groups have a marked last member. A moving device takes along a copy of all.
     EndMarks,
+    /// For each destination and GroupId, by [`DeviceKey`], when its last scheduled part is due. A moving device takes along a copy
+    /// of all.
+    ScheduledParts,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
     OldScopes,
     /// The term of a member's claimed keys.
@@ -55,9 +58,17 @@ impl<'a> DeviceKey<'a> {
 
 impl NoteTable {
     pub(super) fn is_name(name: &str) -> bool {
-        [Self::SegmentedIds, Self::Parts, Self::EndMarks, Self::OldScopes, Self::Term, Self::Incidents]
-            .map(Self::name)
-            .contains(&name)
+        [
+            Self::SegmentedIds,
+            Self::Parts,
+            Self::EndMarks,
+            Self::ScheduledParts,
+            Self::OldScopes,
+            Self::Term,
+            Self::Incidents,
+        ]
+        .map(Self::name)
+        .contains(&name)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -65,6 +76,7 @@ impl NoteTable {
             Self::SegmentedIds => "(segmented ids)",
             Self::Parts => "(parts)",
             Self::EndMarks => "(end marks)",
+            Self::ScheduledParts => "(scheduled parts)",
             Self::OldScopes => StateKey::OLD_SCOPES,
             Self::Term => "(term)",
             Self::Incidents => "(incidents)",
@@ -83,6 +95,17 @@ impl ExitState {
 
     pub(in crate::core) fn note(&self, table: NoteTable, key: &[u8]) -> Option<Bytes> {
         self.shared.get(&table.key(key))
+    }
+
+    /// Returns a note as it will be once a unit has committed.
+    pub(in crate::core) fn note_in(
+        &self,
+        table: NoteTable,
+        key: &[u8],
+        unit: UnitId,
+        now_ms: u64,
+    ) -> Option<Bytes> {
+        self.latest(&table.key(key), Some(unit), now_ms)
     }
 
     pub(in crate::core) fn has_notes(&self, table: NoteTable) -> bool {

@@ -7,11 +7,12 @@ use qmgr::ReportKind;
 
 use super::Placement;
 use super::sharding::route::check_route;
-use super::sharding::{Sender, to_trailer};
+use super::sharding::{Routed, Sender, to_trailer};
 use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
+use crate::core::unit::parts::ScheduledPart;
 use crate::core::unit::reports::{RequestedReport, requested_report};
 use crate::core::unit::stores::Stores;
 
@@ -229,11 +230,25 @@ impl Placement {
         if let Some(due_ms) = due_ms {
             self.order.record_hold(due_ms, to, unit.id);
         }
+        self.announce_scheduled_part(to, message, unit);
         let area = &unit.stores.area;
         let unknown_device =
             Some(to).filter(|to| !to.is_class() && !area.has_device(to) && !area.may_enrol(to));
         self.watch_claims(message, first_op, Stay::Held { unknown_device }, unit);
         Ok(())
+    }
+
+    /// Keeps a held part of a message group from being reported as missing, wherever its devices are.
+    pub(super) fn announce_scheduled_part(
+        &self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) {
+        if let Some(part) = ScheduledPart::of(to, message) {
+            unit.note_scheduled_part(&part);
+            self.tell_other_members(&Routed::ScheduledPart(part), unit);
+        }
     }
 
     pub(in crate::core) fn release(

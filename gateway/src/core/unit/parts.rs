@@ -6,6 +6,7 @@
 mod coverage;
 mod part;
 mod record;
+mod scheduled;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use crate::core::turn::Turn;
 
 pub(crate) use self::part::is_later_part;
 pub(in crate::core) use self::part::needs_whole_part;
+pub(crate) use self::scheduled::ScheduledPart;
 pub(in crate::core) use self::verdict::EndWait;
 
 const DAY_S: u64 = 86_400;
@@ -179,7 +181,7 @@ impl Stores {
             && group.changed_ms + QUIET_MS <= now_ms
             && role == Role::Home
             && !self.area.has_pending_reports(&device);
-        let verdict = if is_due { self.judge(&group, &device, wait, turn) } else { Verdict::TooEarly };
+        let verdict = if is_due { self.judge(&group, &device, rest, wait, turn) } else { Verdict::TooEarly };
         match verdict {
             Verdict::TooEarly => {}
             Verdict::Whole

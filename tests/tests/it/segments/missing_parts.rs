@@ -1,6 +1,6 @@
 //! `status` names a device that is left with a part of a group, whatever has removed the rest.
 
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use integration_tests::shards::{Layout, Shards};
 use mq_wire::{DataDescription, MsgId, Properties, prepend_properties};
@@ -204,6 +204,68 @@ fn rest_that_waits_for_its_device_is_not_missing() {
         });
     }
     assert!(reports(&gateway)[0].contains("DEV_3 may have"), "{:?}", reports(&gateway));
+}
+
+/// Puts a member of a group of three that is due in an hour.
+fn schedule(queue_manager: &Service, address: &str, group: u8, number: i32) {
+    let due = SystemTime::now() + Duration::from_secs(3_600);
+    let due_ms = due.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
+    let mut properties = Properties::default();
+    properties.set("mqe_not_before", due_ms.to_string().as_str().into()).unwrap();
+    let mut md = member(group, number);
+    let (description, data) =
+        prepend_properties(&properties, DataDescription::from_md(&md), &"member".into());
+    description.apply_to(&mut md);
+    app(queue_manager).put_md(address, "GATE1", md, data).unwrap();
+}
+
+/// Gives DEV_1 two groups, each without a member that is scheduled. One is addressed to its group of devices.
+fn schedule_two_members(queue_manager: &Service) {
+    succeeds(queue_manager, "devices add DEV_1", "");
+    succeeds(queue_manager, "groups add north DEV_1", "");
+    for (address, group, later) in [("Q%DEV_1", 1, 2), ("Q%/north", 2, 3)] {
+        for number in [1, 2, 3] {
+            if number == later {
+                schedule(queue_manager, address, group, number);
+            } else {
+                put_to(queue_manager, address, member(group, number));
+            }
+        }
+    }
+}
+
+#[test]
+fn member_that_is_scheduled_for_later_is_not_missing() {
+    let mut gateway = start(&[JOIN, SHORT_WAIT]);
+    schedule_two_members(&gateway);
+    gateway.kill();
+    gateway.restart();
+    pull(&gateway, "DEV_1", 4);
+    assert_no_report(&gateway);
+}
+
+#[test]
+fn member_that_the_hub_holds_is_not_missing_wherever_its_device_is() {
+    let config = [JOIN, SHORT_WAIT].concat();
+    for is_moved in [false, true] {
+        let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+        let [hub, new] = [&shards[0], &shards[1]];
+        if is_moved {
+            schedule_two_members(hub);
+            pull(hub, "DEV_1", 4);
+        }
+        shards.add(1);
+        shards.members("drain GATE1").assert_success();
+        if !is_moved {
+            schedule_two_members(hub);
+            pull(new, "DEV_1", 4);
+        }
+
+        put_to(hub, "Q%DEV_2", member(9, 1));
+        pull(new, "DEV_2", 1);
+        new.wait_until_problem("only a part");
+        wait_for_only_report(new, "DEV_2 may have only a part");
+    }
 }
 
 #[test]

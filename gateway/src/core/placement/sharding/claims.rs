@@ -166,10 +166,14 @@ impl Placement {
 
     /// Tells the members, of which one has each message, that the keys of parked messages have been taken.
     pub(in crate::core::placement) fn share_taken_claims(&self, claims: Vec<Claim>, unit: &mut Unit<'_>) {
+        self.tell_other_members(&Routed::TakenClaims { claims }, unit);
+    }
+
+    /// Sends a note to all other members, if this is a hub.
+    pub(in crate::core::placement) fn tell_other_members(&self, note: &Routed, unit: &mut Unit<'_>) {
         let Some(sharding) = self.sharding.as_ref().filter(|_| !self.is_remote_member()) else { return };
-        let note = Routed::TakenClaims { claims };
         for member in sharding.topology.serving().filter(|member| *member != sharding.name) {
-            self.add_routed((member, false), &empty_entry(), &note, unit);
+            self.add_routed((member, false), &empty_entry(), note, unit);
         }
     }
 }

@@ -77,7 +77,7 @@ impl Placement {
             // The rollout that remains releases its own waves.
             Routed::Release { .. } | Routed::Request { .. } => return Ok(Some(false)),
             Routed::LetterRecords => return Ok(Some(false)),
-            note if note.is_about_claims() => return Ok(Some(false)),
+            note if note.is_optional() => return Ok(Some(false)),
             Routed::Cancel { subject, is_operators, .. } => {
                 let note = Routed::Cancel { subject, is_operators, stub: None };
                 topology

@@ -220,6 +220,7 @@ impl Placement {
                     .map_err(refusal)?;
                 self.watch_claims(message, first_op, Stay::Held { unknown_device: None }, unit);
                 self.ask_about_device(*device, *due_ms, message, unit);
+                self.announce_scheduled_part(*device, message, unit);
                 (Disposition::Moved, true)
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
@@ -256,6 +257,10 @@ impl Placement {
             }
             (_, Routed::Scheduled { device, due_ms, trail }) => {
                 self.watch_if_unknown(device, *due_ms, trail, unit);
+                return Ok(Disposition::Moved);
+            }
+            (_, Routed::ScheduledPart(part)) => {
+                unit.note_scheduled_part(part);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::TakenClaims { claims }) => {

@@ -12,6 +12,7 @@ use super::original::Original;
 use super::to_json;
 use super::topology::slot_set;
 use crate::core::exit_state::ClaimChange;
+use crate::core::unit::parts::ScheduledPart;
 use crate::schema::{CopyReport, DeliveryReport};
 
 /// A MsgId, as hexadecimal text.
@@ -54,6 +55,8 @@ pub(crate) enum Routed {
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
     Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
+    /// A part of a message group that the hub holds.
+    ScheduledPart(ScheduledPart),
     /// The keys of parked messages that other messages have taken.
     TakenClaims { claims: Vec<Claim> },
     /// A message for those members of the entry's group that are in `scope`.
@@ -145,12 +148,14 @@ impl Routed {
         if *self == Self::Plain { Vec::new() } else { to_json(self) }
     }
 
-    pub(super) fn is_about_claims(&self) -> bool {
+    /// Returns whether it is unknown to version 0.1.14, and needs no message.
+    pub(super) fn is_optional(&self) -> bool {
         matches!(
             self,
             Self::FreeClaims { .. }
                 | Self::Duplicate { .. }
                 | Self::Scheduled { .. }
+                | Self::ScheduledPart(_)
                 | Self::TakenClaims { .. }
         )
     }
@@ -169,6 +174,7 @@ impl Routed {
             | Self::FreeClaims { .. }
             | Self::Duplicate { .. }
             | Self::Scheduled { .. }
+            | Self::ScheduledPart(_)
             | Self::TakenClaims { .. } => None,
         }
     }

@@ -91,7 +91,7 @@ impl Pull {
     /// Returns whether an entry with this note must be deleted instead of being sent.
     pub(crate) fn omits(&self, note: &[u8]) -> bool {
         !self.knows_claims
-            && (parse_note(note).is_ok_and(|note: Routed| note.is_about_claims())
+            && (parse_note(note).is_ok_and(|note: Routed| note.is_optional())
                 || matches!(parse_note(note), Ok(Upstream::Claims { .. })))
     }
 

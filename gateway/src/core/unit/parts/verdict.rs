@@ -34,6 +34,7 @@ impl Stores {
         &mut self,
         group: &OpenGroup,
         device: &DeviceName,
+        group_id: &[u8],
         wait: EndWait,
         turn: &mut Turn,
     ) -> Verdict {
@@ -51,6 +52,9 @@ impl Stores {
         let may_have_parts = self.area.may_have_parts(device);
         let lack = match group.parts.lack() {
             Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
+            Some(_) if self.has_scheduled_part(device, group_id, wait.wait_max, now_ms) => {
+                return Verdict::TooEarly;
+            }
             Some(lack) => lack,
             None if may_have_parts && (group.parts.is_complete() || !group.parts.has_received()) => {
                 return Verdict::TooEarly;
