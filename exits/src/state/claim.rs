@@ -11,7 +11,7 @@ use bytes::Bytes;
 use mq_wire::{MsgId, Persistence};
 use serde::{Deserialize, Serialize};
 
-use super::StateKey;
+use super::{KEY_BYTES_MAX, StateKey};
 use crate::{Direction, ExitContext, ExitMessage, ExitResult};
 
 /// The length above which [`short_key`] returns a digest. A UUID fits, with a prefix.
@@ -224,8 +224,7 @@ impl Claim {
         read: impl Fn(StateKey) -> Result<Option<Bytes>, E>,
     ) -> Result<(String, Option<Bytes>), E> {
         let scope = self.id >> 40;
-        let suffix = format!("#{scope:06x}");
-        let plain = self.key.strip_suffix(&suffix).unwrap_or(&self.key);
+        let (plain, suffix) = self.split_key();
         let suffixed = [plain, &suffix].concat();
         if let Some(stored) = read(self.state_key_for(&suffixed))? {
             return Ok((suffixed, Some(stored)));
@@ -240,6 +239,23 @@ impl Claim {
             }
         };
         Ok(if is_in_scope { (plain.to_owned(), stored) } else { (suffixed, None) })
+    }
+
+    /// Returns its key without the suffix for its scope, and that suffix.
+    fn split_key(&self) -> (&str, String) {
+        let suffix = format!("#{:06x}", self.id >> 40);
+        (self.key.strip_suffix(&suffix).unwrap_or(&self.key), suffix)
+    }
+
+    /// Returns the key which shows at a peer that a device has had its copy of this claim's group message.
+    pub fn key_for_member(&self, device: &str) -> StateKey {
+        let key = format!("#{device}:{}", self.split_key().0);
+        self.state_key_for(&if key.len() <= KEY_BYTES_MAX { key } else { short_key(key) })
+    }
+
+    /// Returns whether a value is that of another message in the same scope.
+    pub fn is_repeat_of(&self, value: &ClaimValue) -> bool {
+        value.id >> 40 == self.id >> 40 && value.id != self.id
     }
 
     /// Returns a key that only this message's claim has.

@@ -136,10 +136,16 @@ impl Copies {
         // A reload may have removed the exits.
         page.take_if(|page| page.is_exhausted);
         let was_begun = stores.area.pending_report(id).is_some();
-        let due_ms = trail_of(&message, None).due_ms;
+        let trail = trail_of(&message, None);
         mark_as_copy(&mut message, &[]);
         let mut problem = None;
+        let mut duplicates = Vec::new();
+        let now_ms = turn.now.wall_ms;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
+            if let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms) {
+                duplicates.push(duplicate);
+                return CopyDecision::Skip;
+            }
             let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {
                 Some(ChainOutcome::Passed { message: Some(passed), .. }) => apply_copy_changes(passed, copy)
@@ -166,7 +172,7 @@ impl Copies {
             }
         };
 
-        let followers = due_ms.map_or_else(BTreeMap::new, |due_ms| {
+        let followers = trail.due_ms.map_or_else(BTreeMap::new, |due_ms| {
             let ahead = stores.area.ahead_of_copies(id, address, &message, due_ms);
             decide_on_followers(&ahead, due_ms, stores.area.has_room_for_follower(&message), placement)
         });
@@ -188,6 +194,10 @@ impl Copies {
             &mut turn.area_effects,
         );
 
+        for duplicate in duplicates {
+            let why = stores.exit_state.discard(&duplicate);
+            stores.area.note_discarded_by_exit(None, &message.descriptor.msg_id, &why);
+        }
         stores.watched.check_copies(id, has_held, &stores.area, &mut turn.batch);
 
         let has_more = stores.area.pending_report(id) == Some(PendingReport::Copies);

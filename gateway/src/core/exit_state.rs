@@ -11,6 +11,7 @@
 mod attempt;
 mod claims;
 mod entry;
+mod member_keys;
 mod moving;
 mod notes;
 mod overdue;
@@ -39,6 +40,7 @@ use crate::settings::QueueAddress;
 pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
 pub(super) use self::claims::Duplicate;
+pub(super) use self::member_keys::ANY_GROUP;
 pub(crate) use self::moving::MovingKeys;
 pub(super) use self::notes::{DeviceKey, Note, NoteTable};
 pub(crate) use self::pages::KeyRange;

@@ -29,10 +29,16 @@ use crate::{clock, system};
 /// frozen for a move waits too.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How often keys are offered to the core before the link is closed, so that the peer begins again.
-const IMPORT_ATTEMPTS: usize = 100;
+const WAITS_FOR_SOURCE: &str = "the new gateway waits until a source has completed its batch, which repeats one of the device's messages";
 /// Starts a frame with exits' keys, which has no response. A batch of requests starts with its version instead.
 const KEYS_FRAME: &[u8] = b"K";
+
+/// The receiving end of a link from a peer or another member.
+#[derive(Debug, Default)]
+pub(crate) struct IncomingMoves {
+    /// The keys for the next batch of requests that cannot be stored yet. Only their devices must wait.
+    undecided: MovingKeys,
+}
 
 /// A batch of requests whose messages have been read.
 #[derive(Default)]
@@ -93,46 +99,63 @@ pub(super) async fn serve(
     // stale state.
     core.confirm_lease().await?;
     let mut upload = budget.upload(SenderKind::Server);
+    let mut moves = IncomingMoves::default();
     while let Some(bytes) = link.receive_with_budget(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(bytes.len());
         anyhow::ensure!(
             link.holds_scheduled || !core.is_store_upgraded(),
             "the peer must reconnect to learn of `ha upgrade`"
         );
-        if let Some(response) = respond(core, link.peer, &bytes).await? {
+        if let Some(response) = moves.respond(core, link.peer, &bytes).await? {
             link.send(pipe, &response).await?;
         }
     }
     Ok(())
 }
 
-/// Applies a frame, and returns any response once it is durable. `core` must be the link's own handle.
-pub(crate) async fn respond(
-    core: &CoreHandle,
-    peer: QMgrName,
-    frame: &Bytes,
-) -> anyhow::Result<Option<Vec<u8>>> {
-    let Some(keys) = frame.strip_prefix(KEYS_FRAME) else {
-        return apply_requests(core, peer, frame).await.map(Some);
-    };
-    let mut keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
-    for _ in 0..IMPORT_ATTEMPTS {
-        keys = core
-            .call(Lane::Request, |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder }))
-            .await?;
-        if keys.is_empty() {
+impl IncomingMoves {
+    /// Applies a frame, and returns any response once it is durable. `core` must be the link's own handle.
+    pub(crate) async fn respond(
+        &mut self,
+        core: &CoreHandle,
+        peer: QMgrName,
+        frame: &Bytes,
+    ) -> anyhow::Result<Option<Vec<u8>>> {
+        if let Some(keys) = frame.strip_prefix(KEYS_FRAME) {
+            let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
+            let import = |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder });
+            self.undecided.extend(core.call(Lane::Request, import).await?);
             return Ok(None);
         }
-        tokio::time::sleep(RETRY_FIRST).await;
+
+        // The peer sends the keys again with each END.
+        let undecided = std::mem::take(&mut self.undecided);
+        let mut records = MovedRecords::new();
+        let requests = peer::decode_requests_with_records(frame, &mut records)?;
+        let mut ready = Vec::new();
+        let mut waiting = Vec::new();
+        for (index, (device, request)) in requests.into_iter().enumerate() {
+            if matches!(request, Request::End(..)) && undecided.has_order_for(device.as_str()) {
+                waiting.push(index);
+            } else {
+                ready.push((device, request));
+            }
+        }
+
+        let mut responses = apply_requests(core, peer, ready, records).await?;
+        for index in waiting {
+            responses.insert(index, Response::Refused(WAITS_FOR_SOURCE.to_owned()));
+        }
+        Ok(Some(peer::encode_responses(&responses)))
     }
-    anyhow::bail!(
-        "a device cannot move here until a source has completed its batch, which has a duplicate of the device's message"
-    )
 }
 
-async fn apply_requests(core: &CoreHandle, peer: QMgrName, batch: &Bytes) -> anyhow::Result<Vec<u8>> {
-    let mut records = MovedRecords::new();
-    let mut requests = peer::decode_requests_with_records(batch, &mut records)?;
+async fn apply_requests(
+    core: &CoreHandle,
+    peer: QMgrName,
+    mut requests: Vec<(DeviceName, Request)>,
+    records: MovedRecords,
+) -> anyhow::Result<Vec<Response>> {
     for (device, request) in &mut requests {
         match request {
             Request::Batch(_, messages) => {
@@ -155,7 +178,7 @@ async fn apply_requests(core: &CoreHandle, peer: QMgrName, batch: &Bytes) -> any
         .ok()
         .context("replaced by a newer link, no longer a peer, or the core has stopped")?;
     core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
-    Ok(peer::encode_responses(&results))
+    Ok(results)
 }
 
 async fn maintain_link(
@@ -284,10 +307,17 @@ async fn send_keys(
         return Ok(());
     }
     let state = Arc::clone(core.exit_state());
-    for keys in system::blocking(move || MovingKeys::find(&devices, is_for_peer, &state)).await? {
-        let export = |responder| Command::Peer(PeerCommand::ExportKeys { keys, responder });
-        let keys = core.call(Lane::Completion, export).await?;
-        link.send(pipe, &[KEYS_FRAME, &keys.encode()].concat()).await?;
+    let devices = Arc::new(devices);
+    let sought = Arc::clone(&devices);
+    let mut parts = system::blocking(move || MovingKeys::find(&sought, is_for_peer, &state)).await?;
+    while let Some(keys) = parts.pop() {
+        let leaving = Arc::clone(&devices);
+        let export = |responder| Command::Peer(PeerCommand::ExportKeys { keys, leaving, responder });
+        let (ready, rest) = core.call(Lane::Completion, export).await?;
+        if !ready.is_empty() {
+            link.send(pipe, &[KEYS_FRAME, &ready.encode()].concat()).await?;
+        }
+        parts.extend(Some(rest).filter(|rest| !rest.is_empty()));
     }
     Ok(())
 }

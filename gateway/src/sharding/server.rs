@@ -49,12 +49,13 @@ async fn serve_link(shard: &Shard, link: &mut Link, pipe: &mut Pipe) -> anyhow::
     // A node that has been replaced would respond from stale state.
     core.confirm_lease().await?;
     let mut upload = shard.incoming.upload(SenderKind::Server);
+    let mut moves = mover::IncomingMoves::default();
     while let Some(frame) = link.receive_with_budget(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(frame.len());
         let response = if frame.first() == Some(&wire::TAG) {
             Some(respond(shard, &core, MemberName(link.peer), frame).await?)
         } else {
-            mover::respond(&core, link.peer, &frame).await?
+            moves.respond(&core, link.peer, &frame).await?
         };
         if let Some(response) = response {
             link.send(pipe, &response).await?;

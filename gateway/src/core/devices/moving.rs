@@ -1,7 +1,8 @@
 //! Exchanges batches of requests with the gateways to and from which devices move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Instant;
 
 use mq_wire::QMgrName;
@@ -38,8 +39,12 @@ pub(crate) enum PeerCommand {
     Next { peer: QMgrName, responder: DurableReply<RequestBatch<MovingMessage>> },
     /// The peer's responses to a batch of requests.
     Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)>, holds_scheduled: bool },
-    /// Returns those of the leaving devices' keys that may be sent.
-    ExportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
+    /// Returns those of the leaving devices' keys that may be sent, and those that need a further call.
+    ExportKeys {
+        keys: MovingKeys,
+        leaving: Arc<BTreeSet<String>>,
+        responder: oneshot::Sender<(MovingKeys, MovingKeys)>,
+    },
     /// Stores the keys of devices whose END follows. The response to that shows that they are durable. Returns those that must wait.
     ImportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
     /// The link to the peer has closed.
@@ -99,9 +104,10 @@ impl Devices {
                     stores.area.peer_answered(now, peer, &device, answer, &mut turn.batch);
                 }
             }
-            PeerCommand::ExportKeys { mut keys, responder } => {
+            PeerCommand::ExportKeys { mut keys, leaving, responder } => {
                 stores.exit_state.keep_final(&mut keys, &stores.watched, now.wall_ms);
-                reply(responder, keys);
+                let rest = stores.exit_state.split_by_member(&mut keys, &leaving, &stores.area, now.wall_ms);
+                reply(responder, (keys, rest));
             }
             PeerCommand::ImportKeys { mut keys, responder } => {
                 let undecided = stores.exit_state.take_undecided(&mut keys);

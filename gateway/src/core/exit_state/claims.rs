@@ -46,6 +46,11 @@ impl fmt::Display for Duplicate {
 }
 
 impl Duplicate {
+    pub(super) fn new(key: StateKey, stored: Bytes, value: &ClaimValue) -> Self {
+        let owner = value.to_owner(String::from_utf8_lossy(&key.key).into_owned());
+        Self { key, stored, owner }
+    }
+
     /// Returns the claim of the earlier message, if a restart may delete that.
     pub(in crate::core) fn non_persistent_first(&self) -> Option<Claim> {
         non_persistent_put(&self.key, &self.stored)

@@ -10,8 +10,8 @@ use store::{Batch, Commit, UnitId};
 
 use super::entry::Entry;
 use super::{
-    DeviceKey, Duplicate, ExitState, KeyRange, NoteTable, SharedState, StateUse, WatchedMessages, Write,
-    Writes, decode_writes, encode_writes,
+    ANY_GROUP, DeviceKey, Duplicate, ExitState, KeyRange, NoteTable, SharedState, StateUse, WatchedMessages,
+    Write, Writes, decode_writes, encode_writes,
 };
 use crate::clock;
 
@@ -19,13 +19,14 @@ use crate::clock;
 const STEP_KEYS: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct MovingKeys(Writes);
+pub(crate) struct MovingKeys(pub(super) Writes);
 
 impl MovingKeys {
     /// Searches all keys, so do not call it on a runtime thread. Returns parts of bounded size. A member needs only the notes,
     /// because its hub has the keys.
     pub(crate) fn find(devices: &BTreeSet<String>, is_for_peer: bool, state: &SharedState) -> Vec<Self> {
-        let digests = BTreeSet::from_iter(devices.iter().map(ClaimValue::digest_of));
+        let recipients = devices.iter().map(String::as_str).chain([ANY_GROUP]);
+        let digests = BTreeSet::from_iter(recipients.map(ClaimValue::digest_of));
         let is_note =
             |entry: &Entry<'_>| DeviceKey::parse(entry.key).is_some_and(|key| devices.contains(key.device));
         let is_claim = |entry: &Entry<'_>| {
@@ -60,6 +61,15 @@ impl MovingKeys {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    pub(crate) fn has_order_for(&self, device: &str) -> bool {
+        let digest = Some(ClaimValue::digest_of(device));
+        self.0.values().any(|write| ClaimValue::recipient_in(&write.value) == digest)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -160,7 +170,7 @@ impl ExitState {
                         Some(claim) if !watched.with_claim(&claim).is_empty() => {
                             self.taken_claims.push(claim);
                         }
-                        _ => repeats.push(duplicate_of(key.clone(), stored, &own)),
+                        _ => repeats.push(Duplicate::new(key.clone(), stored, &own)),
                     },
                     None if is_forwarded(&stored) => {}
                     None => continue,
@@ -189,7 +199,7 @@ impl ExitState {
             let stored =
                 stored.filter(|stored| claim.own_value(stored).is_none() && !is_forwarded(stored))?;
             let value = ClaimValue::decode(&stored).filter(|it| it.is_for(device))?;
-            Some(duplicate_of(key, stored, &value))
+            Some(Duplicate::new(key, stored, &value))
         })
     }
 
@@ -223,9 +233,4 @@ fn is_forwarded(stored: &[u8]) -> bool {
 
 fn has_device_notes(table: &str) -> bool {
     table == NoteTable::Parts.name()
-}
-
-fn duplicate_of(key: StateKey, stored: Bytes, value: &ClaimValue) -> Duplicate {
-    let owner = value.to_owner(String::from_utf8_lossy(&key.key).into_owned());
-    Duplicate { key, stored, owner }
 }

@@ -10,7 +10,7 @@ use store::Commit;
 
 use super::Placement;
 use super::peer_claims::is_order;
-use crate::core::exit_state::{ClaimChange, Risks, StateUse, first_written};
+use crate::core::exit_state::{ANY_GROUP, ClaimChange, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -85,7 +85,7 @@ impl Placement {
         unit.stores.exit_state.reclaim(trail, msg_id, unit.id, unit.turn.now.wall_ms);
     }
 
-    /// Names a message's device in the keys that it has claimed in this unit, so that they can follow the device to a peer.
+    /// Names a message's recipient in the keys that it has claimed in this unit, so that they can follow a device to a peer.
     pub(in crate::core) fn set_recipient(
         &self,
         device: DeviceName,
@@ -93,7 +93,7 @@ impl Placement {
         used: Option<&StateUse>,
         unit: &mut Unit<'_>,
     ) {
-        if !self.has_whole_fleet() || device.is_class() {
+        if !self.has_whole_fleet() {
             return;
         }
         let state = &mut unit.stores.exit_state;
@@ -101,7 +101,8 @@ impl Placement {
         if let Some(trail) = reclaimed.filter(|trail| !trail.is_retried_copy) {
             keys.extend(state.keys_of(trail, unit.id, unit.turn.now.wall_ms));
         }
-        state.set_recipient(&keys, device.as_str(), unit.id);
+        let recipient = if device.is_class() { ANY_GROUP } else { device.as_str() };
+        state.set_recipient(&keys, recipient, unit.id);
     }
 
     /// Watches the copying of a group's message for some slots, which may have no member at all.

@@ -359,7 +359,7 @@ fn resend_ahead_of_its_device_stays_withdrawn_after_a_kill() {
 }
 
 #[test]
-fn move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
+fn only_its_own_move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let link = FaultProxy::start(hq.mq()).unwrap();
@@ -387,6 +387,9 @@ fn move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
     wait::until("the keys", TIMEOUT, || {
         keys(one, "deduplicate").contains(&"m:other".to_owned()).then_some(())
     });
+    put_at(two, "GATE2", "DEV2", &["not-held-up"]);
+    peers.move_device(1, "DEV2 --to GATE1").assert_success();
+    succeeds(two, "devices show DEV1", "until a source has completed its batch");
     commit.release();
     wait::until("the end of the move", TIMEOUT, || {
         run_tool(two, &["devices", "list", "--state", "moved"]).contains("DEV1").then_some(())

@@ -218,7 +218,9 @@ impl Moves {
                 (!flush.is_done).then(|| "it is still forwarding earlier messages".to_owned())
             }
             // An older peer can only say that it cannot decode END.
-            (None, Response::Refused(reason)) if progress.newest_id_at_begin.is_some() && has_groups() => {
+            (None, Response::Refused(reason))
+                if progress.newest_id_at_begin.is_some() && reason.contains(" refuses: ") && has_groups() =>
+            {
                 Some(format!("{reason}{OLDER_PEER_HINT}"))
             }
             (None, Response::Refused(reason)) => Some(reason.clone()),

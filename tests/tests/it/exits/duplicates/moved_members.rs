@@ -1,0 +1,85 @@
+//! A member of a group gets each of the group's orders once, although it moves to a peer.
+
+use integration_tests::peers::Peers;
+
+use super::*;
+
+/// Puts an order to the group, with its key and `suffix` as the text.
+fn put_to_group(gateway: &Service, name: &str, order: &str, suffix: &str, options: &str) -> String {
+    let put = format!("amqsput ORDERS%/north {name} --json --property order={order} {options}");
+    let output = assert_shell(gateway, &format!("printf {order}{suffix} | gw {put}"), true, "");
+    wait_for_depth(gateway, name, 0);
+    serde_json::from_str::<serde_json::Value>(&output).unwrap()["message_id"].as_str().unwrap().to_owned()
+}
+
+fn start_peers(deduplicate: &str) -> Peers {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, deduplicate].concat());
+    for (gateway, members) in peers.gateways.iter().zip(["DEV1 DEV2", "DEV3"]) {
+        succeeds(gateway, &format!("devices add {members}"), "");
+        succeeds(gateway, &format!("groups add north {members}"), "");
+    }
+    peers
+}
+
+#[test]
+fn resend_reaches_only_the_members_that_have_not_had_it() {
+    for deduplicate in [DEDUPLICATE, &DEDUPLICATE.replace("retention", "per=device retention")] {
+        let mut peers = start_peers(deduplicate);
+        let old = &peers.gateways[0];
+        let first = put_to_group(old, "GATE1", "read", "", "");
+        put_to_group(old, "GATE1", "waits", "", "");
+        assert_eq!(pull(old, "DEV2", 2), ["read", "waits"]);
+        assert_eq!(pull(old, "DEV1", 1), ["read"]);
+        peers.move_device(0, "DEV1 --to GATE2").assert_success();
+        peers.gateways[1].kill();
+        peers.gateways[1].restart();
+
+        let new = &peers.gateways[1];
+        let resend = put_to_group(new, "GATE2", "read", "-again", "");
+        put_to_group(new, "GATE2", "waits", "-again", "");
+        put_to_group(new, "GATE2", "end", "", "");
+        assert_eq!(pull(new, "DEV1", 2), ["waits", "end"]);
+        assert_eq!(pull(new, "DEV3", 3), ["read-again", "waits-again", "end"]);
+        let trace = run_tool(new, &["trace", &resend]);
+        assert!(trace.contains("exit deduplicate") && trace.contains(&first), "{trace}");
+        assert_eq!(new.problems(), "");
+    }
+}
+
+#[test]
+fn member_that_had_no_copy_gets_the_order_at_its_new_gateway() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    succeeds(old, "groups add pilot DEV2", "");
+    put_to_group(old, "GATE1", "scheduled", "", IN_AN_HOUR);
+    put_to_group(old, "GATE1", "waves", "", "--property mqe_waves=pilot,100%");
+    // The next wave waits until the pilot has confirmed its copy.
+    assert_eq!(http::call(old, "GET /v1/devices/DEV2/messages/next?wait=30", &[], "").body, "waves");
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    for order in ["scheduled", "waves"] {
+        put_to_group(new, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(new, "DEV1", 2), ["scheduled-again", "waves-again"]);
+}
+
+#[test]
+fn members_key_follows_further_moves_and_can_be_removed() {
+    let peers = start_peers(DEDUPLICATE);
+    let [one, two] = &peers.gateways;
+    for order in ["1", "2"] {
+        put_to_group(one, "GATE1", order, "", "");
+    }
+    assert_eq!(pull(one, "DEV1", 2), ["1", "2"]);
+    for (from, to) in [(0, "GATE2"), (1, "GATE1"), (0, "GATE2")] {
+        peers.move_device(from, &format!("DEV1 --to {to}")).assert_success();
+    }
+    wait_for_keys(two, &["#DEV1:m:1", "#DEV1:m:2"]);
+
+    succeeds(two, "exits state clear deduplicate '#DEV1:m:2' --yes", "");
+    for order in ["1", "2"] {
+        put_to_group(two, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(two, "DEV1", 1), ["2-again"]);
+    assert_eq!([one.problems(), two.problems()], ["", ""]);
+}
