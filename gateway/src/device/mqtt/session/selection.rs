@@ -156,8 +156,9 @@ impl Session<'_> {
             let addressed = message.map(|message| self.address(message));
             let selection = &mut self.subscription_update.get_or_insert_default().selection;
             let Some(AddressedMessage { message, topic: Ok(topic) }) = &addressed else {
-                // The delivery reports the fault. At QoS 0, a crash before that would lose the message.
-                selection.matched.push((id, qos_of(1)));
+                // The delivery reports the fault. At QoS 0, a crash before that would lose the message. If the fault
+                // has passed by then, a lower QoS than the subscription's could repeat it.
+                selection.matched.push((id, qos_of(self.topics.delivery_qos().unwrap_or(0).max(1))));
                 continue;
             };
             match self.topics.qos_for(&message.queue, topic) {
