@@ -112,6 +112,20 @@ impl DeviceMessage {
         Self { via_queue, via_qmgr, ..self }
     }
 
+    /// Gives the message the address with which its sender would have put it for another device.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn readdressed(self, from: &DeviceName, to: &DeviceName) -> Self {
+        let mut via = self.via_queue.to_string();
+        if from.is_class() {
+            via = via.replace('@', "/");
+        }
+        let queue =
+            via.strip_suffix(from.as_str()).filter(|queue| from.is_class() || queue.ends_with(['%', '/']));
+        let via_queue = queue.and_then(|queue| QName::new(&format!("{queue}{to}")).ok());
+        Self { via_queue: via_queue.unwrap_or(QName::BLANK), ..self }
+    }
+
     /// Returns the destination for a dead-letter header, given the device that the message was for.
     pub fn address(&self, device: &DeviceName) -> (QName, QMgrName) {
         if self.via_queue.is_blank() {

@@ -1,6 +1,6 @@
 //! Gives a message that is parked for an unknown device to a known one.
 
-use mq_wire::{QMgrName, QName, ReportOptions};
+use mq_wire::ReportOptions;
 use mqe::area::{EnqueueError, Intake};
 use mqe::{DeviceMessage, DeviceName};
 use store::Id;
@@ -29,7 +29,7 @@ impl Placement {
             return Ok(false);
         }
         // A later dead letter must have the new address, and the arrival was reported when the message was parked.
-        let mut message = message.with_via(QName::BLANK, QMgrName::BLANK);
+        let mut message = message.readdressed(&from, &to);
         let mut trail = trail_of(&message, None);
         trail.address = None;
         set_trail(&mut message, Some(&trail));

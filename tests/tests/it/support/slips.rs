@@ -77,6 +77,18 @@ fn parked_messages_are_redirected_with_one_command() {
 }
 
 #[test]
+fn letter_of_a_redirected_message_has_an_address_that_leads_to_the_gateway() {
+    let service = start(&[LISTED]);
+    succeeds(&service, "devices add PUMP7", "");
+    app(&service).put_one("ORDERS%PMUP7", "GATE1", "order").unwrap();
+    service.wait_until_transferred();
+    succeeds(&service, "park redirect PMUP7 --to PUMP7", "");
+    succeeds(&service, "devices remove PUMP7 --mode return --yes", "");
+    wait::until("the letter", TIMEOUT, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+    succeeds(&service, "dead-letters list --json", "ORDERS%PUMP7");
+}
+
+#[test]
 fn parked_messages_are_redirected_between_members() {
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
     shards.add(1);

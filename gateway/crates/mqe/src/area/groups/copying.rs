@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mq_wire::{QName, Reason, ReportOptions};
+use mq_wire::{Reason, ReportOptions};
 use store::{Batch, Id, UnitId};
 
 use super::Groups;
@@ -279,7 +279,8 @@ impl CopyStep<'_> {
             self.messages.skip_copy(member.number, self.original, outcome, self.tx);
             return Ok(());
         }
-        let mut copy = copy_for_device(self.message, &self.address, &member.name);
+        // Re-driving the copy from the dead-letter queue must not reach the whole group.
+        let mut copy = self.message.clone().readdressed(&self.address, &member.name);
         let route = Route::Copy { original: self.original, is_early };
         match (self.prepare)(&member.name, &mut copy) {
             CopyDecision::Store => self.write(member, &copy, route, None),
@@ -351,13 +352,4 @@ impl CopyStep<'_> {
         self.bytes = Some(self.bytes.map_or(0, |bytes| bytes + self.batch.bytes() - before));
         Ok(())
     }
-}
-
-/// Returns a copy that is addressed to one device, so that re-driving it from the dead-letter queue does not
-/// reach the whole group.
-fn copy_for_device(message: &DeviceMessage, address: &DeviceName, device: &DeviceName) -> DeviceMessage {
-    let via = message.via_queue.to_string().replace('@', "/");
-    let device_queue =
-        via.strip_suffix(&address.to_string()).and_then(|queue| QName::new(&format!("{queue}{device}")).ok());
-    DeviceMessage { via_queue: device_queue.unwrap_or(QName::BLANK), ..message.clone() }
 }
