@@ -8,6 +8,7 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
 
 use super::Placement;
+use super::claims::Stay;
 use super::sharding::member::{send_letter, send_report, send_reroute};
 use super::sources::{default_source_alias, without_alias};
 use crate::core::undelivered::letter::{DeadLetter, share_data};
@@ -17,6 +18,7 @@ use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::{RequestedReport, entry_reporter, report_entry, reporter};
 use crate::refusal::{RefusedBy, is_too_long};
+use crate::settings::QueueAddress;
 
 /// The local outcome for an outbox entry that could not be put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -222,6 +224,18 @@ impl Placement {
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
         let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
+        // Nothing checks the keys of a device's put later, unless it returns to this gateway.
+        let has_last_check = !self.addressing.names.contains(&q_mgr) && !self.is_device(q_mgr, unit.stores);
+        let mut trail = letter.trail().filter(|_| has_last_check).cloned().unwrap_or_default();
+        // Its member has freed the keys, and does not learn of this put.
+        trail.claims.iter_mut().for_each(|claim| claim.checked_by = None);
+        let msg_id = message.descriptor.msg_id;
+        if let Some(duplicate) = unit.find_duplicate(&trail) {
+            unit.discard_and_trace(&duplicate, msg_id);
+            return Ok(());
+        }
+
+        let first_op = unit.turn.batch.ops().len();
         let is_local = q_mgr == unit.stores.queue_manager.name();
         let is_for_application = is_local || self.source_for(&q_mgr, unit.stores).is_some();
         let (md, body) = letter.with_gateway_header((!is_for_application).then_some(&unit.stores.seal));
@@ -236,9 +250,10 @@ impl Placement {
             if source.is_some() || is_devices_put { message.origin_qmgr } else { default_source_alias() };
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));
 
+        let stay = if source.is_some() { Stay::Transit } else { Stay::Put(QueueAddress { queue, q_mgr }) };
         let outcome = if let Some(source) = source {
             let mut message =
-                DeviceMessage::from_mq(queue, origin, &md, body, wall_ms).with_file(message.file);
+                DeviceMessage::from_mq(queue, origin, &md, body, wall_ms).with_file(message.file.clone());
             set_trail(&mut message, letter.trail());
             let entry =
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
@@ -246,7 +261,13 @@ impl Placement {
         } else {
             self.put_again_locally(&letter, TransactionalPut { queue, q_mgr, md, body }, unit)
         };
-        let Err(reason) = outcome else { return Ok(()) };
+        let Err(reason) = outcome else {
+            if has_last_check {
+                self.reclaim(&trail, msg_id, unit);
+                self.watch_claims(&message, first_op, stay, unit);
+            }
+            return Ok(());
+        };
         // A pending retry cannot be set aside, so a local queue that inhibits puts must not hold it.
         let custody = Custody::Gateway { can_wait: !(is_local && reason == Reason::PUT_INHIBITED) };
         if custody.decide(RefusedBy::Gateway(reason)) == Verdict::Wait {

@@ -107,6 +107,24 @@ fn put_that_a_restored_hub_has_lost_can_be_sent_again() {
 }
 
 #[test]
+fn released_put_is_checked_and_takes_its_key() {
+    let (shards, device) = hub_and_member("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    hub.mqsc(&format!("ALTER QLOCAL({DEAD_LETTERS}) PUT(DISABLED)"));
+    for key in ["1", "2"] {
+        assert_eq!(post_order(member, &device, "DEV.LATER", key), 201);
+    }
+    hub.wait_until_problem("2 messages are parked");
+    wait_for_keys(member, &[]);
+    hub.mqsc("DEFINE QALIAS(DEV.LATER) TARGET(DEV.QUEUE.1)");
+    assert_eq!(arrivals(member, &device, &["1"], hub), ["1"]);
+
+    succeeds(hub, "park release GATE1", "");
+    wait_for_keys(hub, &["d:1", "d:2"]);
+    assert_eq!(arrivals(member, &device, &["2", "3"], hub), ["2", "3"]);
+}
+
+#[test]
 fn hub_decides_on_the_puts_of_a_restored_member() {
     let (mut shards, device) = hub_and_member("");
     assert_eq!(arrivals(&shards[1], &device, &["1", "2"], &shards[0]), ["1", "2"]);
