@@ -50,6 +50,7 @@ impl Core {
         bodies: LockReply,
         turn: &mut Turn,
     ) -> Vec<SegmentedId> {
+        self.placement.forget_withdrawn_parts(&mut self.stores, turn);
         self.stores.check_open_groups(EndWait { wait_max, have_sources_run: idle_sources.is_empty() }, turn);
         self.stores.segments.abandon_overdue(wait_max, idle_sources);
         let (ids, records) = self.stores.segments.next_abandoned().unzip();

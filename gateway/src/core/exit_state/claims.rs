@@ -233,7 +233,7 @@ impl ExitState {
     }
 
     /// Returns a key's value as the next message of a unit would find it, if all undecided writes were committed.
-    pub(super) fn latest(&self, key: &StateKey, unit: Option<UnitId>, now_ms: u64) -> Option<Bytes> {
+    fn latest(&self, key: &StateKey, unit: Option<UnitId>, now_ms: u64) -> Option<Bytes> {
         match self.undecided(key, unit) {
             Some(write) => write.entry(key).is_live(now_ms).then(|| write.value.clone()),
             None => self.shared.get_at(key, now_ms),

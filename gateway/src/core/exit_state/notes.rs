@@ -18,8 +18,7 @@ pub(in crate::core) enum NoteTable {
     Parts,
     /// For each sender, whether its message groups have a marked last member. A moving device takes along a copy of all.
     EndMarks,
-    /// For each destination and GroupId, by [`DeviceKey`], when its last scheduled part is due. A moving device takes along a copy
-    /// of all.
+    /// When each scheduled part of a message group is due. A moving device takes along a copy of all.
     ScheduledParts,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
     OldScopes,
@@ -95,17 +94,6 @@ impl ExitState {
 
     pub(in crate::core) fn note(&self, table: NoteTable, key: &[u8]) -> Option<Bytes> {
         self.shared.get(&table.key(key))
-    }
-
-    /// Returns a note as it will be once a unit has committed.
-    pub(in crate::core) fn note_in(
-        &self,
-        table: NoteTable,
-        key: &[u8],
-        unit: UnitId,
-        now_ms: u64,
-    ) -> Option<Bytes> {
-        self.latest(&table.key(key), Some(unit), now_ms)
     }
 
     pub(in crate::core) fn has_notes(&self, table: NoteTable) -> bool {

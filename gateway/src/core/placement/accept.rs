@@ -246,8 +246,18 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) {
         if let Some(part) = ScheduledPart::of(to, message) {
-            unit.note_scheduled_part(&part);
+            unit.note_scheduled_part(&part, Some(message.descriptor.msg_id));
             self.tell_other_members(&Routed::ScheduledPart(part), unit);
+        }
+    }
+
+    /// Lets the held parts that were cancelled or purged be reported as missing.
+    pub(in crate::core) fn forget_withdrawn_parts(&mut self, stores: &mut Stores, turn: &mut Turn) {
+        for part in stores.find_withdrawn_parts(turn.now.wall_ms) {
+            let mut unit = Unit::begin(stores, turn);
+            unit.note_scheduled_part(&part, None);
+            self.tell_other_members(&Routed::ScheduledPart(part), &mut unit);
+            unit.commit(self);
         }
     }
 

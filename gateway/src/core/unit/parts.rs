@@ -48,6 +48,8 @@ pub(in crate::core) struct PartialGroups {
     reported: BTreeMap<Vec<u8>, String>,
     /// The key with which the next step starts.
     cursor: Vec<u8>,
+    /// The same for the notes about scheduled parts.
+    schedule_cursor: Vec<u8>,
 }
 
 /// The value of a note about one device and GroupId, as JSON.
@@ -131,7 +133,9 @@ impl Stores {
     }
 
     pub(in crate::core) fn has_open_groups(&self) -> bool {
-        self.exit_state.has_notes(NoteTable::Parts) || !self.partial_groups.reported.is_empty()
+        self.exit_state.has_notes(NoteTable::Parts)
+            || self.exit_state.has_notes(NoteTable::ScheduledParts)
+            || !self.partial_groups.reported.is_empty()
     }
 
     /// Checks the next records, and updates the problem in `status`.

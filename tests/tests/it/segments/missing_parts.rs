@@ -235,13 +235,15 @@ fn schedule_two_members(queue_manager: &Service) {
 }
 
 #[test]
-fn member_that_is_scheduled_for_later_is_not_missing() {
+fn member_that_is_scheduled_for_later_is_missing_only_once_it_is_withdrawn() {
     let mut gateway = start(&[JOIN, SHORT_WAIT]);
     schedule_two_members(&gateway);
     gateway.kill();
     gateway.restart();
     pull(&gateway, "DEV_1", 4);
     assert_no_report(&gateway);
+    succeeds(&gateway, "devices purge DEV_1 --yes", "");
+    gateway.wait_until_problem("0101: there is no record that it has received number 2");
 }
 
 #[test]
@@ -265,6 +267,8 @@ fn member_that_the_hub_holds_is_not_missing_wherever_its_device_is() {
         pull(new, "DEV_2", 1);
         new.wait_until_problem("only a part");
         wait_for_only_report(new, "DEV_2 may have only a part");
+        succeeds(hub, "devices purge DEV_1 --yes", "");
+        new.wait_until_problem("0101: there is no record that it has received number 2");
     }
 }
 

@@ -260,7 +260,7 @@ impl Placement {
                 return Ok(Disposition::Moved);
             }
             (_, Routed::ScheduledPart(part)) => {
-                unit.note_scheduled_part(part);
+                unit.note_scheduled_part(part, None);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::TakenClaims { claims }) => {

@@ -31,6 +31,10 @@ impl Position {
         Self((number as u64) << 32 | offset as u64)
     }
 
+    pub(super) fn to_bytes(self) -> [u8; 8] {
+        self.0.to_be_bytes()
+    }
+
     pub(super) fn is_first(self) -> bool {
         self == Self::FIRST
     }

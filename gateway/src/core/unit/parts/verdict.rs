@@ -52,7 +52,9 @@ impl Stores {
         let may_have_parts = self.area.may_have_parts(device);
         let lack = match group.parts.lack() {
             Some(lack @ Lack::Expired(_)) => return Verdict::Lacks(lack),
-            Some(_) if self.has_scheduled_part(device, group_id, wait.wait_max, now_ms) => {
+            Some(Lack::Gap(at) | Lack::End(at))
+                if self.is_scheduled(device, (group_id, at), wait.wait_max, now_ms) =>
+            {
                 return Verdict::TooEarly;
             }
             Some(lack) => lack,
