@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Claim;
+use super::{Claim, KeyOwner};
 use crate::chain::lock;
 
 /// The bytes that an entry counts towards `state_bytes_max`, besides its key and value.
@@ -79,9 +79,9 @@ pub trait StateReader: Debug + Send + Sync + 'static {
     /// Returns the size of an exit's state.
     fn bytes(&self, exit: &str) -> u64;
 
-    /// Returns whether an earlier attempt has shown that a claim's message repeats a peer's message with the same key.
-    fn is_repeat(&self, _claim: &Claim) -> bool {
-        false
+    /// Returns the peer's message that a claim's message repeats, if an earlier attempt has shown that.
+    fn repeated_by(&self, _claim: &Claim) -> Option<KeyOwner> {
+        None
     }
 
     /// Returns a member's current term, or 0 before the first. Keys that were claimed in an earlier one are free.

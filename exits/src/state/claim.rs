@@ -145,12 +145,9 @@ impl ExitContext {
             return Ok(None);
         }
 
-        // If the address does not show the device yet, the gateway compares a peer's key later, and has the exits run again.
-        if let Some(value) = stored.as_deref().and_then(ClaimValue::decode)
-            && value.is_from_peer()
-            && run.is_some_and(|run| run.is_repeat(&claim))
-        {
-            return Ok(Some(value.to_owner(claim.key)));
+        // The gateway compares a peer's key with the message's device once it knows that, and then has the exits run again.
+        if let Some(owner) = run.and_then(|run| run.repeated_by(&claim)) {
+            return Ok(Some(owner));
         }
 
         let sender = (self.direction() == Direction::FromDevice).then(|| self.source().to_owned());
@@ -247,9 +244,11 @@ impl Claim {
         (self.key.strip_suffix(&suffix).unwrap_or(&self.key), suffix)
     }
 
-    /// Returns the key which shows at a peer that a device has had its copy of this claim's group message.
-    pub fn key_for_member(&self, device: &str) -> StateKey {
-        let key = format!("#{device}:{}", self.split_key().0);
+    /// Returns the form of its key that counts only for the device with this digest.
+    pub fn key_for_recipient(&self, recipient: [u8; 4]) -> StateKey {
+        let start = format!("#{}:", hex::encode(recipient));
+        let (plain, _) = self.split_key();
+        let key = if plain.starts_with(&start) { plain.to_owned() } else { start + plain };
         self.state_key_for(&if key.len() <= KEY_BYTES_MAX { key } else { short_key(key) })
     }
 
@@ -368,6 +367,10 @@ impl ClaimValue {
     /// Returns whether another value is that of a different message for the same device.
     pub fn is_repeated_by(&self, other: &Self) -> bool {
         self.recipient.is_some() && self.recipient == other.recipient && self.id != other.id
+    }
+
+    pub fn is_same_claim(&self, other: &Self) -> bool {
+        self.id == other.id
     }
 
     pub fn is_persistent(&self) -> bool {

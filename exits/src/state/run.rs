@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use super::{Call, Claim, PendingWrites, StateAccess, StateError, StateKey, StateReader, StateWrite};
+use super::{
+    Call, Claim, KeyOwner, PendingWrites, StateAccess, StateError, StateKey, StateReader, StateWrite,
+};
 use crate::chain::lock;
 
 /// The maximum size of all reads and writes for one message.
@@ -82,8 +84,8 @@ impl Run {
         self.committed.as_ref().map_or(0, |committed| committed.term())
     }
 
-    pub(super) fn is_repeat(&self, claim: &Claim) -> bool {
-        self.committed.as_ref().is_some_and(|committed| committed.is_repeat(claim))
+    pub(super) fn repeated_by(&self, claim: &Claim) -> Option<KeyOwner> {
+        self.committed.as_ref()?.repeated_by(claim)
     }
 
     pub(super) fn read(&self, call: &Call, key: StateKey) -> Result<Option<Bytes>, StateError> {

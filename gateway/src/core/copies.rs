@@ -140,9 +140,13 @@ impl Copies {
         mark_as_copy(&mut message, &[]);
         let mut problem = None;
         let mut duplicates = Vec::new();
+        // The later copies of a current message are for devices that have joined, or for which an operator has asked.
+        let is_requested = stores.area.is_only_kept(id);
         let now_ms = turn.now.wall_ms;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
-            if let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms) {
+            if !is_requested
+                && let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms)
+            {
                 duplicates.push(duplicate);
                 return CopyDecision::Skip;
             }

@@ -1,23 +1,26 @@
-//! Gives a device that moves to a peer its own keys for the messages to groups that it has had.
+//! Keeps a peer's keys apart for each device, where the key itself is needed for other devices.
 //!
-//! The key of such a message cannot move itself, because the peer needs the same message for its other members.
+//! That holds for the key of a message to a group, because the peer needs the same message for its other members, and for a key
+//! that a message to another address takes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use mqe::DeviceName;
-use mqe::area::{Area, CopyRef, CopyState};
+use mqe::area::Area;
 use mqe_exits::{Claim, ClaimValue, StateKey, Trail};
+use store::UnitId;
 
 use super::moving::MovingKeys;
-use super::{Duplicate, ExitState, Write};
+use super::{Duplicate, ExitState, SharedState, StateUse, WatchedMessages, Write};
 
 /// Stands for the recipient in the key of a message to any group.
 pub(in crate::core) const ANY_GROUP: &str = "/";
-/// The number of delivery records' copies after which a step stops.
-const STEP_COPIES: usize = 20_000;
+/// The number of copies in delivery records, and of new keys, after which a step stops.
+const STEP_MAX: usize = 20_000;
 
 impl ExitState {
-    /// Replaces the keys of messages to groups with those for the leaving devices that have a copy. Returns the keys that are
+    /// Replaces the keys of messages to groups with those for the leaving devices that have had them. Returns the keys that are
     /// left for a further step.
     pub(in crate::core) fn split_by_member(
         &self,
@@ -26,33 +29,53 @@ impl ExitState {
         area: &Area,
         now_ms: u64,
     ) -> MovingKeys {
-        let any_group = Some(ClaimValue::digest_of(ANY_GROUP));
-        let is_for_group =
-            |_: &StateKey, write: &mut Write| ClaimValue::recipient_in(&write.value) == any_group;
-        let mut rest = MovingKeys(keys.0.extract_if(.., is_for_group).collect());
-        let mut examined = 0;
-        while examined < STEP_COPIES
+        let mut rest = MovingKeys(keys.0.extract_if(.., |_, write| is_for_group(&write.value)).collect());
+        let mut recipients = BTreeMap::new();
+        let mut work = 0;
+        while work < STEP_MAX
             && let Some((key, write)) = rest.0.pop_first()
         {
             let Some(claim) = Claim::of_stored(&key.exit, &key.key, &write.value) else { continue };
             let Some(value) = ClaimValue::decode(&write.value) else { continue };
             let Some(msg_id) = value.to_owner(String::new()).msg_id else { continue };
-            for copy in area.copies(msg_id, CopyRef::MIN) {
-                examined += 1;
-                // A restart of the peer can still delete a non-persistent copy.
-                if let Some(member) = area.name_of(copy.number).filter(|name| leaving.contains(name.as_str()))
-                    && (value.is_persistent() || copy.state == CopyState::Delivered)
-                {
-                    let member_key = claim.key_for_member(member.as_str());
-                    // One that the device has brought here is for the message that it really had, and moves on by itself.
-                    if self.shared.get_at(&member_key, now_ms).is_none() {
-                        let value = value.clone().for_device(member.as_str()).encode();
-                        keys.0.insert(member_key, Write { value, expires_s: write.expires_s });
-                    }
+            let members = recipients.entry(msg_id).or_insert_with(|| {
+                area.certain_recipients(msg_id, |name| {
+                    work += 1;
+                    leaving.contains(name.as_str())
+                })
+            });
+            for member in members {
+                work += 1;
+                let member_key = claim.key_for_recipient(ClaimValue::digest_of(member.as_str()));
+                // One that the device has brought here is for the message that it really had, and moves on by itself.
+                if self.shared.get_at(&member_key, now_ms).is_none() {
+                    let value = value.clone().for_device(member.as_str()).encode();
+                    keys.0.insert(member_key, Write { value, expires_s: write.expires_s });
                 }
             }
         }
         rest
+    }
+
+    /// Keeps the keys of a peer's orders that an accepted message takes, for the devices of those orders. That of a watched order could
+    /// no longer be freed.
+    pub(in crate::core) fn set_aside_peers_keys(
+        &mut self,
+        used: &StateUse,
+        watched: &WatchedMessages,
+        unit: UnitId,
+    ) {
+        for key in used.written_keys() {
+            if let Some(Some(stored)) = used.access.reads.get(key)
+                && ClaimValue::decode(stored).is_some_and(|value| value.is_from_peer())
+                && Claim::of_stored(&key.exit, &key.key, stored)
+                    .is_some_and(|it| watched.with_claim(&it).is_empty())
+                && let Some(own_key) = key_for_its_recipient(key, stored)
+            {
+                let write = Write { value: stored.clone(), expires_s: self.shared.expiry_of(key) };
+                self.staged.entry(unit).or_default().insert(own_key, write);
+            }
+        }
     }
 
     /// Finds the message with the same key that a member of a group has had at a peer.
@@ -62,11 +85,25 @@ impl ExitState {
         member: &DeviceName,
         now_ms: u64,
     ) -> Option<Duplicate> {
-        trail.claims.iter().find_map(|claim| {
-            let key = claim.key_for_member(member.as_str());
-            let stored = self.shared.get_at(&key, now_ms)?;
-            let value = ClaimValue::decode(&stored).filter(|value| claim.is_repeat_of(value))?;
-            Some(Duplicate::new(key, stored, &value))
-        })
+        trail.claims.iter().find_map(|claim| self.shared.find_set_aside(claim, member.as_str(), now_ms))
     }
+}
+
+impl SharedState {
+    /// Finds the key that a device has for itself, if a claim's message repeats the one that had it.
+    pub(super) fn find_set_aside(&self, claim: &Claim, device: &str, now_ms: u64) -> Option<Duplicate> {
+        let key = claim.key_for_recipient(ClaimValue::digest_of(device));
+        let stored = self.get_at(&key, now_ms)?;
+        let value = ClaimValue::decode(&stored).filter(|value| claim.is_repeat_of(value))?;
+        Some(Duplicate::new(key, stored, &value))
+    }
+}
+
+pub(super) fn is_for_group(stored: &[u8]) -> bool {
+    ClaimValue::recipient_in(stored).is_some_and(|recipient| recipient == ClaimValue::digest_of(ANY_GROUP))
+}
+
+/// Returns where an order's key is kept for its device alone.
+pub(super) fn key_for_its_recipient(key: &StateKey, stored: &Bytes) -> Option<StateKey> {
+    Some(Claim::of_stored(&key.exit, &key.key, stored)?.key_for_recipient(ClaimValue::recipient_in(stored)?))
 }

@@ -9,6 +9,7 @@ use mqe_exits::{Claim, ClaimState, ClaimValue, StateKey, Trail};
 use store::{Batch, Commit, UnitId};
 
 use super::entry::Entry;
+use super::member_keys::{is_for_group, key_for_its_recipient};
 use super::{
     ANY_GROUP, DeviceKey, Duplicate, ExitState, KeyRange, NoteTable, SharedState, StateUse, WatchedMessages,
     Write, Writes, decode_writes, encode_writes,
@@ -110,14 +111,20 @@ impl StateUse {
     /// Notes the message's claims of keys that a peer's orders for the same device have. Its exit could not tell, unless the
     /// address had named the device by then. Such a message is outdated, and the exit discards it in the next attempt.
     pub(crate) fn find_peers_orders(&self, device: &str, state: &SharedState) {
-        let repeats = self.access.writes.iter().filter_map(|(key, write)| {
-            let stored = self.access.reads.get(key)?.as_ref()?;
-            ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
-            Claim::of_stored(&key.exit, &key.key, &write.as_ref()?.value)
-        });
-        for claim in repeats {
-            state.add_repeat(&claim);
-            self.mark_outdated();
+        let now_ms = clock::now().wall_ms;
+        for (key, write) in &self.access.writes {
+            let Some(claim) = write.as_ref().and_then(|it| Claim::of_stored(&key.exit, &key.key, &it.value))
+            else {
+                continue;
+            };
+            let taken = self.access.reads.get(key).and_then(Option::as_ref).and_then(|stored| {
+                let value = ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
+                Some(Duplicate::new(key.clone(), stored.clone(), &value))
+            });
+            if let Some(duplicate) = taken.or_else(|| state.find_set_aside(&claim, device, now_ms)) {
+                state.add_repeat(&claim, duplicate);
+                self.mark_outdated();
+            }
         }
     }
 }
@@ -130,10 +137,19 @@ impl ExitState {
                 write.value = current;
                 true
             }
+            // The other gateway does not hold the part, so it cannot check the note.
+            Some(current) if *key.exit == *NoteTable::ScheduledParts.name() => {
+                write.value = current.slice(..current.len().min(size_of::<u64>()));
+                true
+            }
             current => current.as_ref() == Some(&write.value) && !is_forwarded(&write.value),
         });
         for claim in watched.claims_at_risk() {
-            keys.0.remove(&claim.state_key());
+            // The key of a group's message is final for a member that has a copy.
+            let key = claim.state_key();
+            if keys.0.get(&key).is_some_and(|write| !is_for_group(&write.value)) {
+                keys.0.remove(&key);
+            }
         }
     }
 
@@ -147,7 +163,7 @@ impl ExitState {
         MovingKeys(keys.0.extract_if(.., is_resent).collect())
     }
 
-    /// Stores another gateway's notes, and its keys unless they are in use here for other devices. An order here that repeats one
+    /// Stores another gateway's notes, and its keys. Those that are in use here count for their devices alone. An order here that repeats one
     /// of its orders becomes a dead letter if it is watched. Returns the others.
     pub(in crate::core) fn import(
         &mut self,
@@ -158,9 +174,14 @@ impl ExitState {
     ) -> Vec<Duplicate> {
         let mut writes = Writes::new();
         let mut repeats = Vec::new();
-        for (key, write) in keys.0 {
+        for (mut key, write) in keys.0 {
             if NoteTable::is_name(&key.exit) {
-                writes.insert(key, write);
+                // A note about a part that is held here must stay checked.
+                if *key.exit != *NoteTable::ScheduledParts.name()
+                    || self.shared.get_at(&key, now_ms).is_none()
+                {
+                    writes.insert(key, write);
+                }
                 continue;
             }
             let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
@@ -173,7 +194,13 @@ impl ExitState {
                         _ => repeats.push(Duplicate::new(key.clone(), stored, &own)),
                     },
                     None if is_forwarded(&stored) => {}
-                    None => continue,
+                    None if ClaimValue::decode(&stored).is_some_and(|own| own.is_same_claim(&value)) => {
+                        continue;
+                    }
+                    None => {
+                        let Some(own_key) = key_for_its_recipient(&key, &write.value) else { continue };
+                        key = own_key;
+                    }
                 }
             }
             value.checked_by = Some(ClaimValue::PEER);
@@ -196,10 +223,12 @@ impl ExitState {
     ) -> Option<Duplicate> {
         trail.claims.iter().find_map(|claim| {
             let (key, stored) = self.locate(claim, unit, now_ms);
-            let stored =
-                stored.filter(|stored| claim.own_value(stored).is_none() && !is_forwarded(stored))?;
-            let value = ClaimValue::decode(&stored).filter(|it| it.is_for(device))?;
-            Some(Duplicate::new(key, stored, &value))
+            let stored = stored.filter(|stored| claim.own_value(stored).is_none() && !is_forwarded(stored));
+            let taken = stored.and_then(|stored| {
+                let value = ClaimValue::decode(&stored).filter(|it| it.is_for(device))?;
+                Some(Duplicate::new(key, stored, &value))
+            });
+            taken.or_else(|| self.shared.find_set_aside(claim, device, now_ms))
         })
     }
 

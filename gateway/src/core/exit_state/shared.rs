@@ -1,12 +1,13 @@
 //! The committed state, which the core changes and which exits and operators read from their own threads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use mqe_exits::{Claim, StateKey, StateReader};
+use mqe_exits::{Claim, KeyOwner, StateKey, StateReader};
 
+use super::Duplicate;
 use super::notes::NoteTable;
 use super::pages::{KeyRange, Pages};
 use super::reservations::Reservations;
@@ -25,8 +26,8 @@ pub(crate) struct SharedState {
     pub(super) term: AtomicU8,
     /// For each exit, the number of duplicates that the gateway has found after their calls.
     late_discards: Mutex<BTreeMap<String, u64>>,
-    /// The identities of the claims whose messages have turned out to repeat a peer's.
-    repeats: Mutex<BTreeSet<(StateKey, u32)>>,
+    /// The identities of the claims whose messages have turned out to repeat a peer's, with that message's key and its value.
+    repeats: Mutex<BTreeMap<(StateKey, u32), Duplicate>>,
 }
 
 /// The size of an exit's state, including expired keys that have not been removed yet.
@@ -63,12 +64,12 @@ impl SharedState {
         *counts.entry(exit.to_owned()).or_default() += 1;
     }
 
-    pub(super) fn add_repeat(&self, claim: &Claim) {
+    pub(super) fn add_repeat(&self, claim: &Claim, duplicate: Duplicate) {
         let mut repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
         if repeats.len() >= REPEATS_MAX {
             repeats.clear();
         }
-        repeats.insert(claim.identity());
+        repeats.insert(claim.identity(), duplicate);
     }
 
     /// Returns the first keys of an exit in a range.
@@ -109,8 +110,11 @@ impl StateReader for SharedState {
         self.tables().get(exit).map_or(0, |table| table.pages().counted_bytes())
     }
 
-    fn is_repeat(&self, claim: &Claim) -> bool {
-        self.repeats.lock().unwrap_or_else(PoisonError::into_inner).contains(&claim.identity())
+    fn repeated_by(&self, claim: &Claim) -> Option<KeyOwner> {
+        let repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+        let Duplicate { key, stored, owner } =
+            (!repeats.is_empty()).then(|| repeats.get(&claim.identity()))??;
+        (self.get(key).as_ref() == Some(stored)).then(|| owner.clone())
     }
 
     fn term(&self) -> u8 {

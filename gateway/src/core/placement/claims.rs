@@ -97,6 +97,9 @@ impl Placement {
             return;
         }
         let state = &mut unit.stores.exit_state;
+        if let Some(used) = used {
+            state.set_aside_peers_keys(used, &unit.stores.watched, unit.id);
+        }
         let mut keys = Vec::from_iter(used.into_iter().flat_map(StateUse::written_keys).cloned());
         if let Some(trail) = reclaimed.filter(|trail| !trail.is_retried_copy) {
             keys.extend(state.keys_of(trail, unit.id, unit.turn.now.wall_ms));

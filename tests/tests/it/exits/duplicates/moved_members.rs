@@ -1,6 +1,7 @@
 //! A member of a group gets each of the group's orders once, although it moves to a peer.
 
 use integration_tests::peers::Peers;
+use mq_wire::MsgId;
 
 use super::*;
 
@@ -74,12 +75,94 @@ fn members_key_follows_further_moves_and_can_be_removed() {
     for (from, to) in [(0, "GATE2"), (1, "GATE1"), (0, "GATE2")] {
         peers.move_device(from, &format!("DEV1 --to {to}")).assert_success();
     }
-    wait_for_keys(two, &["#DEV1:m:1", "#DEV1:m:2"]);
-
-    succeeds(two, "exits state clear deduplicate '#DEV1:m:2' --yes", "");
+    let key = keys(two, "deduplicate").into_iter().find(|key| key.ends_with(":m:2")).unwrap();
+    succeeds(two, &format!("exits state clear deduplicate '{key}' --yes"), "");
     for order in ["1", "2"] {
         put_to_group(two, "GATE2", order, "-again", "");
     }
     assert_eq!(pull(two, "DEV1", 1), ["2-again"]);
     assert_eq!([one.problems(), two.problems()], ["", ""]);
+}
+
+#[test]
+fn key_moves_from_a_wave_and_from_a_non_persistent_copy() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    put_to_group(old, "GATE1", "waves", "", "--property mqe_waves=100%");
+    assert_eq!(pull(old, "DEV1", 1), ["waves"]);
+    old.mqsc("ALTER QLOCAL(GATE1) DEFPSIST(NO)");
+    put_to_group(old, "GATE1", "waits", "", "");
+    assert_eq!(pull(old, "DEV2", 2), ["waves", "waits"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    for order in ["waves", "waits", "end"] {
+        put_to_group(new, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(new, "DEV1", 2), ["waits", "end-again"]);
+}
+
+#[test]
+fn member_whose_copy_was_dropped_or_for_another_group_gets_the_order() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    let cancelled = put_to_group(old, "GATE1", "cancelled", "", "");
+    assert_eq!(pull(old, "DEV2", 1), ["cancelled"]);
+    succeeds(old, &format!("deliveries cancel {cancelled} --yes"), "");
+    succeeds(old, "groups add south DEV2", "");
+    for group in ["north", "south"] {
+        let mut properties = Properties::default();
+        properties.set("order", group.into()).unwrap();
+        let mut md = Mqmd { msg_id: MsgId([7; 24]), ..mq::persistent() };
+        let (description, data) =
+            prepend_properties(&properties, DataDescription::from_md(&md), &group.into());
+        description.apply_to(&mut md);
+        app(old).put_md(&format!("ORDERS%/{group}"), "GATE1", md, data).unwrap();
+    }
+    pull(old, "DEV2", 2);
+    pull(old, "DEV1", 1);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    for order in ["cancelled", "south", "end"] {
+        put_to_group(new, "GATE2", order, "", "");
+    }
+    assert_eq!(pull(new, "DEV1", 2), ["cancelled", "south"]);
+}
+
+#[test]
+fn operator_can_send_a_moved_member_the_current_message_again() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    for (gateway, name) in [(old, "GATE1"), (new, "GATE2")] {
+        put_to_group(gateway, name, "list", "", "--property mqe_replace=list --property mqe_retain=true");
+    }
+    assert_eq!([pull(old, "DEV1", 1), pull(new, "DEV3", 1)], [["list"], ["list"]]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    succeeds(new, "deliveries resend DEV1", "");
+    assert_eq!(pull(new, "DEV1", 1), ["list"]);
+}
+
+#[test]
+fn resend_is_found_whichever_address_it_has_and_whoever_else_uses_its_key() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    let put_to = |gateway, name, device, order| {
+        let put = format!("echo {order} | gw amqsput ORDERS%{device} {name} --property order={order}");
+        assert_shell(gateway, &put, true, "");
+        wait_for_depth(gateway, name, 0);
+    };
+    put_to_group(old, "GATE1", "group", "", "");
+    for order in ["direct", "used"] {
+        put_to(old, "GATE1", "DEV1", order);
+    }
+    put_to(new, "GATE2", "DEV3", "used");
+    assert_eq!(pull(old, "DEV1", 3), ["group", "direct", "used"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    succeeds(new, "exits state clear deduplicate m:used --yes", "");
+
+    put_to(new, "GATE2", "DEV1", "group");
+    put_to_group(new, "GATE2", "direct", "", "");
+    put_to(new, "GATE2", "DEV1", "used");
+    put_to_group(new, "GATE2", "end", "", "");
+    assert_eq!(pull(new, "DEV1", 1), ["end"]);
+    assert_eq!(pull(new, "DEV3", 3), ["used", "direct", "end"]);
 }

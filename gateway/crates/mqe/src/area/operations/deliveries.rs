@@ -76,6 +76,18 @@ impl Area {
         self.messages.copies(msg_id, from)
     }
 
+    /// Returns those of the `sought` devices that have had a message to a group, or still can. If several messages to groups have
+    /// the MsgId, that must hold for all.
+    #[doc(hidden)]
+    pub fn certain_recipients(
+        &self,
+        msg_id: MsgId,
+        mut is_sought: impl FnMut(&DeviceName) -> bool,
+    ) -> Vec<DeviceName> {
+        let name_of = |number| self.registry.get(number).map(|device| device.name).filter(&mut is_sought);
+        self.messages.tracking().certain_recipients(msg_id, name_of)
+    }
+
     /// Returns whether a stored message must not be taken over by another store: it was withdrawn, or is a copy that
     /// its group's original will produce again.
     #[doc(hidden)]
