@@ -108,13 +108,8 @@ impl Placement {
         if let Some(due_ms) = follower_ms
             && self.may_follow(to, message, treatment, sender, unit)
         {
-            let mut message = message.clone();
-            if sender == Sender::DeadLetterQueue {
-                let mut trail = trail_of(&message, None);
-                trail.is_held_retry = true;
-                set_trail(&mut message, Some(&trail));
-            }
-            return self.follow(to, &message, before_exits, due_ms, unit).map(|()| None);
+            let follow = if sender == Sender::DeadLetterQueue { Self::follow_as_retry } else { Self::follow };
+            return follow(self, to, message, before_exits, due_ms, unit).map(|()| None);
         }
 
         let first_op = unit.turn.batch.ops().len();
@@ -183,6 +178,21 @@ impl Placement {
             return self.follow(to, message, None, due_ms, unit).map(|()| None);
         }
         self.store_here(to, message, Intake::Park, unit)
+    }
+
+    pub(super) fn follow_as_retry(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        before_exits: Option<&DeviceMessage>,
+        due_ms: u64,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), EnqueueError> {
+        let mut trail = trail_of(message, None);
+        trail.is_held_retry = true;
+        let mut message = message.clone();
+        set_trail(&mut message, Some(&trail));
+        self.follow(to, &message, before_exits, due_ms, unit)
     }
 
     fn follow(

@@ -1,7 +1,7 @@
 //! Reports the outcome of a message to the store that holds its claimed keys.
 
 use mq_wire::MsgId;
-use mqe::area::Release;
+use mqe::area::{EnqueueError, Release};
 use mqe::slots::SLOTS;
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::{Stage, Trail};
@@ -10,6 +10,7 @@ use store::Commit;
 
 use super::Placement;
 use super::peer_claims::is_order;
+use super::redirect::check_redirect;
 use crate::core::exit_state::{ANY_GROUP, ClaimChange, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -124,14 +125,15 @@ impl Placement {
     }
 
     /// Moves the keys of a parked message to the device that `store` gives it to, unless it is a duplicate there.
-    pub(in crate::core::placement) fn redirect_claims<E>(
+    pub(in crate::core::placement) fn redirect_claims(
         &mut self,
-        mut message: DeviceMessage,
+        message: DeviceMessage,
         from: DeviceName,
         to: DeviceName,
         unit: &mut Unit<'_>,
-        store: impl FnOnce(&mut Self, &DeviceMessage, &mut Unit<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
+        store: impl FnOnce(&mut Self, &DeviceMessage, &mut Unit<'_>) -> Result<(), EnqueueError>,
+    ) -> Result<(), EnqueueError> {
+        let mut message = self.readdress(message, from, to, unit.stores);
         let msg_id = message.descriptor.msg_id;
         let mut old = trail_of(&message, None);
         let mut new = old.clone();
@@ -143,7 +145,15 @@ impl Placement {
         if let Some(duplicate) = unit.find_duplicate(&new) {
             unit.discard_and_trace(&duplicate, msg_id);
         } else {
-            store(self, &message, unit)?;
+            match self.time_behind_due(to, &message, unit.turn.now.wall_ms, unit) {
+                // One that its device refuses stays parked, unless this is a hub, which cannot tell.
+                Some(due_ms)
+                    if !self.has_whole_fleet() || check_redirect(to, &message, unit.stores).is_ok() =>
+                {
+                    self.follow_as_retry(to, &message, None, due_ms, unit)?;
+                }
+                _ => store(self, &message, unit)?,
+            }
             self.reclaim(&new, msg_id, unit);
             self.set_recipient(to, Some(&new), None, unit);
         }

@@ -1,6 +1,6 @@
 //! Gives a message that is parked for an unknown device to a known one.
 
-use mq_wire::ReportOptions;
+use mq_wire::{QMgrName, QName, ReportOptions};
 use mqe::area::{EnqueueError, Intake};
 use mqe::{DeviceMessage, DeviceName};
 use store::Id;
@@ -13,6 +13,9 @@ use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
+/// Stands for an operator's redirect among the exits that have changed a message.
+const REDIRECT: &str = "(park redirect)";
+
 impl Placement {
     /// Stores a parked message for `to` and deletes it, in one unit. Like a retried dead letter, it never follows a newer
     /// version. Returns `false` if it is no longer parked, or is about to end as expired.
@@ -21,18 +24,14 @@ impl Placement {
         from: DeviceName,
         id: Id,
         to: DeviceName,
-        message: DeviceMessage,
+        mut message: DeviceMessage,
         stores: &mut Stores,
         turn: &mut Turn,
     ) -> Result<bool, EnqueueError> {
         if message.to_mq(turn.now.wall_ms).is_none() {
             return Ok(false);
         }
-        // A later dead letter must have the new address, and the arrival was reported when the message was parked.
-        let mut message = message.readdressed(&from, &to);
-        let mut trail = trail_of(&message, None);
-        trail.address = None;
-        set_trail(&mut message, Some(&trail));
+        // The arrival was reported when the message was parked.
         message.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
         let mut unit = Unit::begin(stores, turn);
 
@@ -53,6 +52,35 @@ impl Placement {
             _ = stores.area.ensure_loaded(device);
         }
         outcome
+    }
+
+    /// Makes a later dead letter of a redirected message lead to its new device.
+    pub(super) fn readdress(
+        &self,
+        message: DeviceMessage,
+        from: DeviceName,
+        to: DeviceName,
+        stores: &Stores,
+    ) -> DeviceMessage {
+        let mut trail = trail_of(&message, None);
+        trail.address = None;
+        // A remote queue manager may have no route to a device's name, so there the letter keeps the gateway's.
+        let needs_route = self.source_for(&message.origin_qmgr, stores).is_some()
+            && self.addressing.names.contains(&message.via_qmgr);
+        let mut message = if needs_route {
+            // An exit would send its retry to the old device again.
+            trail.changed_by.push(REDIRECT.to_owned());
+            let as_put = message.via_queue;
+            let mut message = message.readdressed(&from, &to);
+            if message.via_queue.is_blank() {
+                message.via_queue = as_put;
+            }
+            message
+        } else {
+            message.with_via(QName::BLANK, QMgrName::BLANK)
+        };
+        set_trail(&mut message, Some(&trail));
+        message
     }
 }
 

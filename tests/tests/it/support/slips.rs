@@ -1,5 +1,6 @@
 //! Natural slips on the command line, and the redirection of parked messages.
 
+use integration_tests::remote;
 use std::time::Duration;
 
 use integration_tests::linked::app;
@@ -10,6 +11,7 @@ use pretty_assertions::assert_eq;
 
 use super::TIMEOUT;
 use crate::groups::{fails, start, succeeds};
+use crate::written_bytes::pull;
 use crate::{GATEWAY, delivery, expect_refusal, http};
 
 const LISTED: &str = "[devices]\nonboarding = 'listed'\n";
@@ -77,15 +79,25 @@ fn parked_messages_are_redirected_with_one_command() {
 }
 
 #[test]
-fn letter_of_a_redirected_message_has_an_address_that_leads_to_the_gateway() {
-    let service = start(&[LISTED]);
-    succeeds(&service, "devices add PUMP7", "");
-    app(&service).put_one("ORDERS%PMUP7", "GATE1", "order").unwrap();
-    service.wait_until_transferred();
-    succeeds(&service, "park redirect PMUP7 --to PUMP7", "");
-    succeeds(&service, "devices remove PUMP7 --mode return --yes", "");
-    wait::until("the letter", TIMEOUT, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
-    succeeds(&service, "dead-letters list --json", "ORDERS%PUMP7");
+fn letter_of_a_redirected_message_returns_from_a_remote_source_to_the_new_device() {
+    let by_property = "[[exit]]\nkind = 'destination-from'\ndata = 'device=property:pump'\n";
+    for (queue, exit) in [("ORDERS%PMUP7", ""), ("ORDERS", by_property)] {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        let mut gateway = remote::gateway(GATEWAY, &hq, "", &[LISTED, exit].concat()).with_protocols();
+        gateway.restart();
+        succeeds(&gateway, "devices add PUMP7", "");
+        delivery::put(&hq, queue, "order", "--property pump=PMUP7");
+        wait::until("the park", TIMEOUT, || (gateway.status()["area"]["parked"] == 1).then_some(()));
+        succeeds(&gateway, "park redirect PMUP7 --to PUMP7", "");
+        succeeds(&gateway, "devices remove PUMP7 --mode return --yes", "");
+        wait::until("the letter", TIMEOUT, || (hq.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+        wait::until("the removal", TIMEOUT, || gateway.device("PUMP7").is_none().then_some(()));
+
+        succeeds(&gateway, "devices add PUMP7", "");
+        succeeds(&hq, "re-drive", "1 put");
+        assert_eq!(pull(&gateway, "PUMP7", 1), ["order"]);
+    }
 }
 
 #[test]

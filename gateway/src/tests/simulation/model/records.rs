@@ -6,7 +6,7 @@ use mqe_exits::UndeliveredAction;
 use super::{Guarantee, Model};
 use crate::tests::simulation::exits::final_action;
 use crate::tests::simulation::feature::Feature::CustomRule;
-use crate::tests::simulation::history::Event;
+use crate::tests::simulation::history::{Event, Location};
 use crate::tests::simulation::scenario::Session;
 use crate::tests::simulation::workload::Message;
 
@@ -24,7 +24,11 @@ impl Model<'_> {
         let has_copy =
             self.has_event(message, |event| matches!(event, Event::Stored { .. } | Event::Recorded { .. }));
         // A kept message has a summary even if it is withdrawn or refused before it has a copy.
-        let may_have_one = message.wants_summary && (has_copy || message.is_kept());
+        // So does a parked one that its redirect shows to be a duplicate.
+        let is_parked_duplicate = message.is_misspelt
+            && self.timeline(message).periods_in(Location::DeviceStore).next().is_some()
+            && self.may_be_discarded_as_duplicate(message);
+        let may_have_one = message.wants_summary && (has_copy || message.is_kept() || is_parked_duplicate);
         let most = if may_have_one { 1 + self.returns(message) } else { 0 };
         let summaries = self.count(message, &Event::Summary);
         self.require(message, summaries <= most, format!("it has {summaries} summaries"));

@@ -231,3 +231,16 @@ fn message_may_precede_a_scheduled_one_only_if_its_first_segment_was_put_before_
     overtaking(4).accepts();
     overtaking(6).rejects("1 overtook message 0");
 }
+
+#[test]
+fn duplicate_has_a_summary_only_if_it_was_parked() {
+    let summarized = |is_misspelt, summaries| {
+        let second = Message { duplicates: Some(0), wants_summary: true, is_misspelt, ..device_message() };
+        let both =
+            case(&[Deduplication], [device_message(), second]).waits(0, 1..2).arrives(0, 2).waits(1, 3..4);
+        (0..summaries).fold(both, |case, _| case.event(1, 5, Summary))
+    };
+    summarized(true, 1).accepts();
+    summarized(true, 2).rejects("2 summaries");
+    summarized(false, 1).rejects("1 summaries");
+}
