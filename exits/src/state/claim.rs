@@ -369,6 +369,10 @@ impl ClaimValue {
         self.recipient.is_some() && self.recipient == other.recipient && self.id != other.id
     }
 
+    pub fn msg_id(&self) -> Option<MsgId> {
+        split_name(&self.name).0
+    }
+
     pub fn is_same_claim(&self, other: &Self) -> bool {
         self.id == other.id
     }

@@ -37,7 +37,7 @@ impl ExitState {
         {
             let Some(claim) = Claim::of_stored(&key.exit, &key.key, &write.value) else { continue };
             let Some(value) = ClaimValue::decode(&write.value) else { continue };
-            let Some(msg_id) = value.to_owner(String::new()).msg_id else { continue };
+            let Some(msg_id) = value.msg_id() else { continue };
             let members = recipients.entry(msg_id).or_insert_with(|| {
                 area.certain_recipients(msg_id, |name| {
                     work += 1;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mq_wire::MsgId;
+use mqe::DeviceName;
+use mqe::area::Area;
 use mqe_exits::{Claim, ClaimState, ClaimValue, StateKey, Trail};
 use store::{Batch, Commit, UnitId};
 
@@ -137,11 +139,6 @@ impl ExitState {
                 write.value = current;
                 true
             }
-            // The other gateway does not hold the part, so it cannot check the note.
-            Some(current) if *key.exit == *NoteTable::ScheduledParts.name() => {
-                write.value = current.slice(..current.len().min(size_of::<u64>()));
-                true
-            }
             current => current.as_ref() == Some(&write.value) && !is_forwarded(&write.value),
         });
         for claim in watched.claims_at_risk() {
@@ -176,12 +173,7 @@ impl ExitState {
         let mut repeats = Vec::new();
         for (mut key, write) in keys.0 {
             if NoteTable::is_name(&key.exit) {
-                // A note about a part that is held here must stay checked.
-                if *key.exit != *NoteTable::ScheduledParts.name()
-                    || self.shared.get_at(&key, now_ms).is_none()
-                {
-                    writes.insert(key, write);
-                }
+                writes.insert(key, write);
                 continue;
             }
             let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
@@ -217,41 +209,55 @@ impl ExitState {
     pub(in crate::core) fn find_earlier_order(
         &self,
         trail: &Trail,
-        device: &str,
+        device: &DeviceName,
+        area: &Area,
         unit: Option<UnitId>,
         now_ms: u64,
     ) -> Option<Duplicate> {
+        let is_for_device = |value: &ClaimValue| {
+            let has_copy = |msg_id| !area.certain_recipients(msg_id, |name| name == device).is_empty();
+            value.is_for(device.as_str()) || value.is_for(ANY_GROUP) && value.msg_id().is_some_and(has_copy)
+        };
         trail.claims.iter().find_map(|claim| {
             let (key, stored) = self.locate(claim, unit, now_ms);
             let stored = stored.filter(|stored| claim.own_value(stored).is_none() && !is_forwarded(stored));
             let taken = stored.and_then(|stored| {
-                let value = ClaimValue::decode(&stored).filter(|it| it.is_for(device))?;
+                let value = ClaimValue::decode(&stored).filter(is_for_device)?;
                 Some(Duplicate::new(key, stored, &value))
             });
-            taken.or_else(|| self.shared.find_set_aside(claim, device, now_ms))
+            taken.or_else(|| self.shared.find_set_aside(claim, device.as_str(), now_ms))
         })
     }
 
-    /// Gives a peer's message those of its keys that no message has here, for their remaining time. It also takes that of an order
-    /// which is on its way to a peer, so that order becomes a dead letter if it repeats this one and stays here after all.
+    /// Gives a peer's message its keys, for their remaining time. One that is in use here counts for its device alone, and has that
+    /// form in `trail` afterwards. It takes the key of an order which is on its way to a peer, so that order becomes a dead
+    /// letter if it repeats this one and stays here after all.
     pub(in crate::core) fn claim_for_arrival(
         &mut self,
-        trail: &Trail,
+        trail: &mut Trail,
         msg_id: MsgId,
         device: &str,
         unit: UnitId,
         now_ms: u64,
     ) {
-        for claim in &trail.claims {
-            let (key, stored) = self.locate(claim, Some(unit), now_ms);
-            if stored.as_deref().is_none_or(is_forwarded) {
-                let mut value = claim.value(msg_id, None).for_device(device);
-                value.checked_by = Some(ClaimValue::PEER);
-                let repeat =
-                    stored.filter(|it| ClaimValue::decode(it).is_some_and(|own| value.is_repeated_by(&own)));
-                self.taken_claims.extend(repeat.and_then(|it| Claim::of_stored(&key.exit, &key.key, &it)));
-                self.stage_value(key, Some(value.encode()), claim.remaining_s(now_ms), unit, now_ms);
+        for claim in &mut trail.claims {
+            let (mut key, stored) = self.locate(claim, Some(unit), now_ms);
+            let mut value = claim.value(msg_id, None).for_device(device);
+            value.checked_by = Some(ClaimValue::PEER);
+            match stored {
+                None => {}
+                Some(stored) if is_forwarded(&stored) => {
+                    let is_repeat = ClaimValue::decode(&stored).is_some_and(|own| value.is_repeated_by(&own));
+                    self.taken_claims
+                        .extend(Claim::of_stored(&key.exit, &key.key, &stored).filter(|_| is_repeat));
+                }
+                Some(stored) if claim.own_value(&stored).is_some() => continue,
+                Some(_) => {
+                    key = claim.key_for_recipient(ClaimValue::digest_of(device));
+                    claim.key = String::from_utf8_lossy(&key.key).into_owned();
+                }
             }
+            self.stage_value(key, Some(value.encode()), claim.remaining_s(now_ms), unit, now_ms);
         }
     }
 }

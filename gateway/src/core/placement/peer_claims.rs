@@ -112,7 +112,10 @@ impl Placement {
                 }
                 let keys = Vec::from_iter(trail.claims.iter().map(Claim::state_key));
                 let is_duplicate = keys.iter().any(|key| keys_in_batch.contains(key))
-                    || stores.exit_state.find_earlier_order(&trail, device.as_str(), None, now_ms).is_some();
+                    || stores
+                        .exit_state
+                        .find_earlier_order(&trail, device, &stores.area, None, now_ms)
+                        .is_some();
                 let is_kept = is_duplicate && kept_on(&trail).is_some();
                 if is_duplicate {
                     arrivals.duplicates.insert(delivery.uid);
@@ -147,12 +150,12 @@ impl Placement {
         }
         let now_ms = turn.now.wall_ms;
         let mut unit = Unit::begin(stores, turn);
-        for KeyedArrival { uid, device, msg_id, trail, kept } in keyed {
+        for KeyedArrival { uid, device, msg_id, mut trail, kept } in keyed {
             let state = &mut unit.stores.exit_state;
             match arrivals.outcomes.get(&uid) {
                 Some(Arrival::Discarded) => {
                     if let Some(duplicate) =
-                        state.find_earlier_order(&trail, device.as_str(), Some(unit.id), now_ms)
+                        state.find_earlier_order(&trail, &device, &unit.stores.area, Some(unit.id), now_ms)
                     {
                         let why = state.discard(&duplicate);
                         unit.stores.area.note_discarded_by_exit(None, &msg_id, &why);
@@ -167,7 +170,7 @@ impl Placement {
                     }
                 }
                 Some(outcome) => {
-                    state.claim_for_arrival(&trail, msg_id, device.as_str(), unit.id, now_ms);
+                    state.claim_for_arrival(&mut trail, msg_id, device.as_str(), unit.id, now_ms);
                     let (record, risks) = match *outcome {
                         Arrival::Held(record) => (record, Risks { is_held: true, ..Risks::default() }),
                         // It follows its device only after END, which must not take its keys along.

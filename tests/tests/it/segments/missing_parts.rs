@@ -247,6 +247,27 @@ fn member_that_is_scheduled_for_later_is_missing_only_once_it_is_withdrawn() {
 }
 
 #[test]
+fn scheduled_member_that_follows_its_device_to_a_peer_is_missing_only_once_it_is_withdrawn() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    put_to(old, "Q%DEV_1", member(1, 1));
+    schedule(old, "Q%DEV_1", 1, 2);
+    put_to(old, "Q%DEV_1", member(1, 3));
+    old.wait_until_transferred();
+    peers.move_device(0, "DEV_1 --to GATE2").assert_success();
+    pull(new, "DEV_1", 2);
+    succeeds(old, "devices move DEV_1 --scheduled --yes", "");
+
+    for number in [1, 3] {
+        app(new).put_md("Q%DEV_2", "GATE2", member(9, number), "member").unwrap();
+    }
+    pull(new, "DEV_2", 2);
+    wait_for_only_report(new, "DEV_2 may have only a part");
+    succeeds(new, "devices purge DEV_1 --yes", "");
+    new.wait_until_problem("0101: there is no record that it has received number 2");
+}
+
+#[test]
 fn member_that_the_hub_holds_is_not_missing_wherever_its_device_is() {
     let config = [JOIN, SHORT_WAIT].concat();
     for is_moved in [false, true] {

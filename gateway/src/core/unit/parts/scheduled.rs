@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mq_wire::MsgId;
+use mqe::area::DeliveryView;
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use crate::core::unit::stores::Stores;
 /// The time that a due part may take to reach its device's queue.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The note about a scheduled part. Its value is the time, and where the part is held, also its MsgId.
+/// The note about a scheduled part. Its value is the time, and except at a hub's members, also its MsgId.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScheduledPart {
     /// The [`DeviceKey`] of its destination, GroupId and position.
@@ -69,8 +70,9 @@ impl Stores {
             self.partial_groups.schedule_cursor.clone_from(&last.key);
         }
         let is_withdrawn = |(due_ms, held): (u64, Option<MsgId>)| {
-            let is_held = |msg_id| self.area.delivery(msg_id).is_ok_and(|view| view.is_scheduled);
-            due_ms > now_ms && held.is_some_and(|msg_id| !is_held(msg_id))
+            // A peer has no record of a part that has stayed behind.
+            let has_ended = |view: DeliveryView| view.not_before_ms.is_some() && !view.is_scheduled;
+            due_ms > now_ms && held.is_some_and(|msg_id| self.area.delivery(msg_id).is_ok_and(has_ended))
         };
         let withdrawn = notes.into_iter().filter(|note| decode(&note.value).is_some_and(is_withdrawn));
         withdrawn.map(|note| ScheduledPart { key: note.key, due_ms: None }).collect()

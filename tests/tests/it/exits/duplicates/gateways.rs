@@ -215,7 +215,7 @@ fn keys_of_puts_follow_their_device_to_a_peer() {
 }
 
 /// Puts orders at a peer, and waits until it has taken them. Their text is their key.
-fn put_at(gateway: &Service, name: &str, device: &str, orders: &[&str]) {
+pub(super) fn put_at(gateway: &Service, name: &str, device: &str, orders: &[&str]) {
     for order in orders {
         let put = format!("echo {order} | gw amqsput ORDERS%{device} {name} --property order={order}");
         assert_shell(gateway, &put, true, "");

@@ -3,6 +3,7 @@
 use integration_tests::peers::Peers;
 use mq_wire::MsgId;
 
+use super::gateways::put_at;
 use super::*;
 
 /// Puts an order to the group, with its key and `suffix` as the text.
@@ -145,24 +146,31 @@ fn operator_can_send_a_moved_member_the_current_message_again() {
 fn resend_is_found_whichever_address_it_has_and_whoever_else_uses_its_key() {
     let peers = start_peers(DEDUPLICATE);
     let [old, new] = &peers.gateways;
-    let put_to = |gateway, name, device, order| {
-        let put = format!("echo {order} | gw amqsput ORDERS%{device} {name} --property order={order}");
-        assert_shell(gateway, &put, true, "");
-        wait_for_depth(gateway, name, 0);
-    };
     put_to_group(old, "GATE1", "group", "", "");
-    for order in ["direct", "used"] {
-        put_to(old, "GATE1", "DEV1", order);
-    }
-    put_to(new, "GATE2", "DEV3", "used");
+    put_at(old, "GATE1", "DEV1", &["direct", "used"]);
+    put_at(new, "GATE2", "DEV3", &["used"]);
     assert_eq!(pull(old, "DEV1", 3), ["group", "direct", "used"]);
     peers.move_device(0, "DEV1 --to GATE2").assert_success();
     succeeds(new, "exits state clear deduplicate m:used --yes", "");
 
-    put_to(new, "GATE2", "DEV1", "group");
+    put_at(new, "GATE2", "DEV1", &["group"]);
     put_to_group(new, "GATE2", "direct", "", "");
-    put_to(new, "GATE2", "DEV1", "used");
+    put_at(new, "GATE2", "DEV1", &["used"]);
     put_to_group(new, "GATE2", "end", "", "");
     assert_eq!(pull(new, "DEV1", 1), ["end"]);
     assert_eq!(pull(new, "DEV3", 3), ["used", "direct", "end"]);
+}
+
+#[test]
+fn forwarded_resend_is_found_although_its_key_is_in_use_at_the_new_gateway() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    put_at(new, "GATE2", "DEV3", &["waits"]);
+    put_at(old, "GATE1", "DEV1", &["waits"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    put_to_group(new, "GATE2", "group", "", "");
+    assert_eq!(pull(new, "DEV1", 2), ["waits", "group"]);
+
+    put_at(old, "GATE1", "DEV1", &["waits", "group", "end"]);
+    assert_eq!(pull(new, "DEV1", 1), ["end"]);
 }
