@@ -261,13 +261,13 @@ fn all_seeds_satisfy_model() {
 /// duplicate in a batch in doubt, a group message that is rejected while it is being copied, one whose copies are all held, a
 /// scheduled message whose key is taken, a message that is set aside while its segments are still on the queue, the purge of a
 /// batch in doubt, a device that is added during one, a message that becomes due between the segments of another, a
-/// resend that waits for its device to return, a backlog that returns to a peer, and a redirect behind an overdue message.
+/// resend that waits for its device to return, a backlog that returns to a peer, a redirect behind an overdue message, and one with a summary at a hub.
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
     for seed in [
         27, 126, 158, 187, 258, 261, 342, 345, 366, 417, 747, 844, 946, 1370, 1496, 1576, 1587, 2221, 2301,
-        2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086,
+        2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844,
     ] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();
