@@ -39,6 +39,10 @@ impl Model<'_> {
                 is_released,
                 format!("device {device} got it before a pilot had succeeded"),
             );
+            let own =
+                Vec::from_iter(before.iter().filter(|it| it.message == Some(number)).map(|it| &it.event));
+            let has_spread = message.has_waves && device >= MEMBERS && has_standing_failure(&own);
+            self.require(message, !has_spread, format!("device {device} got it although a pilot had failed"));
         }
     }
 
@@ -168,4 +172,17 @@ impl Model<'_> {
     fn may_refuse_result(&self, message: &Message, device: usize) -> bool {
         self.may_stay_unconfirmed(message, device) || self.repeats_at(message, device) > 0
     }
+}
+
+/// Returns whether a pilot failed before its wave could pass, and has neither succeeded since nor been overruled. One failure is
+/// too many among so few pilots.
+fn has_standing_failure(events: &[&Event]) -> bool {
+    let is_success = |event: &Event, pilot| *event == Event::ResultSent { device: pilot, is_applied: true };
+    let in_first_wave = events.iter().take_while(|event| !(0..MEMBERS).any(|pilot| is_success(event, pilot)));
+    let mut failed = in_first_wave.filter_map(|event| match event {
+        Event::ResultAcknowledged { device, is_applied: false } if *device < MEMBERS => Some(*device),
+        _ => None,
+    });
+    !events.contains(&&Event::ResumeRequested)
+        && failed.any(|pilot| !events.iter().any(|event| is_success(event, pilot)))
 }

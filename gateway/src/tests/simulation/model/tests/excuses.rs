@@ -244,3 +244,25 @@ fn duplicate_has_a_summary_only_if_it_was_parked() {
     summarized(true, 2).rejects("2 summaries");
     summarized(false, 1).rejects("1 summaries");
 }
+
+#[test]
+fn only_a_success_or_a_resume_ends_the_failure_of_a_pilot() {
+    let spread = |remedy| {
+        let version = Message {
+            route: Route::ToTills,
+            has_waves: true,
+            result_seconds: Some(40),
+            ..Message::default()
+        };
+        case(&[Rollouts, Results], [version])
+            .global(0, JoinRequested { device: 4 })
+            .event(0, 2, ResultAcknowledged { device: 0, is_applied: false })
+            .event(0, 3, ResultSent { device: 1, is_applied: true })
+            .event(0, 4, remedy)
+            .event(0, 5, Read { device: 4 })
+    };
+    let violation = "although a pilot had failed";
+    spread(RepeatRequested { device: None }).rejects(violation);
+    spread(ResumeRequested).passes(violation);
+    spread(ResultSent { device: 0, is_applied: true }).passes(violation);
+}

@@ -78,6 +78,13 @@ impl Case {
         assert!(found.contains(expected), "{found:?}, not {expected:?}");
     }
 
+    /// Checks one rule in a history that is too short for the others.
+    #[track_caller]
+    pub(super) fn passes(self, violation: &str) {
+        let found = self.violations();
+        assert!(!found.contains(violation), "{found:?}");
+    }
+
     fn violations(mut self) -> String {
         self.history.sort_by_key(|entry| entry.at);
         violations_in(&self.scenario, &self.history, self.counters)
