@@ -8,6 +8,7 @@ mod handover;
 mod held_copies;
 mod intake;
 mod kept;
+mod kept_limits;
 mod letters;
 mod moved;
 mod options;

@@ -11,19 +11,17 @@ use super::extras::{Extras, Kept};
 use super::record::{CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
 use super::schedule::{Schedule, Scheduled};
 use crate::area::common::{
-    DeviceNumber, Ending, NOT_BEFORE, RETAIN, Rollout, RolloutRequest, RolloutStep, TrackingError, Version,
-    WAVES, WaveCounts,
+    DeviceNumber, Ending, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WaveCounts,
 };
 use crate::area::messages::transaction::Transaction;
 use crate::area::messages::{Messages, TraceEventKind, Usage};
 use crate::{DeviceMessage, DeviceName};
 
-const SCHEDULED_MAX: usize = 100_000;
-const CURRENT_MAX: usize = 1_000;
+pub(super) const SCHEDULED_MAX: usize = 100_000;
 /// The maximum number of unfinished rollouts, and of the completed ones that can be retried.
-const ROLLOUTS_MAX: usize = 100;
+pub(super) const ROLLOUTS_MAX: usize = 100;
 /// The maximum size of all kept messages.
-const BYTES_MAX: u64 = 1 << 30;
+pub(super) const BYTES_MAX: u64 = 1 << 30;
 
 /// The ids of the records whose messages are kept.
 #[derive(Debug, Default)]
@@ -34,9 +32,9 @@ pub(super) struct KeptIndex {
     by_address: BTreeSet<(MsgId, DeviceName, Id)>,
     bytes: u64,
     /// The part of them that counts towards the limit.
-    limited_bytes: u64,
+    pub(super) limited_bytes: u64,
     /// Followers have limits of their own, so that messages which are not yet due cannot disturb the order of those that are.
-    followers: Usage,
+    pub(super) followers: Usage,
     /// The current messages whose groups may have members that lack them.
     pub(super) unchecked: BTreeSet<Id>,
 }
@@ -223,50 +221,6 @@ impl Tracking {
             }
         }
         if accepting.is_empty() { Err(refusal) } else { Ok(accepting) }
-    }
-
-    /// Checks the limits for a message that is to be kept. A new version takes no further place.
-    pub(super) fn check_kept_limits(
-        &self,
-        record: &Record,
-        total_bytes_max: u64,
-    ) -> Result<(), TrackingError> {
-        let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return Ok(()) };
-        let is_replaced = |ids: &BTreeSet<Id>| {
-            ids.iter()
-                .filter_map(|id| self.records.get(*id))
-                .any(|old| old.subject().is_some() && old.subject() == record.subject())
-        };
-        // The messages of an open unit of work count too.
-        let staged = Vec::from_iter(
-            self.staged_extras().filter(|extras| extras.kept.is_some() && !extras.is_follower()),
-        );
-        let count =
-            |is_counted: fn(&Extras) -> bool| staged.iter().filter(|extras| is_counted(extras)).count();
-        let current = self.kept.current.len() + count(|extras| !extras.is_held());
-        let rollouts = self.kept_stats().rollouts as usize + count(|extras| extras.rollout.is_some());
-        let scheduled = self.kept.scheduled.len() - self.kept.followers.messages as usize
-            + count(|extras| extras.is_held() && extras.rollout.is_none());
-        let bytes = self.kept.limited_bytes
-            + staged.iter().flat_map(|extras| &extras.kept).map(|kept| kept.bytes).sum::<u64>();
-        let is_retained =
-            kept.is_current || extras.rollout.as_ref().is_some_and(|rollout| rollout.is_retained);
-        let full = |name, max: usize| Err(TrackingError::TooManyKept { name, max });
-        if is_retained && current >= CURRENT_MAX && !is_replaced(&self.kept.current) {
-            return full(RETAIN, CURRENT_MAX);
-        }
-        let name = match extras.rollout {
-            Some(_) if rollouts >= ROLLOUTS_MAX => return full(WAVES, ROLLOUTS_MAX),
-            Some(_) => WAVES,
-            None if kept.is_current => RETAIN,
-            None if scheduled >= SCHEDULED_MAX => return full(NOT_BEFORE, SCHEDULED_MAX),
-            None => NOT_BEFORE,
-        };
-        let max = BYTES_MAX.min(total_bytes_max);
-        if bytes + kept.bytes > max && !(kept.is_current && is_replaced(&self.kept.current)) {
-            return Err(TrackingError::KeptTooLarge { name, max });
-        }
-        Ok(())
     }
 
     pub(super) fn rollout(&self, id: Id) -> Option<&Rollout> {
