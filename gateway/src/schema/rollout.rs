@@ -61,6 +61,9 @@ pub(crate) struct WaveReport {
     pub(crate) awaited: u64,
     /// Those that have yet to be delivered.
     pub(crate) waiting: u64,
+    /// Those among the last two that were sent again after a failure.
+    #[serde(default)]
+    pub(crate) retrying: u64,
 }
 
 impl ResultsReport {
@@ -124,16 +127,19 @@ impl WaveReport {
     pub(super) fn all(rollout: Option<&Rollout>, counts: &[WaveCounts]) -> Vec<Self> {
         let waves = rollout.map_or(&[][..], Rollout::waves);
         let report = |index: usize| {
-            let WaveCounts { copies, succeeded, failed, unanswered, waiting, .. } =
+            let WaveCounts { copies, succeeded, failed, unanswered, waiting, retrying, .. } =
                 counts.get(index).copied().unwrap_or_default();
             let name = waves.get(index).map(ToString::to_string).unwrap_or_default();
-            Self { name, copies, succeeded, failed, awaited: unanswered, waiting }
+            Self { name, copies, succeeded, failed, awaited: unanswered, waiting, retrying }
         };
         (0..waves.len().max(counts.len())).map(report).collect()
     }
 
     pub(crate) fn counts(&self) -> WaveCounts {
-        WaveCounts::from_array([self.copies, self.succeeded, self.failed, self.awaited, self.waiting])
+        let mut counts =
+            WaveCounts::from_array([self.copies, self.succeeded, self.failed, self.awaited, self.waiting]);
+        counts.retrying = self.retrying;
+        counts
     }
 
     pub(super) fn add(&mut self, other: Self) {
@@ -145,5 +151,6 @@ impl WaveReport {
         self.failed += other.failed;
         self.awaited += other.awaited;
         self.waiting += other.waiting;
+        self.retrying += other.retrying;
     }
 }

@@ -178,7 +178,7 @@ impl_display_setting! {
     BaseUrl
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
     MessageContext Onboarding PutsWhenStopped SegmentMode Separator WhenFull CertificateName Sni Route TopicStyle
-    Replication Servers QueueAddress DeliveryRule DeviceProtocol IdentitySource IpNet
+    Replication Servers QueueAddress DeliveryRule DeviceProtocol IdentitySource IpNet mqe::area::WaveMinimum
 }
 
 impl DisplaySetting for String {

@@ -179,6 +179,7 @@ impl Config {
         rules.retention = Duration::from_secs(self.devices.delivery_record_seconds.into());
         rules.retained_bytes_max = self.devices.delivery_record_bytes_max;
         rules.cancel_users.clone_from(&self.devices.cancel_users);
+        rules.wave_minimum = self.devices.wave_minimum;
         let classes = self.classes.iter().map(|class| (Some(class.name.clone()), &class.devices));
         for (class, devices) in classes.chain([(None, &self.devices)]) {
             rules

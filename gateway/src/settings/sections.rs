@@ -172,6 +172,8 @@ section! {
         group_senders: Vec<UserId> = vec![UserId::truncated("*")];
         /// Users that may cancel other users' messages with a control message; * matches any characters.
         cancel_users: Vec<UserId> = Vec::new();
+        /// Successes that each wave of a rollout but the last needs, as a number or a percentage.
+        wave_minimum: mqe::area::WaveMinimum = mqe::area::WaveMinimum::default();
         /// Queues on which each message replaces the waiting ones; * matches any characters.
         newest_only: Vec<DeviceQueues> = Vec::new();
         /// Seconds for which a delivery record is kept after its last copy has an outcome.

@@ -110,6 +110,15 @@ macro_rules! numbers {
 
 numbers!(u32, u64);
 
+impl Setting for mqe::area::WaveMinimum {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        let minimum = scalar_text(value).and_then(|text| text.parse().ok());
+        minimum.ok_or_else(|| {
+            mismatch("a number of devices from 1, or a percentage such as \"50%\"", value).into()
+        })
+    }
+}
+
 impl Setting for SocketAddr {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let expected = "an address with port such as \"127.0.0.1:1414\" or \"[::1]:1414\"";

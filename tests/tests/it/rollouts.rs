@@ -1,5 +1,7 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
+mod stopping;
+
 use std::time::{Duration, SystemTime};
 
 use integration_tests::ha::{Node, Nodes, Role};

@@ -37,7 +37,7 @@ pub use crate::released::area::*;
 #[doc(hidden)]
 pub use common::{
     ALL_DEVICES, Audience, Deferral, Ending, GroupError, Pause, Release, Rollout, RolloutRequest,
-    RolloutStep, SenderMistake, TrackingError, Version, Wave, WaveCounts,
+    RolloutStep, SenderMistake, TrackingError, Version, Wave, WaveCounts, WaveMinimum,
 };
 pub use common::{
     AdoptError, AreaEffect, AreaSettings, Class, Classes, EnqueueError, FleetRules, LoginSettings, MoveError,

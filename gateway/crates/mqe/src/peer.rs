@@ -84,6 +84,8 @@ pub struct MovedRecord {
     pub(crate) awaits_summary: bool,
     /// Whether the message comes ahead of its time, so that the receiver must hold it.
     pub(crate) is_early: bool,
+    /// Whether the copy was sent again after a failure.
+    pub(crate) is_retry: bool,
     /// The version of a retained message or rollout, with the index of the copy's wave.
     pub(crate) version: Option<(u64, Option<u8>)>,
     /// The result that the device has reported before its confirmation.
@@ -266,8 +268,10 @@ pub fn decode_responses(bytes: &[u8]) -> Result<Vec<Response>, DecodeError> {
 impl MovedRecord {
     /// Returns an envelope with the record added, unless that would be too long.
     pub fn add_to(self, envelope: Bytes) -> Bytes {
-        let flags =
-            u8::from(self.is_cancelled) | u8::from(self.awaits_summary) << 1 | u8::from(self.is_early) << 2;
+        let flags = u8::from(self.is_cancelled)
+            | u8::from(self.awaits_summary) << 1
+            | u8::from(self.is_early) << 2
+            | u8::from(self.is_retry) << 3;
         let value = Value::Bytes([&[flags], self.address.trimmed()].concat().into());
         let Ok(mut fields) = Fields::from_bytes(&envelope) else { return envelope };
         if let Some((version, wave)) = self.version {
@@ -306,6 +310,7 @@ impl MovedRecord {
             is_cancelled: flags & 1 != 0,
             awaits_summary: flags & 2 != 0,
             is_early: flags & 4 != 0,
+            is_retry: flags & 8 != 0,
             version,
             result,
         })

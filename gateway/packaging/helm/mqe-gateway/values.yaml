@@ -39,6 +39,7 @@ config:
     onboarding: listed
     may_put: ["APP.*"]
     may_reply_to: []
+    wave_minimum: "50%"
   admin:
     require_confirmation: true
   # Used only with `postgres`.

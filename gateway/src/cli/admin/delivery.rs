@@ -324,7 +324,10 @@ fn format_report(report: &DeliveryReport) -> String {
     );
     let released = report.rollout.as_ref().map_or(usize::MAX, |rollout| rollout.released.into());
     for (index, (name, wave)) in names.iter().zip(&report.waves).enumerate() {
-        let progress = format!("{} of {} succeeded, {} failed", wave.succeeded, wave.copies, wave.failed);
+        let retrying =
+            if wave.retrying > 0 { format!(", {} being retried", wave.retrying) } else { String::new() };
+        let progress =
+            format!("{} of {} succeeded, {} failed{retrying}", wave.succeeded, wave.copies, wave.failed);
         pairs.push((name, if index < released { progress } else { "not released".to_owned() }));
     }
     format_pairs(&pairs) + "\n"

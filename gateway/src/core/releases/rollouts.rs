@@ -31,7 +31,7 @@ impl Reviews {
 
 impl Releases {
     pub(super) fn review_rollouts(&mut self, placement: &Placement, stores: &mut Stores, turn: &mut Turn) {
-        let waiting = stores.area.rollouts().filter(|(_, rollout)| rollout.deadline_ms().is_some());
+        let waiting = stores.area.rollouts().filter(|(_, rollout)| rollout.needs_review());
         let waiting = Vec::from_iter(waiting.filter_map(|(id, _)| stores.area.kept_message(id)));
         self.reviews.0.retain(|id, _| waiting.iter().any(|kept| kept.id == *id));
         for kept in waiting {

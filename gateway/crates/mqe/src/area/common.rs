@@ -12,6 +12,7 @@ mod rollout;
 mod settings;
 mod table;
 mod token;
+mod wave_minimum;
 
 pub use classes::{Class, Classes, Policy, QueueFullPolicy, matches};
 pub use effect::{AreaEffect, PendingReport};
@@ -20,7 +21,7 @@ pub use error::{
     ALL_DEVICES, AdoptError, EnqueueError, GroupError, MoveError, OnboardError, RecoverError, TrackingError,
 };
 pub(crate) use error::{
-    GROUPS_MAX, KEY_BYTES_MAX, NOT_BEFORE, REPLACE, RESULT, RETAIN, SUMMARY, TRACK, WAVES,
+    GROUPS_MAX, KEY_BYTES_MAX, NOT_BEFORE, REPLACE, RESULT, RETAIN, SUMMARY, TRACK, WAVE_MINIMUM, WAVES,
 };
 pub(crate) use notices::Notices;
 pub use notices::{Notice, NoticeKind, SenderMistake};
@@ -33,3 +34,4 @@ pub use rollout::{Ending, Pause, Rollout, RolloutRequest, RolloutStep, Wave, Wav
 pub use settings::{AreaSettings, FleetRules, LoginSettings, NonPersistent, Onboarding, ParkLimits};
 pub(crate) use table::Table;
 pub use token::{TOKEN_BYTES_MIN, TokenDigest};
+pub use wave_minimum::WaveMinimum;

@@ -19,6 +19,7 @@ pub(crate) const RETAIN: &str = "mqe_retain";
 pub(crate) const NOT_BEFORE: &str = "mqe_not_before";
 pub(crate) const RESULT: &str = "mqe_result";
 pub(crate) const WAVES: &str = "mqe_waves";
+pub(crate) const WAVE_MINIMUM: &str = "mqe_wave_minimum";
 pub(crate) const WAVES_MAX: usize = 20;
 pub(crate) const KEY_BYTES_MAX: usize = 128;
 

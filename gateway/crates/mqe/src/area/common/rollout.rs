@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{TrackingError, WAVES, WAVES_MAX};
 use super::release::{Audience, Release, Version};
+use super::wave_minimum::WaveMinimum;
 use crate::DeviceName;
 
 /// One step of a rollout.
@@ -40,6 +41,8 @@ pub struct WaveCounts {
     pub unanswered: u64,
     /// Those that have yet to be delivered.
     pub waiting: u64,
+    /// Those among the last two that were sent again after a failure.
+    pub retrying: u64,
 }
 
 /// The state of a rollout.
@@ -52,6 +55,9 @@ pub struct Rollout {
     pub(crate) success_percent: u8,
     /// The share of a wave that may fail.
     pub(crate) failure_percent: u8,
+    /// The successes that each wave needs in any case, if the message says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) minimum: Option<WaveMinimum>,
     pub(crate) timeout_s: u32,
     pub(crate) is_retained: bool,
     #[serde(default)]
@@ -69,6 +75,8 @@ struct Progress {
     pause: Option<Pause>,
     owes_report: bool,
     owes_retry: bool,
+    /// Whether its pause for failures ends by itself, if enough of the retried devices succeed.
+    is_retrying: bool,
     ending: Option<Ending>,
     /// Whether the ending has been released to the stores.
     has_ended: bool,
@@ -176,9 +184,9 @@ impl fmt::Display for Wave {
 }
 
 impl WaveCounts {
-    /// Returns the counts in the order of the fields.
+    /// Returns the counts in the order of the first five fields.
     pub fn from_array([copies, succeeded, failed, unanswered, waiting]: [u64; 5]) -> Self {
-        Self { copies, succeeded, failed, unanswered, waiting }
+        Self { copies, succeeded, failed, unanswered, waiting, retrying: 0 }
     }
 }
 
@@ -205,6 +213,7 @@ impl Rollout {
             waves,
             success_percent,
             failure_percent,
+            minimum: None,
             timeout_s,
             is_retained,
             progress: Progress::default(),
@@ -238,6 +247,11 @@ impl Rollout {
         is_waiting.then(|| wave_began_ms + u64::from(self.timeout_s) * 1_000)
     }
 
+    /// Returns whether its counts can change its state.
+    pub fn needs_review(&self) -> bool {
+        self.deadline_ms().is_some() || self.progress.is_retrying && !self.progress.owes_retry
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.progress.has_ended
     }
@@ -247,26 +261,50 @@ impl Rollout {
         !self.progress.has_ended || self.progress.ending == Some(Ending::Completed)
     }
 
-    /// Judges the released waves by their counts, which must be complete.
-    pub(crate) fn review(&mut self, counts: &[WaveCounts], now_ms: u64) {
-        let Some(deadline_ms) = self.deadline_ms() else { return };
+    /// Judges the released waves by their counts, which must be complete. `default_minimum` applies unless the message has its
+    /// own, but not to the last wave, which releases no other.
+    pub(crate) fn review(&mut self, counts: &[WaveCounts], default_minimum: WaveMinimum, now_ms: u64) {
+        if !self.needs_review() {
+            return;
+        }
         let wave = self.progress.released;
         let counts_of = |wave: u8| counts.get(usize::from(wave) - 1).copied().unwrap_or_default();
+        // Otherwise a retry moves failures that were within their own waves' limits to the latest one.
+        let do_failures_stand = self.progress.is_retrying || wave == 1;
+        let failures_of =
+            |counts: WaveCounts| counts.failed + if do_failures_stand { counts.retrying } else { 0 };
         for wave in self.progress.accepted + 1..=wave {
-            let WaveCounts { copies, failed, .. } = counts_of(wave);
+            let counts @ WaveCounts { copies, retrying, .. } = counts_of(wave);
+            let failed = failures_of(counts);
             if failed * 100 > copies * u64::from(self.failure_percent) {
-                return self.set_pause(Pause::Failures { wave, failed, copies });
+                let pause = Pause::Failures { wave, failed, copies };
+                if self.progress.is_retrying && retrying > 0 {
+                    self.progress.pause = Some(pause);
+                } else {
+                    self.set_pause(pause);
+                }
+                return;
             }
         }
-        let WaveCounts { copies, succeeded, failed, unanswered, waiting } = counts_of(wave);
-        let is_enough_of =
-            |total: u64| succeeded > 0 && succeeded * 100 >= total * u64::from(self.success_percent);
+        if self.progress.is_retrying {
+            self.end_pause(now_ms);
+        }
+
+        let Some(deadline_ms) = self.deadline_ms() else { return };
+        let latest @ WaveCounts { copies, succeeded, unanswered, waiting, .. } = counts_of(wave);
+        let is_last = usize::from(wave) == self.waves().len();
+        let minimum = self.minimum.unwrap_or(if is_last { WaveMinimum::default() } else { default_minimum });
+        let is_enough_of = |total: u64| {
+            succeeded >= minimum.of(copies).max(1)
+                && succeeded * 100 >= total * u64::from(self.success_percent)
+        };
+        let reached = copies.min(succeeded + failures_of(latest) + unanswered);
         let is_over = now_ms >= deadline_ms || unanswered + waiting == 0;
         // Earlier waves may have covered a percentage.
         let is_covered =
             copies == 0 && wave > 1 && matches!(self.waves()[usize::from(wave) - 1], Wave::Percent(_));
         // In the end only the devices that have had the message count, so that offline ones cannot hold the rollout up.
-        if is_covered || is_enough_of(copies) || (is_over && is_enough_of(succeeded + failed + unanswered)) {
+        if is_covered || is_enough_of(copies) || (is_over && is_enough_of(reached)) {
             self.progress.passed = wave;
         } else if copies == 0 {
             self.set_pause(Pause::NoDevices { wave });
@@ -291,17 +329,18 @@ impl Rollout {
         let has_paused_itself = self.progress.pause.is_some_and(|pause| pause != Pause::Requested);
         match request {
             RolloutRequest::Pause if self.progress.pause.is_none() => self.set_pause(Pause::Requested),
+            RolloutRequest::Pause => self.progress.is_retrying = false,
             RolloutRequest::Resume if self.progress.pause.is_some() => {
                 if has_paused_itself {
                     self.progress.passed = self.progress.released;
                     self.progress.accepted = self.progress.released;
                 }
-                self.progress.pause = None;
-                self.progress.wave_began_ms = now_ms;
+                self.end_pause(now_ms);
             }
             RolloutRequest::Retry if self.progress.released > 0 => {
                 self.progress.owes_retry = true;
-                self.progress.pause.take_if(|_| has_paused_itself);
+                self.progress.is_retrying = self.failed_wave().is_some();
+                self.progress.pause.take_if(|_| has_paused_itself && !self.progress.is_retrying);
             }
             _ => {}
         }
@@ -314,6 +353,7 @@ impl Rollout {
         }
         self.progress.pause = None;
         self.progress.owes_retry = false;
+        self.progress.is_retrying = false;
     }
 
     pub(crate) fn next_step(&self, version: Version) -> Option<RolloutStep> {
@@ -333,6 +373,7 @@ impl Rollout {
             return Some(RolloutStep::Report);
         } else if owes_retry {
             release.audience = Audience::Failed;
+            release.wave = self.failed_wave().map(|wave| wave - 1).or(release.wave);
             release.is_running = !has_ended;
         } else if has_ended || pause.is_some() || (ending.is_none() && passed < released) {
             return None;
@@ -375,102 +416,23 @@ impl Rollout {
         }
     }
 
+    /// Returns the wave whose failures have paused it.
+    fn failed_wave(&self) -> Option<u8> {
+        if let Some(Pause::Failures { wave, .. }) = self.progress.pause { Some(wave) } else { None }
+    }
+
     fn set_pause(&mut self, pause: Pause) {
         self.progress.pause = Some(pause);
         self.progress.owes_report = true;
+        self.progress.is_retrying = false;
+    }
+
+    fn end_pause(&mut self, now_ms: u64) {
+        self.progress.pause = None;
+        self.progress.is_retrying = false;
+        self.progress.wave_began_ms = now_ms;
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TIMEOUT_MS: u64 = 60_000;
-
-    fn start(waves: &str) -> Rollout {
-        let mut rollout = Rollout::new(waves.parse().unwrap(), [90, 10], 60, true);
-        step(&mut rollout);
-        rollout
-    }
-
-    /// Performs the next step, and returns the audience if it is a release.
-    fn step(rollout: &mut Rollout) -> Option<Audience> {
-        let step = rollout.next_step(Version(1))?;
-        rollout.complete_step(&step, 0);
-        if let RolloutStep::Release(release) = step { Some(release.audience) } else { None }
-    }
-
-    #[test]
-    fn waves_are_checked() {
-        for valid in ["100%", "pilot, 10%,100%", "/pilot,north,1%,99%,100%"] {
-            assert!(valid.parse::<Waves>().is_ok(), "{valid}");
-        }
-        let too_many = (80..=100).map(|percent| format!("{percent}%")).collect::<Vec<_>>().join(",");
-        for invalid in [
-            "",
-            "pilot",
-            "0%,100%",
-            "50%,10%,100%",
-            "101%",
-            "10,100%",
-            "a,a,100%",
-            "100%,pilot",
-            "a b,100%",
-            "1.5%,100%",
-            &too_many,
-        ] {
-            assert!(invalid.parse::<Waves>().is_err(), "{invalid}");
-        }
-    }
-
-    #[test]
-    fn wave_is_judged_by_its_counts() {
-        let too_few = |succeeded| Err(Pause::TooFewSucceeded { wave: 1, succeeded, copies: 10 });
-        // The counts are of all copies, and of those that have succeeded, failed, not answered and not been delivered.
-        let cases = [
-            ([10, 9, 0, 0, 1], 0, Ok(true)),
-            ([10, 9, 1, 0, 0], 0, Ok(true)),
-            ([10, 8, 1, 0, 1], 0, Ok(false)),
-            ([10, 0, 2, 0, 8], 0, Err(Pause::Failures { wave: 1, failed: 2, copies: 10 })),
-            ([10, 3, 0, 0, 7], TIMEOUT_MS - 1, Ok(false)),
-            ([10, 3, 0, 0, 7], TIMEOUT_MS, Ok(true)),
-            ([10, 3, 0, 7, 0], TIMEOUT_MS, too_few(3)),
-            ([10, 0, 0, 0, 10], TIMEOUT_MS, too_few(0)),
-            ([10, 0, 0, 0, 0], 0, too_few(0)),
-            ([0; 5], 0, Err(Pause::NoDevices { wave: 1 })),
-        ];
-        for (counts, now_ms, expected) in cases {
-            let mut rollout = start("pilot,100%");
-            rollout.review(&[WaveCounts::from_array(counts)], now_ms);
-            let outcome = rollout.pause().map_or_else(|| Ok(step(&mut rollout).is_some()), Err);
-            assert_eq!(outcome, expected, "{counts:?} at {now_ms}");
-        }
-    }
-
-    #[test]
-    fn late_failures_pause_a_later_wave_until_they_are_accepted() {
-        let mut rollout = start("pilot,50%,100%");
-        rollout.review(&[WaveCounts::from_array([10, 3, 0, 0, 7])], TIMEOUT_MS);
-        assert_eq!(step(&mut rollout), Some(Audience::Percent(50)));
-        let counts = [[10, 3, 7, 0, 0], [10, 10, 0, 0, 0], [10, 10, 0, 0, 0]].map(WaveCounts::from_array);
-        rollout.review(&counts, 0);
-        assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
-        assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
-        rollout.apply_request(RolloutRequest::Resume, 0);
-        assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
-        rollout.review(&counts, 0);
-        assert_eq!(step(&mut rollout), Some(Audience::All));
-        assert_eq!(rollout.ending(), Some(Ending::Completed));
-    }
-
-    #[test]
-    fn requested_pause_neither_passes_a_wave_nor_ends_with_a_retry() {
-        let mut rollout = start("pilot,100%");
-        rollout.apply_request(RolloutRequest::Pause, 0);
-        rollout.apply_request(RolloutRequest::Retry, 0);
-        assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
-        assert_eq!(rollout.pause(), Some(Pause::Requested));
-        rollout.apply_request(RolloutRequest::Resume, 0);
-        assert_eq!(rollout.next_step(Version(1)), None);
-    }
-}
+mod tests;

@@ -36,7 +36,7 @@ use store::{Batch, Commit, Id, UnitId};
 use super::Messages;
 use super::transaction::Transaction;
 use crate::Now;
-use crate::area::common::{DeviceNumber, keys};
+use crate::area::common::{DeviceNumber, WaveMinimum, keys};
 use crate::area::registry::Registry;
 pub(crate) use credit::Freed;
 pub(crate) use extras::Selection;
@@ -78,6 +78,8 @@ pub struct TrackingRules {
     pub newest_only: Vec<(Option<String>, String)>,
     /// Patterns for the users that may cancel other users' messages.
     pub cancel_users: Vec<UserId>,
+    /// The successes that each wave but the last needs, unless its message says otherwise.
+    pub wave_minimum: WaveMinimum,
 }
 
 #[derive(Debug, Default)]

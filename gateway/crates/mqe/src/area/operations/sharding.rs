@@ -191,6 +191,7 @@ impl Area {
     ) -> Result<(), EnqueueError> {
         let awaits_summary = self.wants_summary(message);
         let record = MovedRecord {
+            is_retry: false,
             address: device,
             is_cancelled: false,
             is_early: false,

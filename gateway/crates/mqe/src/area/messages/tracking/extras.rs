@@ -32,6 +32,9 @@ pub(super) struct Extras {
     pub(super) wave: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) selection: Option<Selection>,
+    /// Whether its copies are from the record of a retry, because they were held or have moved from another member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) continues_retry: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rollout: Option<Rollout>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,6 +102,11 @@ impl Extras {
         let shares_body = self.copy_of.is_some_and(|link| link.shares_body);
         let bytes = self.kept.as_ref().filter(|_| !shares_body).map_or(0, |kept| kept.bytes);
         Usage { devices: 0, messages: 1, bytes }
+    }
+
+    /// Returns whether its copies were sent again after a failure.
+    pub(super) fn is_retry(&self) -> bool {
+        self.continues_retry || matches!(self.selection, Some(Selection::Failed))
     }
 
     pub(super) fn is_follower(&self) -> bool {

@@ -69,6 +69,7 @@ impl Tracking {
         extras.is_summarized = self.is_sharded && reply.is_none();
         extras.version = record.version().filter(|_| is_in_fleet);
         extras.wave = record.wave().filter(|_| is_in_fleet);
+        extras.continues_retry = record.is_retry() && is_in_fleet;
         NewRecord::new(moved, reply.cloned().unwrap_or_default())
     }
 }

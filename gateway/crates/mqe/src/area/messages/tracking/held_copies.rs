@@ -47,6 +47,7 @@ impl Record {
         extras.copy_of = Some(copy_of);
         extras.version = other.version();
         extras.wave = other.wave();
+        extras.continues_retry = other.is_retry();
     }
 }
 

@@ -290,7 +290,8 @@ impl Messages {
     }
 
     pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts]) {
-        self.tracking.change_rollout(id, |rollout| rollout.review(counts, self.now.wall_ms));
+        let minimum = self.tracking.rules.as_ref().map(|rules| rules.wave_minimum).unwrap_or_default();
+        self.tracking.change_rollout(id, |rollout| rollout.review(counts, minimum, self.now.wall_ms));
     }
 
     pub(crate) fn apply_request(&mut self, msg_id: MsgId, request: RolloutRequest) {

@@ -51,6 +51,7 @@ impl Tracking {
         Some(MovedRecord {
             address,
             is_early: record.is_early(),
+            is_retry: record.is_retry(),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.part_reply(at, record).is_some(),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
@@ -67,7 +68,13 @@ impl Tracking {
             return None;
         }
         let identity = |record: &Record| {
-            let release = (record.version(), record.wave(), record.result_s(), record.is_summarized());
+            let release = (
+                record.version(),
+                record.wave(),
+                record.is_retry(),
+                record.result_s(),
+                record.is_summarized(),
+            );
             (record.address, record.queue, record.origin, record.put_at, record.is_cancelled, release)
         };
         let mut newest = self.records.with_msg_id(new.msg_id, FIRST_ID).rev().take(SEARCHED_MAX);
@@ -118,6 +125,7 @@ impl Messages {
             let extras = record.extras.get_or_insert_default();
             extras.version = Some(Version(version));
             extras.wave = wave;
+            extras.continues_retry = moved.is_retry;
         }
         if is_summarized {
             record.extras.get_or_insert_default().is_summarized = true;

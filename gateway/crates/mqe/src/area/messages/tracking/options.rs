@@ -8,7 +8,7 @@ use mq_wire::{DataDescription, Folder, FormatName, PropertyHeaders, parse_proper
 
 use crate::area::common::{
     KEY_BYTES_MAX, NOT_BEFORE, REPLACE, RESULT, RETAIN, Rollout, SUMMARY, SenderMistake, TRACK,
-    TrackingError, WAVES, Waves,
+    TrackingError, WAVE_MINIMUM, WAVES, Waves,
 };
 use crate::convert::to_field_value;
 use crate::fields::Value;
@@ -18,7 +18,7 @@ const RESULT_TIMEOUT: &str = "mqe_result_timeout";
 const WAVE_SUCCESS: &str = "mqe_wave_success";
 const WAVE_FAILURES: &str = "mqe_wave_failures";
 const WAVE_TIMEOUT: &str = "mqe_wave_timeout";
-const OPTIONS: [&str; 11] = [
+const OPTIONS: [&str; 12] = [
     REPLACE,
     SUMMARY,
     TRACK,
@@ -29,6 +29,7 @@ const OPTIONS: [&str; 11] = [
     WAVES,
     WAVE_SUCCESS,
     WAVE_FAILURES,
+    WAVE_MINIMUM,
     WAVE_TIMEOUT,
 ];
 const SUCCESS_PERCENT_DEFAULT: u32 = 90;
@@ -109,10 +110,14 @@ impl Options {
             let failures = number(WAVE_FAILURES, 0..=100, "a percentage from 0 to 100")?
                 .unwrap_or(FAILURE_PERCENT_DEFAULT);
             let timeout_s = number(WAVE_TIMEOUT, 1..=TIMEOUT_S_MAX, TIMEOUTS)?.unwrap_or(TIMEOUT_S_DEFAULT);
-            options.rollout =
-                Some(Rollout::new(waves, [success as u8, failures as u8], timeout_s, options.is_retained));
-        } else if let Some(name) =
-            [WAVE_SUCCESS, WAVE_FAILURES, WAVE_TIMEOUT].into_iter().find(|name| find(name).is_some())
+            let mut rollout =
+                Rollout::new(waves, [success as u8, failures as u8], timeout_s, options.is_retained);
+            rollout.minimum =
+                find(WAVE_MINIMUM).map(|it| scalar_text(&it).unwrap_or_default().parse()).transpose()?;
+            options.rollout = Some(rollout);
+        } else if let Some(name) = [WAVE_SUCCESS, WAVE_FAILURES, WAVE_MINIMUM, WAVE_TIMEOUT]
+            .into_iter()
+            .find(|name| find(name).is_some())
         {
             return Err(TrackingError::Needs { name, needed: "the property mqe_waves" });
         }
@@ -191,7 +196,7 @@ fn resembles_option(name: &str) -> bool {
 }
 
 pub(super) fn is_wave_option(name: &str) -> bool {
-    [WAVES, WAVE_SUCCESS, WAVE_FAILURES, WAVE_TIMEOUT].contains(&without_folder(name))
+    [WAVES, WAVE_SUCCESS, WAVE_FAILURES, WAVE_MINIMUM, WAVE_TIMEOUT].contains(&without_folder(name))
 }
 
 /// Returns a string or an integer as text.

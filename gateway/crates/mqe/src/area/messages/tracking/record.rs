@@ -219,6 +219,10 @@ impl Record {
         self.extras.as_ref()?.wave
     }
 
+    pub(super) fn is_retry(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.is_retry())
+    }
+
     pub(super) fn is_summarized(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.is_summarized)
     }

@@ -313,7 +313,15 @@ impl DeliveryView {
             sum.failed +=
                 results.failed.iter().sum::<u64>() + results.missing + counts[CopyState::DeadLettered];
             sum.unanswered += results.awaited;
-            sum.waiting += counts[CopyState::Waiting] + counts[CopyState::InDoubt];
+            let waiting = counts[CopyState::Waiting] + counts[CopyState::InDoubt];
+            sum.waiting += waiting;
+            // A result can overtake its confirmation.
+            let early_results =
+                (results.applied + results.failed.iter().sum::<u64>() + results.missing + results.awaited)
+                    .saturating_sub(counts[CopyState::Delivered]);
+            if extras.is_retry() {
+                sum.retrying += (waiting + results.awaited).saturating_sub(early_results);
+            }
         }
     }
 }

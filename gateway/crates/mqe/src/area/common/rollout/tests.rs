@@ -1,0 +1,152 @@
+//! Tests of the rules by which a rollout proceeds.
+
+use super::*;
+
+const TIMEOUT_MS: u64 = 60_000;
+
+fn start(waves: &str) -> Rollout {
+    let mut rollout = Rollout::new(waves.parse().unwrap(), [90, 10], 60, true);
+    step(&mut rollout);
+    rollout
+}
+
+fn review(rollout: &mut Rollout, counts: &[WaveCounts], now_ms: u64) {
+    rollout.review(counts, WaveMinimum::default(), now_ms);
+}
+
+/// Performs the next step, and returns the audience if it is a release.
+fn step(rollout: &mut Rollout) -> Option<Audience> {
+    let step = rollout.next_step(Version(1))?;
+    rollout.complete_step(&step, 0);
+    if let RolloutStep::Release(release) = step { Some(release.audience) } else { None }
+}
+
+#[test]
+fn waves_are_checked() {
+    for valid in ["100%", "pilot, 10%,100%", "/pilot,north,1%,99%,100%"] {
+        assert!(valid.parse::<Waves>().is_ok(), "{valid}");
+    }
+    let too_many = (80..=100).map(|percent| format!("{percent}%")).collect::<Vec<_>>().join(",");
+    for invalid in [
+        "",
+        "pilot",
+        "0%,100%",
+        "50%,10%,100%",
+        "101%",
+        "10,100%",
+        "a,a,100%",
+        "100%,pilot",
+        "a b,100%",
+        "1.5%,100%",
+        &too_many,
+    ] {
+        assert!(invalid.parse::<Waves>().is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn wave_is_judged_by_its_counts() {
+    let too_few = |succeeded| Err(Pause::TooFewSucceeded { wave: 1, succeeded, copies: 10 });
+    // The counts are of all copies, and of those that have succeeded, failed, not answered and not been delivered.
+    let cases = [
+        ([10, 9, 0, 0, 1], 0, Ok(true)),
+        ([10, 9, 1, 0, 0], 0, Ok(true)),
+        ([10, 8, 1, 0, 1], 0, Ok(false)),
+        ([10, 0, 2, 0, 8], 0, Err(Pause::Failures { wave: 1, failed: 2, copies: 10 })),
+        ([10, 3, 0, 0, 7], TIMEOUT_MS - 1, Ok(false)),
+        ([10, 3, 0, 0, 7], TIMEOUT_MS, Ok(true)),
+        ([10, 3, 0, 7, 0], TIMEOUT_MS, too_few(3)),
+        ([10, 0, 0, 0, 10], TIMEOUT_MS, too_few(0)),
+        ([10, 0, 0, 0, 0], 0, too_few(0)),
+        ([0; 5], 0, Err(Pause::NoDevices { wave: 1 })),
+    ];
+    for (counts, now_ms, expected) in cases {
+        let mut rollout = start("pilot,100%");
+        review(&mut rollout, &[WaveCounts::from_array(counts)], now_ms);
+        let outcome = rollout.pause().map_or_else(|| Ok(step(&mut rollout).is_some()), Err);
+        assert_eq!(outcome, expected, "{counts:?} at {now_ms}");
+    }
+}
+
+#[test]
+fn late_failures_pause_a_later_wave_until_they_are_accepted() {
+    let mut rollout = start("pilot,50%,100%");
+    review(&mut rollout, &[WaveCounts::from_array([10, 3, 0, 0, 7])], TIMEOUT_MS);
+    assert_eq!(step(&mut rollout), Some(Audience::Percent(50)));
+    let counts = [[10, 3, 7, 0, 0], [10, 10, 0, 0, 0], [10, 10, 0, 0, 0]].map(WaveCounts::from_array);
+    review(&mut rollout, &counts, 0);
+    assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
+    assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
+    rollout.apply_request(RolloutRequest::Resume, 0);
+    assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
+    review(&mut rollout, &counts, 0);
+    assert_eq!(step(&mut rollout), Some(Audience::All));
+    assert_eq!(rollout.ending(), Some(Ending::Completed));
+}
+
+/// Returns a rollout in its second wave, which is paused for the first and retried.
+fn retried() -> Rollout {
+    let mut rollout = start("pilot,100%");
+    review(&mut rollout, &[WaveCounts::from_array([10, 1, 0, 0, 9])], TIMEOUT_MS);
+    step(&mut rollout);
+    review(&mut rollout, &[[10, 1, 9, 0, 0], [900, 900, 0, 0, 0]].map(WaveCounts::from_array), 0);
+    rollout.apply_request(RolloutRequest::Retry, 0);
+    assert_eq!(step(&mut rollout), None);
+    let retry = rollout.next_step(Version(1));
+    assert!(matches!(retry, Some(RolloutStep::Release(Release { wave: Some(0), .. }))), "{retry:?}");
+    step(&mut rollout);
+    rollout
+}
+
+/// Returns its counts, with this number of pilots that have failed again and that are offline.
+fn after_retry(failed: u64, retrying: u64) -> [WaveCounts; 2] {
+    let pilots = WaveCounts::from_array([10, 10 - failed - retrying, failed, 0, retrying]);
+    [WaveCounts { retrying, ..pilots }, WaveCounts::from_array([900, 900, 0, 0, 0])]
+}
+
+#[test]
+fn retry_ends_a_pause_only_through_successes() {
+    let mut rollout = retried();
+    review(&mut rollout, &after_retry(0, 2), 10 * TIMEOUT_MS);
+    assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 1, failed: 2, copies: 10 }));
+    assert_eq!(rollout.next_step(Version(1)), None);
+    review(&mut rollout, &after_retry(0, 1), 10 * TIMEOUT_MS);
+    assert_eq!(step(&mut rollout), Some(Audience::All));
+}
+
+#[test]
+fn pause_lasts_if_the_retry_fails_or_an_operator_asks() {
+    let mut failed = retried();
+    review(&mut failed, &after_retry(2, 0), 0);
+    assert_eq!(failed.next_step(Version(1)), Some(RolloutStep::Report));
+    let mut held = retried();
+    held.apply_request(RolloutRequest::Pause, 0);
+    for mut rollout in [failed, held] {
+        review(&mut rollout, &after_retry(0, 0), 0);
+        assert!(rollout.pause().is_some());
+    }
+}
+
+#[test]
+fn default_minimum_spares_the_last_wave() {
+    let counts = [WaveCounts::from_array([10, 4, 0, 0, 6])];
+    let half = WaveMinimum::Percent(50);
+    for (waves, own, has_passed) in
+        [("pilot,100%", None, false), ("100%", None, true), ("100%", Some(half), false)]
+    {
+        let mut rollout = Rollout { minimum: own, ..start(waves) };
+        rollout.review(&counts, half, TIMEOUT_MS);
+        assert_eq!(rollout.pause().is_none(), has_passed, "{waves} {own:?}");
+    }
+}
+
+#[test]
+fn requested_pause_neither_passes_a_wave_nor_ends_with_a_retry() {
+    let mut rollout = start("pilot,100%");
+    rollout.apply_request(RolloutRequest::Pause, 0);
+    rollout.apply_request(RolloutRequest::Retry, 0);
+    assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
+    assert_eq!(rollout.pause(), Some(Pause::Requested));
+    rollout.apply_request(RolloutRequest::Resume, 0);
+    assert_eq!(rollout.next_step(Version(1)), None);
+}

@@ -1,0 +1,135 @@
+//! A version does not spread on too little evidence, and its correction is not refused.
+
+use super::*;
+use crate::inputs::assert_shell;
+
+/// Runs a test at a single gateway, and at a hub whose devices are all at a member.
+fn with_and_without_member(config: &str, test: impl Fn(&Service, &Service)) {
+    let gateway = start(&[LISTED, config]);
+    test(&gateway, &gateway);
+
+    let config = [LISTED, config].concat();
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    test(&shards[0], &shards[1]);
+}
+
+/// Adds SHOP1 to SHOP6, of which the first four are pilots, and starts a rollout.
+fn start_rollout(hub: &Service, options: &str) -> String {
+    add_shops(hub, 6);
+    succeeds(hub, "groups add pilot SHOP3 SHOP4", "");
+    let id = put(
+        hub,
+        "PRICES%/all",
+        "list",
+        &format!("{RETAIN} {RESULT} --property mqe_waves=pilot,100% {options}"),
+    );
+    wait_for_report(hub, &id, "/copies", 4);
+    id
+}
+
+fn answer(owner: &Service, shop: &str, id: &str, result: &str) {
+    http::call(owner, &format!("GET /v1/devices/{shop}/messages/next?wait=30"), &[], "");
+    assert_eq!(http::receive(owner, shop), "list");
+    assert_eq!(report_result(owner, shop, id, result), 204);
+}
+
+/// Returns the state of a rollout and the number of released waves.
+fn progress(hub: &Service, id: &str) -> Value {
+    let rollout = report(hub, id)["rollout"].take();
+    json!([rollout["state"], rollout["released"]])
+}
+
+#[test]
+fn failures_stand_during_a_retry_until_their_devices_succeed() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let [hub, member] = [&shards[0], &shards[1]];
+    let id = start_rollout(hub, "--property mqe_wave_failures=25 --property mqe_wave_success=25");
+    for shop in ["SHOP2", "SHOP3", "SHOP4"] {
+        answer(hub, shop, &id, "failed: line 7");
+    }
+    hub.wait_until_problem("in wave 1 failed");
+    answer(hub, "SHOP1", &id, "applied");
+    succeeds(hub, &format!("deliveries retry {id}"), "again");
+    wait_for_report(hub, &id, "/waves/0/retrying", 3);
+
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    answer(member, "SHOP2", &id, "applied");
+    hub.wait_until_problem("2 of the 4 devices in wave 1 failed");
+    assert_eq!(progress(hub, &id), json!(["paused", 1]));
+    answer(member, "SHOP3", &id, "applied");
+    wait_for_report(hub, &id, "/rollout/released", 2);
+}
+
+#[test]
+fn wave_needs_its_minimum_of_successes() {
+    with_and_without_member("", |hub, owner| {
+        let id = start_rollout(hub, "--property mqe_wave_success=25 --property mqe_wave_minimum=75%");
+        for shop in ["SHOP1", "SHOP2"] {
+            answer(owner, shop, &id, "applied");
+        }
+        succeeds(hub, "devices purge SHOP3 --yes && gw devices purge SHOP4 --yes", "");
+        hub.wait_until_problem("only 2 of the 4 devices in wave 1 had succeeded");
+        assert_eq!(progress(hub, &id), json!(["paused", 1]));
+    });
+}
+
+#[test]
+fn configured_minimum_applies_unless_the_message_has_its_own() {
+    for (options, expected) in
+        [("", json!(["paused", 1])), ("--property mqe_wave_minimum=1", json!(["running", 2]))]
+    {
+        let gateway = start(&[LISTED, "wave_minimum = '50%'\n"]);
+        let id = start_rollout(&gateway, options);
+        answer(&gateway, "SHOP1", &id, "applied");
+        succeeds(
+            &gateway,
+            "devices purge SHOP2 --yes && gw devices purge SHOP3 --yes && gw devices purge SHOP4 --yes",
+            "",
+        );
+        wait::until("the verdict", TIMEOUT, || (progress(&gateway, &id) == expected).then_some(()));
+    }
+}
+
+#[test]
+fn correction_takes_the_place_of_its_predecessors_in_the_limits() {
+    with_and_without_member("total_bytes_max = 250000\n", |hub, owner| {
+        add_shops(hub, 2);
+        std::fs::write(hub.folder().join("long"), [b'x'; 100_000]).unwrap();
+        let send = |key: &str| {
+            format!(
+                "send /pilot PRICES --file long --property mqe_replace={key} --property mqe_retain=true --property mqe_waves=100%"
+            )
+        };
+        for (current, key) in [(1.0, "a"), (2.0, "b"), (2.0, "a")] {
+            succeeds(hub, &send(key), "");
+            for shop in ["SHOP1", "SHOP2"] {
+                pull(owner, shop, 1);
+            }
+            wait::until("the end of the rollout", TIMEOUT, || {
+                (hub.metric("mqe_messages_current") == current && hub.metric("mqe_rollouts") == 0.0)
+                    .then_some(())
+            });
+        }
+        fails(hub, &send("c"), "cancel one first");
+    });
+}
+
+#[test]
+fn unfinished_rollout_can_be_corrected_at_their_limit() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 3);
+    let send = |key: &str| {
+        format!("send /all PRICES list --property mqe_replace={key} --property mqe_waves=pilot,100%")
+    };
+    assert_shell(
+        &gateway,
+        &format!("for key in $(seq 100); do gw {} || exit 1; done", send("$key")),
+        true,
+        "",
+    );
+    fails(&gateway, &send("101"), "cancel one first");
+    succeeds(&gateway, &send("7"), "");
+}
