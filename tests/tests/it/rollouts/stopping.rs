@@ -64,6 +64,21 @@ fn failures_stand_during_a_retry_until_their_devices_succeed() {
 }
 
 #[test]
+fn device_whose_retry_is_purged_counts_once() {
+    let gateway = start(&[LISTED]);
+    let id = start_rollout(&gateway, "--property mqe_wave_failures=25");
+    for shop in ["SHOP1", "SHOP2"] {
+        answer(&gateway, shop, &id, "failed: line 7");
+    }
+    gateway.wait_until_problem("in wave 1 failed");
+    succeeds(&gateway, &format!("deliveries retry {id}"), "");
+    wait_for_report(&gateway, &id, "/waves/0/retrying", 2);
+    succeeds(&gateway, "devices purge SHOP1 --yes && gw devices purge SHOP2 --yes", "");
+    wait_for_report(&gateway, &id, "/waves/0/failed", 2);
+    assert_eq!(report(&gateway, &id)["waves"][0]["copies"], 4);
+}
+
+#[test]
 fn wave_needs_its_minimum_of_successes() {
     with_and_without_member("", |hub, owner| {
         let id = start_rollout(hub, "--property mqe_wave_success=25 --property mqe_wave_minimum=75%");
@@ -113,6 +128,9 @@ fn correction_takes_the_place_of_its_predecessors_in_the_limits() {
                     .then_some(())
             });
         }
+        for key in ["a", "b"] {
+            succeeds(hub, &format!("{} --delay 1d", send(key)), "");
+        }
         fails(hub, &send("c"), "cancel one first");
     });
 }
@@ -131,5 +149,7 @@ fn unfinished_rollout_can_be_corrected_at_their_limit() {
         "",
     );
     fails(&gateway, &send("101"), "cancel one first");
-    succeeds(&gateway, &send("7"), "");
+    for key in ["7", "8"] {
+        succeeds(&gateway, &format!("{} --delay 1d", send(key)), "");
+    }
 }

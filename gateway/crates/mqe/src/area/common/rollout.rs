@@ -77,6 +77,10 @@ struct Progress {
     owes_retry: bool,
     /// Whether its pause for failures ends by itself, if enough of the retried devices succeed.
     is_retrying: bool,
+    /// The failures in the waves before the latest, when they were last judged.
+    earlier_failures: u64,
+    /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
+    tolerated_retries: (u8, u64),
     ending: Option<Ending>,
     /// Whether the ending has been released to the stores.
     has_ended: bool,
@@ -269,20 +273,20 @@ impl Rollout {
         }
         let wave = self.progress.released;
         let counts_of = |wave: u8| counts.get(usize::from(wave) - 1).copied().unwrap_or_default();
-        // Otherwise a retry moves failures that were within their own waves' limits to the latest one.
-        let do_failures_stand = self.progress.is_retrying || wave == 1;
-        let failures_of =
-            |counts: WaveCounts| counts.failed + if do_failures_stand { counts.retrying } else { 0 };
+        self.progress.earlier_failures = (1..wave).map(|wave| counts_of(wave).failed).sum();
+        let (retried_wave, tolerated) = self.progress.tolerated_retries;
+        // A failure stands while its device is retried.
+        let failures_in = |wave: u8| {
+            let WaveCounts { failed, retrying, .. } = counts_of(wave);
+            failed + retrying.saturating_sub(if wave == retried_wave { tolerated } else { 0 })
+        };
         for wave in self.progress.accepted + 1..=wave {
-            let counts @ WaveCounts { copies, retrying, .. } = counts_of(wave);
-            let failed = failures_of(counts);
+            let WaveCounts { copies, retrying, .. } = counts_of(wave);
+            let failed = failures_in(wave);
             if failed * 100 > copies * u64::from(self.failure_percent) {
-                let pause = Pause::Failures { wave, failed, copies };
-                if self.progress.is_retrying && retrying > 0 {
-                    self.progress.pause = Some(pause);
-                } else {
-                    self.set_pause(pause);
-                }
+                self.progress.owes_report |= !self.progress.is_retrying || retrying == 0;
+                self.progress.pause = Some(Pause::Failures { wave, failed, copies });
+                self.progress.is_retrying = retrying > 0;
                 return;
             }
         }
@@ -291,14 +295,14 @@ impl Rollout {
         }
 
         let Some(deadline_ms) = self.deadline_ms() else { return };
-        let latest @ WaveCounts { copies, succeeded, unanswered, waiting, .. } = counts_of(wave);
+        let WaveCounts { copies, succeeded, unanswered, waiting, .. } = counts_of(wave);
         let is_last = usize::from(wave) == self.waves().len();
         let minimum = self.minimum.unwrap_or(if is_last { WaveMinimum::default() } else { default_minimum });
         let is_enough_of = |total: u64| {
             succeeded >= minimum.of(copies).max(1)
                 && succeeded * 100 >= total * u64::from(self.success_percent)
         };
-        let reached = copies.min(succeeded + failures_of(latest) + unanswered);
+        let reached = copies.min(succeeded + failures_in(wave) + unanswered);
         let is_over = now_ms >= deadline_ms || unanswered + waiting == 0;
         // Earlier waves may have covered a percentage.
         let is_covered =
@@ -398,7 +402,11 @@ impl Rollout {
         let progress = &mut self.progress;
         match step {
             RolloutStep::Report => progress.owes_report = false,
-            RolloutStep::Release(Release { audience: Audience::Failed, .. }) => {
+            RolloutStep::Release(Release { audience: Audience::Failed, wave, .. }) => {
+                if wave.map(|index| index + 1) == Some(progress.released) {
+                    progress.tolerated_retries =
+                        (progress.released, std::mem::take(&mut progress.earlier_failures));
+                }
                 progress.owes_retry = false;
                 progress.wave_began_ms = now_ms;
                 if !progress.has_ended {
@@ -424,7 +432,6 @@ impl Rollout {
     fn set_pause(&mut self, pause: Pause) {
         self.progress.pause = Some(pause);
         self.progress.owes_report = true;
-        self.progress.is_retrying = false;
     }
 
     fn end_pause(&mut self, now_ms: u64) {

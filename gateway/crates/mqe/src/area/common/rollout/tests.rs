@@ -128,6 +128,28 @@ fn pause_lasts_if_the_retry_fails_or_an_operator_asks() {
 }
 
 #[test]
+fn retry_hides_no_failure_of_a_later_wave_but_adds_none_from_one_that_has_passed() {
+    for (earlier, latest, is_paused) in [(0, 3, true), (5, 0, false), (5, 3, true)] {
+        let mut rollout = start("a,b,100%");
+        let first = WaveCounts::from_array([100, 100 - earlier, earlier, 0, 0]);
+        review(&mut rollout, &[first], 0);
+        step(&mut rollout);
+        review(&mut rollout, &[first, WaveCounts::from_array([4, 0, 0, 0, 4])], TIMEOUT_MS);
+        rollout.apply_request(RolloutRequest::Retry, 0);
+        assert_eq!(step(&mut rollout), Some(Audience::Failed));
+
+        let first = WaveCounts::from_array([100 - earlier, 100 - earlier, 0, 0, 0]);
+        let retrying = earlier + latest;
+        let second =
+            WaveCounts { retrying, ..WaveCounts::from_array([4 + earlier, 4 - latest, 0, 0, retrying]) };
+        review(&mut rollout, &[first, second], TIMEOUT_MS);
+        assert_eq!(rollout.pause().is_some(), is_paused, "{earlier} {latest}");
+        review(&mut rollout, &[first, WaveCounts::from_array([4 + earlier, 4 + earlier, 0, 0, 0])], 0);
+        assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
+    }
+}
+
+#[test]
 fn default_minimum_spares_the_last_wave() {
     let counts = [WaveCounts::from_array([10, 4, 0, 0, 6])];
     let half = WaveMinimum::Percent(50);

@@ -1,6 +1,6 @@
 //! The limits for the messages that are held or current (limits.md#rollouts).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Tracking;
 use super::kept::{BYTES_MAX, ROLLOUTS_MAX, SCHEDULED_MAX};
@@ -71,23 +71,41 @@ impl Tracking {
         usage
     }
 
-    /// Subtracts the versions whose place a new one takes, and the bodies that are counted twice.
+    /// Subtracts the bodies that are counted twice. For a correction, each key then counts only with its largest version, and
+    /// its own key not at all.
     fn make_room(&self, usage: &mut KeptUsage, new: &Record) {
-        let mut counted = BTreeSet::new();
-        let mut has_unstarted = false;
-        for old in self.kept.current.iter().chain(&self.kept.rollouts).filter_map(|id| self.records.get(*id))
-        {
+        let kept =
+            || self.kept.current.iter().chain(&self.kept.rollouts).filter_map(|id| self.records.get(*id));
+        let is_correction = kept().any(|old| old.has_subject_of(new));
+        let mut versions = BTreeSet::new();
+        let mut unstarted = BTreeSet::new();
+        let mut by_key = BTreeMap::<_, KeptUsage>::new();
+        for old in kept() {
             let Some(extras) = old.extras.as_deref().filter(|extras| !extras.is_follower()) else { continue };
-            let rollout = extras.rollout.as_ref();
-            // Any number of rollouts can wait for their times, and none ends another, so only one makes room.
-            let is_unstarted = rollout.is_some_and(|rollout| rollout.released() == 0);
-            let is_predecessor =
-                old.has_subject_of(new) && !(is_unstarted && std::mem::replace(&mut has_unstarted, true));
+            let bytes = extras.limited_usage().bytes;
             // A completed rollout shares its body with the current message.
-            if !counted.insert(old.version()) || is_predecessor {
-                usage.bytes -= extras.limited_usage().bytes;
+            if !versions.insert(old.version()) {
+                usage.bytes -= bytes;
+                continue;
             }
-            usage.rollouts -= usize::from(is_predecessor && !rollout.is_none_or(Rollout::has_ended));
+            let Some(subject) = old.subject().filter(|_| is_correction) else { continue };
+            // Any number of rollouts can wait for their times, and none ends another, so the further ones count in full.
+            if extras.rollout.as_ref().is_some_and(|rollout| rollout.released() == 0)
+                && !unstarted.insert(subject)
+            {
+                continue;
+            }
+
+            let rollouts = usize::from(!extras.rollout.as_ref().is_none_or(Rollout::has_ended));
+            usage.bytes -= bytes;
+            usage.rollouts -= rollouts;
+            let largest = by_key.entry(subject).or_default();
+            largest.bytes = largest.bytes.max(bytes);
+            largest.rollouts = largest.rollouts.max(rollouts);
+        }
+        for (_, largest) in by_key.into_iter().filter(|(subject, _)| Some(*subject) != new.subject()) {
+            usage.bytes += largest.bytes;
+            usage.rollouts += largest.rollouts;
         }
     }
 }

@@ -6,6 +6,7 @@ use mq_wire::{MsgId, QName, UserId};
 use store::Id;
 
 use super::Tracking;
+use super::extras::Selection;
 use super::record::{CopyCounts, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record};
 use super::requests::DueSummary;
 use super::results::ResultState;
@@ -300,20 +301,21 @@ impl DeliveryView {
         }
         if let Some(wave) = extras.wave.map(usize::from) {
             self.waves.resize(self.waves.len().max(wave + 1), WaveCounts::default());
-            let is_counted =
-                |state| !matches!(state, CopyState::Replaced | CopyState::Cancelled | CopyState::Moved);
+            // If a retry is dropped, the earlier failure counts again, unless that is in another store.
+            let is_restored = matches!(extras.selection, Some(Selection::Failed));
+            let dropped = counts[CopyState::Expired] + counts[CopyState::Discarded];
+            let refused = counts[CopyState::DeadLettered];
+            let waiting = counts[CopyState::Waiting] + counts[CopyState::InDoubt];
             let sum = &mut self.waves[wave];
-            sum.copies += CopyState::ALL
-                .iter()
-                .filter(|(state, _)| is_counted(*state))
-                .map(|(state, _)| counts[*state])
-                .sum::<u64>();
+            sum.copies +=
+                waiting + counts[CopyState::Delivered] + if is_restored { 0 } else { dropped + refused };
             sum.succeeded +=
                 if extras.result_s.is_some() { results.applied } else { counts[CopyState::Delivered] };
-            sum.failed +=
-                results.failed.iter().sum::<u64>() + results.missing + counts[CopyState::DeadLettered];
+            sum.failed += results.failed.iter().sum::<u64>() + results.missing;
+            if !is_restored {
+                sum.failed += refused + if extras.continues_retry { dropped } else { 0 };
+            }
             sum.unanswered += results.awaited;
-            let waiting = counts[CopyState::Waiting] + counts[CopyState::InDoubt];
             sum.waiting += waiting;
             // A result can overtake its confirmation.
             let early_results =
