@@ -255,19 +255,20 @@ fn all_seeds_satisfy_model() {
 }
 
 /// A message that is scheduled after a move, a redirected one that a member refuses, an overdue one that is too large to hold, a
-/// later version behind a held wave, a retry behind a due message, a discarded due message whose report has no place, a quick move
-/// back, a restart while a group passes a device, a wave beside a prepared version, ranges under a byte rate, and a discarded copy
-/// whose slot moves. Also a source that waits for the keys of a blocked put, a purge of scheduled messages on a full disk, a
-/// duplicate in a batch in doubt, a group message that is rejected while it is being copied, one whose copies are all held, a
-/// scheduled message whose key is taken, a message that is set aside while its segments are still on the queue, the purge of a
-/// batch in doubt, a device that is added during one, a message that becomes due between the segments of another, a
-/// resend that waits for its device to return, a backlog that returns to a peer, a redirect behind an overdue message, and one with a summary at a hub.
+/// later version behind a held wave, a retry behind a due message, a discarded due message whose report has no place, a quick
+/// move back, a restart while a group passes a device, a wave beside a prepared version, ranges under a byte rate, and a
+/// discarded copy whose slot moves. Also a source that waits for the keys of a blocked put, a purge of scheduled messages on a
+/// full disk, a duplicate in a batch in doubt, a group message that is rejected while it is being copied, one whose copies are
+/// all held, a scheduled message whose key is taken, a message that is set aside while its segments are still on the queue, the
+/// purge of a batch in doubt, a device that is added during one, a message that becomes due between the segments of another, a
+/// resend that waits for its device to return, a backlog that returns to a peer, a redirect behind an overdue message, one with a
+/// summary at a hub, and a message that expires just after a hub has passed it to its own store.
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
     for seed in [
         27, 126, 158, 187, 258, 261, 342, 345, 366, 417, 747, 844, 946, 1370, 1496, 1576, 1587, 2221, 2301,
-        2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844,
+        2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844, 80102,
     ] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();

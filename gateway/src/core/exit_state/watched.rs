@@ -193,6 +193,20 @@ impl WatchedMessages {
         }
     }
 
+    /// Stops watching the entry with which a hub has routed an expiring message to its own store, where it has arrived.
+    pub(in crate::core) fn end_transit(&mut self, expiry_ms: u64, trail: &Trail, commit: &mut Commit) {
+        let same_time =
+            self.expiring.range((expiry_ms, Id::from_u64(0))..=(expiry_ms, Id::from_u64(u64::MAX)));
+        let is_entry = |id: &Id| {
+            self.messages
+                .get(id)
+                .is_some_and(|it| it.risks.parked_for.is_none() && it.trail.claims == trail.claims)
+        };
+        if let Some(id) = same_time.map(|(_, id)| *id).find(is_entry) {
+            self.remove(id, commit);
+        }
+    }
+
     /// Stops watching the messages that have expired or been deleted, and returns the changes to their keys.
     pub(in crate::core) fn take_ended(
         &mut self,
