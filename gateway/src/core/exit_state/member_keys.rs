@@ -47,7 +47,7 @@ impl ExitState {
             for member in members {
                 work += 1;
                 let member_key = claim.key_for_recipient(ClaimValue::digest_of(member.as_str()));
-                // One that the device has brought here is for the message that it really had, and moves on by itself.
+                // An existing key names the message that the device received at another gateway, and is exported unchanged.
                 if self.shared.get_at(&member_key, now_ms).is_none() {
                     let value = value.clone().for_device(member.as_str()).encode();
                     keys.0.insert(member_key, Write { value, expires_s: write.expires_s });

@@ -75,7 +75,7 @@ struct Progress {
     pause: Option<Pause>,
     owes_report: bool,
     owes_retry: bool,
-    /// Whether its pause for failures ends by itself, if enough of the retried devices succeed.
+    /// Whether the rollout resumes automatically once enough of the retried devices have succeeded.
     is_retrying: bool,
     /// The failures in the waves before the latest, when they were last judged.
     earlier_failures: u64,

@@ -9,7 +9,7 @@ use crate::area::common::{NOT_BEFORE, RETAIN, Rollout, TrackingError, WAVES};
 
 const CURRENT_MAX: usize = 1_000;
 
-/// What the kept messages use of the limits.
+/// The numbers and total size of the kept messages, for comparison with the limits.
 #[derive(Debug, Default)]
 struct KeptUsage {
     current: usize,
