@@ -63,6 +63,13 @@ fn hub_and_member(settings: &str) -> (Shards, String) {
     (shards, device)
 }
 
+/// Waits until the hub has confirmed all of the member's entries.
+fn wait_for_empty_queue(shards: &Shards) {
+    wait::until("an empty queue", TIMEOUT, || {
+        (shards.report()["members"][1]["queued_at_member"] == 0).then_some(())
+    });
+}
+
 /// Returns a gateway to its backup. Returns the output of `members accept`.
 fn restore(shards: &mut Shards, index: usize, device: &str) -> String {
     shards[index].destroy();
@@ -128,9 +135,7 @@ fn released_put_is_checked_and_takes_its_key() {
 fn hub_decides_on_the_puts_of_a_restored_member() {
     let (mut shards, device) = hub_and_member("");
     assert_eq!(arrivals(&shards[1], &device, &["1", "2"], &shards[0]), ["1", "2"]);
-    wait::until("an empty queue", TIMEOUT, || {
-        (shards.report()["members"][1]["queued_at_member"] == 0).then_some(())
-    });
+    wait_for_empty_queue(&shards);
     succeeds(&shards[1], "backup copy", "");
     assert_eq!(arrivals(&shards[1], &device, &["3"], &shards[0]), ["3"]);
     succeeds(&shards[0], "exits state clear deduplicate d:1 --yes", "");
@@ -565,6 +570,8 @@ fn acknowledged_duplicate_at_a_member_is_safe_from_restarts_of_the_hub() {
     let (mut shards, device) = hub_and_member("");
     publish_at_qos_0(&shards[1], &device, "1");
     wait_for_depth(&shards[0], "DEV.QUEUE.1", 1);
+    // The member would send an unconfirmed put again.
+    wait_for_empty_queue(&shards);
     shards[0].kill();
     publish_at_qos_0(&shards[1], &device, "2");
     for order in ["1", "2", "2"] {
