@@ -107,7 +107,8 @@ impl Model<'_> {
             && self.scenario.devices[device].mqtt().is_some();
 
         // A redirected message takes its place when it is redirected.
-        let is_redirected = message.is_misspelt && !later.is_misspelt;
+        let is_parked = |it: &Message| it.is_misspelt && !matches!(it.exit, ExitAction::Redirect(_));
+        let is_redirected = is_parked(message) && !is_parked(later);
 
         priority(later) > priority(message) && !self.scenario.has(Feature::Fifo)
             || is_redirected
