@@ -2,6 +2,7 @@
 //! `status` reports it.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use integration_tests::mq::{Mq, persistent, reason};
@@ -43,13 +44,13 @@ pub(super) fn corrupt_journal(service: &Service, bytes: &[u8]) -> usize {
     let mut changed = 0;
     for entry in fs::read_dir(service.data().join("journal")).unwrap() {
         let path = entry.unwrap().path();
-        let mut content = fs::read(&path).unwrap();
+        let content = fs::read(&path).unwrap();
+        let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
         let offsets: Vec<usize> =
             (0..content.len() - bytes.len()).filter(|offset| content[*offset..].starts_with(bytes)).collect();
         for offset in &offsets {
-            content[*offset] ^= 0x20;
+            file.write_all_at(&[content[*offset] ^ 0x20], *offset as u64).unwrap();
         }
-        fs::write(&path, content).unwrap();
         changed += offsets.len();
     }
     changed

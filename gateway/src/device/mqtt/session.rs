@@ -4,7 +4,7 @@
 mod delivery;
 mod selection;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use mqe::frame::{self, ErrorCode, Frame, PutOutcome};
 use mqe::{DeviceMessage, RequestId, digest};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason};
-use store::Position;
+use store::{Id, Position};
 
 use super::CloseReason;
 use super::hold::DeliveryHold;
@@ -55,6 +55,8 @@ pub(super) struct Session<'a> {
     /// The changed filters and the checked messages, until they are sent to the core with the next request.
     subscription_update: Option<Box<SubscriptionUpdate>>,
     read_ahead: ReadAhead,
+    /// The messages that count as matching only because they could not be read.
+    unreadable: BTreeSet<Id>,
     correlations: CorrelationCache,
     in_flight: InFlight,
     inbound: InboundPublishes,
@@ -118,6 +120,7 @@ impl<'a> Session<'a> {
             topics,
             subscription_update: None,
             read_ahead: ReadAhead::default(),
+            unreadable: BTreeSet::new(),
             correlations: CorrelationCache::default(),
             in_flight: InFlight::new(joined.slots, now),
             inbound: InboundPublishes::new(

@@ -8,6 +8,7 @@ use integration_tests::service::Service;
 use mq_wire::{Mqmd, Reason};
 
 use super::{OUT, command, dead_letters, qos_1, send, start, wait_for_device_details};
+use crate::damaged::corrupt_journal;
 
 const TEMPLATES: &str = "[devices]\nqos_min = 0\n\
     deliver = ['JOB -> $jobs/{id}', 'SET -> cfg/{property:key}/set', 'C* -> cmd/{id[3:]}/{queue}']\n";
@@ -83,6 +84,25 @@ fn skipped_backlog_is_not_in_doubt_after_a_crash() {
     command(&service, "JOB%DEV1", "unwanted", "");
     let _resumed = Client::connect(&service, connect("DEV1", false), true);
     wait_for_device_details(&service, "DEV1", "has no subscription");
+}
+
+#[test]
+fn message_that_was_unreadable_for_a_moment_waits_for_its_filter() {
+    let mut service = start(&format!("{TEMPLATES}window_messages_max = 1\n"));
+    for (queue, text) in [("JOB", "first"), ("CMD", "NEEDLE"), ("JOB", "last")] {
+        command(&service, &format!("{queue}%DEV1"), text, "");
+    }
+    service.wait_until_transferred();
+    service.stop();
+    service.restart();
+    corrupt_journal(&service, b"NEEDLE");
+    let mut client = open(&service, &[("$jobs/#", AtLeastOnce)]);
+    let first = client.expect_message("first");
+    corrupt_journal(&service, b"nEEDLE");
+    client.send(Packet::PubAck(PubAck::new(first.pkid, None)));
+    take(&mut client, "$jobs/DEV1", "last");
+    client.subscribe("cmd/#", AtLeastOnce);
+    take(&mut client, "cmd/1/CMD", "NEEDLE");
 }
 
 #[test]

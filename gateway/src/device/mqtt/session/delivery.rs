@@ -43,6 +43,11 @@ impl Session<'_> {
                 return self.dead_letter(slot, head, Reason::TOPIC_STRING_ERROR, &error.to_string());
             }
         };
+        if self.unreadable.remove(&head.uid.id) && self.topics.qos_for(&message.queue, &topic).is_none() {
+            self.in_flight.record_sent(slot.packet, 0, head.deliveries, clock::instant());
+            self.restart_selection();
+            return self.complete_delivery(slot.packet, Some(frame::Refusal::Released));
+        }
         let payload = form.payload(&message);
         if !head.resent {
             let device = self.topics.id.name();

@@ -159,6 +159,7 @@ impl Session<'_> {
                 // The delivery reports the fault. At QoS 0, a crash before that would lose the message. If the fault
                 // has passed by then, a lower QoS than the subscription's could repeat it.
                 selection.matched.push((id, qos_of(self.topics.delivery_qos().unwrap_or(0).max(1))));
+                self.unreadable.extend(addressed.is_none().then_some(id));
                 continue;
             };
             match self.topics.qos_for(&message.queue, topic) {
