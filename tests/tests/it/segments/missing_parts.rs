@@ -208,11 +208,14 @@ fn rest_that_waits_for_its_device_is_not_missing() {
 
 /// Puts a member of a group of three that is due in an hour.
 fn schedule(queue_manager: &Service, address: &str, group: u8, number: i32) {
+    schedule_as(queue_manager, address, member(group, number));
+}
+
+fn schedule_as(queue_manager: &Service, address: &str, mut md: Mqmd) {
     let due = SystemTime::now() + Duration::from_secs(3_600);
     let due_ms = due.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
     let mut properties = Properties::default();
     properties.set("mqe_not_before", due_ms.to_string().as_str().into()).unwrap();
-    let mut md = member(group, number);
     let (description, data) =
         prepend_properties(&properties, DataDescription::from_md(&md), &"member".into());
     description.apply_to(&mut md);
@@ -243,6 +246,23 @@ fn member_that_is_scheduled_for_later_is_missing_only_once_it_is_withdrawn() {
     pull(&gateway, "DEV_1", 4);
     assert_no_report(&gateway);
     succeeds(&gateway, "devices purge DEV_1 --yes", "");
+    gateway.wait_until_problem("0101: there is no record that it has received number 2");
+}
+
+#[test]
+fn member_that_is_scheduled_twice_is_missing_only_once_both_are_withdrawn() {
+    let gateway = start(&[JOIN, SHORT_WAIT]);
+    put_to(&gateway, "Q%DEV_1", member(1, 1));
+    let copies = [MsgId([1; 24]), MsgId([2; 24])];
+    for msg_id in copies {
+        schedule_as(&gateway, "Q%DEV_1", Mqmd { msg_id, ..member(1, 2) });
+    }
+    put_to(&gateway, "Q%DEV_1", member(1, 3));
+    gateway.wait_until_transferred();
+    succeeds(&gateway, &format!("deliveries cancel {} --yes", copies[1]), "");
+    pull(&gateway, "DEV_1", 2);
+    assert_no_report(&gateway);
+    succeeds(&gateway, &format!("deliveries cancel {} --yes", copies[0]), "");
     gateway.wait_until_problem("0101: there is no record that it has received number 2");
 }
 

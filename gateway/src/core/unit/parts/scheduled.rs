@@ -15,11 +15,13 @@ use crate::core::unit::stores::Stores;
 
 /// The time that a due part may take to reach its device's queue.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The number of scheduled copies of one part that are considered.
+const COPIES_MAX: usize = 64;
 
 /// The note about a scheduled part. Its value is the time, and except at a hub's members, also its MsgId.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScheduledPart {
-    /// The [`DeviceKey`] of its destination, GroupId and position.
+    /// The [`DeviceKey`] of its destination, GroupId and position, and then its MsgId, because a part can be scheduled twice.
     key: Vec<u8>,
     /// `None` once it has been withdrawn.
     due_ms: Option<u64>,
@@ -27,7 +29,9 @@ pub(crate) struct ScheduledPart {
 
 impl ScheduledPart {
     pub(in crate::core) fn of(to: DeviceName, message: &DeviceMessage) -> Option<Self> {
-        let key = key_for(to, &message.descriptor.group_id.0, Position::of(&message.descriptor)?);
+        let md = &message.descriptor;
+        let mut key = key_for(to, &md.group_id.0, Position::of(md)?);
+        key.extend(md.msg_id.0);
         Some(Self { key, due_ms: Some(message.not_before_ms()?) })
     }
 }
@@ -55,8 +59,10 @@ impl Stores {
     ) -> bool {
         let since_ms = now_ms.saturating_sub(wait_max.min(RELEASE_TIME_MAX).as_millis() as u64);
         let is_awaited_by = |to: DeviceName| {
-            let note = self.exit_state.note(NoteTable::ScheduledParts, &key_for(to, group_id, position));
-            note.and_then(|value| decode(&value)).is_some_and(|(due_ms, _)| due_ms > since_ms)
+            let start = key_for(to, group_id, position);
+            let notes = self.exit_state.notes_from(NoteTable::ScheduledParts, start.clone(), COPIES_MAX);
+            let copies = notes.iter().take_while(|note| note.key.starts_with(&start));
+            copies.filter_map(|note| decode(&note.value)).any(|(due_ms, _)| due_ms > since_ms)
         };
         self.exit_state.has_notes(NoteTable::ScheduledParts)
             && self.area.groups_of(device).map(|group| group.address).chain([*device]).any(is_awaited_by)
