@@ -148,7 +148,7 @@ impl Copies {
                 && let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms)
             {
                 duplicates.push(duplicate);
-                return CopyDecision::Skip;
+                return CopyDecision::Omit;
             }
             let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {

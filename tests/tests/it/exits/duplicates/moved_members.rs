@@ -1,5 +1,7 @@
 //! A member of a group gets each of the group's orders once, although it moves to a peer.
 
+use std::time::{Duration, SystemTime};
+
 use integration_tests::peers::Peers;
 use mq_wire::MsgId;
 
@@ -45,7 +47,30 @@ fn resend_reaches_only_the_members_that_have_not_had_it() {
         let trace = run_tool(new, &["trace", &resend]);
         assert!(trace.contains("exit deduplicate") && trace.contains(&first), "{trace}");
         assert_eq!(new.problems(), "");
+        let missing = run_tool(new, &["deliveries", "show", &resend, "--missing"]);
+        assert!(!missing.contains("DEV1"), "{missing}");
     }
+}
+
+#[test]
+fn member_whose_copy_has_expired_gets_the_order_at_its_new_gateway() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    let mut properties = Properties::default();
+    properties.set("order", "1".into()).unwrap();
+    let mut md = Mqmd { expiry: 10, ..mq::persistent() };
+    let (description, data) = prepend_properties(&properties, DataDescription::from_md(&md), &"1".into());
+    description.apply_to(&mut md);
+    app(old).put_md("ORDERS%/north", "GATE1", md, data).unwrap();
+    old.wait_until_transferred();
+    let expired = SystemTime::now() + Duration::from_millis(1_200);
+    wait::until("the expiry", TIMEOUT, || (SystemTime::now() > expired).then_some(()));
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    for order in ["1", "end"] {
+        put_to_group(new, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(new, "DEV1", 1), ["1-again"]);
 }
 
 #[test]

@@ -48,6 +48,8 @@ pub enum CopyDecision {
     Refuse(Reason),
     /// Makes no copy, and records it as cancelled.
     Skip,
+    /// Makes no copy, and leaves the member out of the record, because it has had the message elsewhere.
+    Omit,
     /// Ends the step. The next one starts with this member.
     NextStep,
     /// Like `NextStep`, after this delay. Later messages to groups wait too.
@@ -285,13 +287,15 @@ impl CopyStep<'_> {
         match (self.prepare)(&member.name, &mut copy) {
             CopyDecision::Store => self.write(member, &copy, route, None),
             CopyDecision::Refuse(reason) => self.write(member, &copy, route, Some(reason)),
-            CopyDecision::Skip => {
+            decision @ (CopyDecision::Skip | CopyDecision::Omit) => {
                 self.messages.note_unstored(
                     member.number,
                     &copy.descriptor.msg_id,
                     TraceEventKind::Discarded(None),
                 );
-                self.messages.skip_copy(member.number, self.original, Outcome::Cancelled, self.tx);
+                if decision == CopyDecision::Skip {
+                    self.messages.skip_copy(member.number, self.original, Outcome::Cancelled, self.tx);
+                }
                 Ok(())
             }
             CopyDecision::Hold { .. } if self.messages.is_low_on_disk() => Err(Pause::ForSpace),

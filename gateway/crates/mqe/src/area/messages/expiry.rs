@@ -67,7 +67,7 @@ impl Messages {
     }
 
     /// Ends up to `max` of a recipient's expired messages, and returns how many there were.
-    pub(super) fn expire_messages(
+    pub(crate) fn expire_messages(
         &mut self,
         owner: &Recipient,
         max: usize,

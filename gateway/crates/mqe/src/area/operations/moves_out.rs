@@ -237,8 +237,11 @@ impl Area {
         prepare_freeze(&self.registry[number], &mut self.messages)?;
         // The device repeats its rejections at whichever gateway it resumes.
         self.messages.cancel_rejections(number);
+        // The delivery records would count an expired copy as moved.
+        let mut tx = Transaction::for_device(number);
+        self.messages.expire_messages(&self.registry[number], usize::MAX, now, &mut tx);
         self.moves.refresh(now, number);
-        self.set_role(now, number, Role::Frozen, Transaction::for_device(number), batch);
+        self.set_role(now, number, Role::Frozen, tx, batch);
         self.exchange().disconnect(number, ErrorCode::LATER, "the device is being moved", out);
         Ok(())
     }
