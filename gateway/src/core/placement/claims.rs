@@ -133,7 +133,7 @@ impl Placement {
         unit: &mut Unit<'_>,
         store: impl FnOnce(&mut Self, &DeviceMessage, &mut Unit<'_>) -> Result<(), EnqueueError>,
     ) -> Result<(), EnqueueError> {
-        let mut message = self.readdress(message, from, to, unit.stores);
+        let mut message = self.without_needless_route(message, unit.stores);
         let msg_id = message.descriptor.msg_id;
         let mut old = trail_of(&message, None);
         let mut new = old.clone();
@@ -146,9 +146,9 @@ impl Placement {
             unit.discard_and_trace(&duplicate, msg_id);
         } else {
             match self.time_behind_due(to, &message, unit.turn.now.wall_ms, unit) {
-                // One that its device refuses stays parked. A hub must route it at once, to join the parts of its summary.
+                // One that its device refuses stays parked, unless this is a hub, which cannot tell.
                 Some(due_ms)
-                    if self.has_whole_fleet() && check_redirect(to, &message, unit.stores).is_ok() =>
+                    if !self.has_whole_fleet() || check_redirect(to, &message, unit.stores).is_ok() =>
                 {
                     self.follow_as_retry(to, &message, None, due_ms, unit)?;
                 }

@@ -33,6 +33,7 @@ impl Placement {
         }
         // The arrival was reported when the message was parked.
         message.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
+        let message = readdress(message, from, to);
         let mut unit = Unit::begin(stores, turn);
 
         let stored = if self.sharding.is_some() {
@@ -54,34 +55,42 @@ impl Placement {
         outcome
     }
 
-    /// Makes a later dead letter of a redirected message lead to its new device.
-    pub(super) fn readdress(
+    /// Addresses a redirected message to its device's own name, unless its letter would go to a remote queue manager, which may have
+    /// no route to that.
+    pub(super) fn without_needless_route(
         &self,
-        message: DeviceMessage,
-        from: DeviceName,
-        to: DeviceName,
+        mut message: DeviceMessage,
         stores: &Stores,
     ) -> DeviceMessage {
+        if self.source_for(&message.origin_qmgr, stores).is_some()
+            && self.addressing.names.contains(&message.via_qmgr)
+        {
+            return message;
+        }
         let mut trail = trail_of(&message, None);
-        trail.address = None;
-        // A remote queue manager may have no route to a device's name, so there the letter keeps the gateway's.
-        let needs_route = self.source_for(&message.origin_qmgr, stores).is_some()
-            && self.addressing.names.contains(&message.via_qmgr);
-        let mut message = if needs_route {
-            // An exit would send its retry to the old device again.
-            trail.changed_by.push(REDIRECT.to_owned());
-            let as_put = message.via_queue;
-            let mut message = message.readdressed(&from, &to);
-            if message.via_queue.is_blank() {
-                message.via_queue = as_put;
-            }
-            message
-        } else {
-            message.with_via(QName::BLANK, QMgrName::BLANK)
-        };
+        trail.changed_by.retain(|name| name != REDIRECT);
         set_trail(&mut message, Some(&trail));
-        message
+        message.with_via(QName::BLANK, QMgrName::BLANK)
     }
+}
+
+/// Makes a later dead letter of a redirected message lead to its new device. A hub of version 0.1.14 does not change it further.
+fn readdress(mut message: DeviceMessage, from: DeviceName, to: DeviceName) -> DeviceMessage {
+    let mut trail = trail_of(&message, None);
+    trail.address = None;
+    // An exit would send its retry to the old device again.
+    trail.changed_by.push(REDIRECT.to_owned());
+    set_trail(&mut message, Some(&trail));
+    if message.via_qmgr == from.queue_manager() {
+        return message.with_via(QName::BLANK, QMgrName::BLANK);
+    }
+
+    let as_put = message.via_queue;
+    let mut message = message.readdressed(&from, &to);
+    if message.via_queue.is_blank() {
+        message.via_queue = as_put;
+    }
+    message
 }
 
 /// Checks that a device of this gateway would accept a redirected message now.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_wire::{MsgId, Reason};
-use mqe::area::{CopyCounts, CopyState, DueSummary};
+use mqe::area::{Area, CopyCounts, CopyState, DueSummary};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
@@ -87,7 +87,7 @@ pub(super) struct Merges {
     tallies: BTreeMap<TallyKey, Tally>,
     /// The tallies that may be complete.
     unchecked: BTreeSet<TallyKey>,
-    /// The tallies whose put was refused, and when they are tried again.
+    /// The tallies whose put was refused or whose message is scheduled, and when they are tried again.
     delayed: Option<(Instant, BTreeSet<TallyKey>)>,
     issued: u64,
 }
@@ -367,8 +367,18 @@ impl Merges {
         self.unchecked.insert(key);
     }
 
+    fn delay(&mut self, key: TallyKey, now: Instant) {
+        self.delayed.get_or_insert((now + RETRY_DELAY, BTreeSet::new())).1.insert(key);
+    }
+
+    /// Returns whether a message is in the hub's schedule, or on its way there. A redirected one can be after its first part.
+    fn is_scheduled(&self, subject: Subject, area: &Area) -> bool {
+        self.tickets_of(subject).any(|ticket| ticket.scheduled.is_some())
+            || area.delivery(subject.0).is_ok_and(|view| view.is_scheduled)
+    }
+
     /// Returns the next complete tally, with its answer if it has any copy.
-    fn next_complete(&mut self, now: Instant) -> Option<(TallyKey, Option<(Summary, Bytes)>)> {
+    fn next_complete(&mut self, now: Instant, area: &Area) -> Option<(TallyKey, Option<(Summary, Bytes)>)> {
         if let Some((_, keys)) = self.delayed.take_if(|(due, _)| *due <= now) {
             self.unchecked.extend(keys);
         }
@@ -377,7 +387,12 @@ impl Merges {
                 continue;
             };
             let is_moving = !is_incomplete && sum.as_ref().is_some_and(Part::has_copies_in_transit);
-            if awaited.is_empty() && !is_moving && !self.has_ticket_for(key) {
+            if !awaited.is_empty() || is_moving || self.has_ticket_for(key) {
+                continue;
+            }
+            if key.1 == Answer::Summary && self.is_scheduled(key.0, area) {
+                self.delay(key, now);
+            } else {
                 let summary = sum.clone().and_then(Part::into_summary);
                 return Some((key, summary.map(|summary| (summary, envelope.clone()))));
             }
@@ -394,7 +409,7 @@ impl Placement {
         turn: &mut Turn,
     ) -> Option<(MsgId, Result<(), Reason>)> {
         let now = turn.now.instant;
-        let (key, answer) = self.sharding.as_mut()?.merges.next_complete(now)?;
+        let (key, answer) = self.sharding.as_mut()?.merges.next_complete(now, &stores.area)?;
         let mut unit = Unit::begin(stores, turn);
         let outcome =
             answer.map_or(Ok(()), |(summary, envelope)| self.put_summary(summary, &envelope, &mut unit));
@@ -405,7 +420,7 @@ impl Placement {
         if outcome.is_ok() {
             merges.tallies.remove(&key);
         } else {
-            merges.delayed.get_or_insert((now + RETRY_DELAY, BTreeSet::new())).1.insert(key);
+            merges.delay(key, now);
         }
         Some((key.0.0, outcome))
     }
