@@ -164,6 +164,7 @@ impl WaitingChannels {
         let now = turn.qmgr_now();
         let Turn { batch, mq_effects: out, .. } = turn;
         let manager = &mut stores.queue_manager;
+        let first_op = batch.ops().len();
         match command {
             ChannelCommand::EnableStarts => manager.serve_channels(),
             ChannelCommand::Open { run, responder } => {
@@ -190,6 +191,9 @@ impl WaitingChannels {
             }
             ChannelCommand::Resolved { run, committed } => {
                 manager.channel_resolved(now, run, committed, batch, out);
+                if committed {
+                    stores.watched.note_all_confirmed(&batch.ops()[first_op..]);
+                }
             }
             ChannelCommand::Next { run, traffic, responder } => {
                 manager.channel_traffic(run, traffic);
@@ -201,7 +205,10 @@ impl WaitingChannels {
                 }
             }
             ChannelCommand::AwaitingConfirm { run } => manager.channel_confirm_requested(run),
-            ChannelCommand::Committed { run } => manager.channel_committed(run, batch),
+            ChannelCommand::Committed { run } => {
+                manager.channel_committed(run, batch);
+                stores.watched.note_all_confirmed(&batch.ops()[first_op..]);
+            }
             ChannelCommand::BackedOut { run } => manager.channel_backed_out(now, run, batch, out),
             ChannelCommand::DisposeUnsendable { run, id, letter, responder } => {
                 let trail = stores.watched.in_transmission(id);

@@ -17,6 +17,7 @@ pub(super) mod permissions;
 pub(super) mod redirect;
 pub(crate) mod sharding;
 pub(super) mod sources;
+mod transit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -29,6 +29,8 @@ pub(crate) enum ClaimChange {
     Unparked,
     /// It is about to be sent to a peer.
     Forwarded,
+    /// Its member has freed the key without knowing the outcome, so the hub's copy applies to that member's puts too.
+    LeftToHub,
 }
 
 /// The evidence that a message is a duplicate, although its exit has accepted it.
@@ -165,6 +167,7 @@ impl ExitState {
         now_ms: u64,
     ) {
         let Some(mut value) = self.own_value(claim, unit, now_ms) else { return };
+        let is_left_to_hub = change == ClaimChange::LeftToHub && value.checked_by.take().is_some();
         let state = match change {
             ClaimChange::Missed { slots } if !self.add_missed(claim, slots, unit, now_ms) => return,
             ClaimChange::Undelivered | ClaimChange::Missed { .. } => {
@@ -173,8 +176,9 @@ impl ExitState {
             ClaimChange::Parked => ClaimState::Parked,
             ClaimChange::Unparked => ClaimState::Held,
             ClaimChange::Forwarded => ClaimState::Forwarded,
+            ClaimChange::LeftToHub => value.state,
         };
-        if std::mem::replace(&mut value.state, state) != state {
+        if std::mem::replace(&mut value.state, state) != state || is_left_to_hub {
             // The retention runs from the claim, because the key may be used again after it.
             let (key, _) = self.locate(claim, Some(unit), now_ms);
             let expires_s = self.expiry_of(&key, unit);

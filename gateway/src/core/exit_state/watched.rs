@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mq_wire::MsgId;
 use mqe::DeviceName;
 use mqe::area::{Area, CopyState, Role};
 use mqe::slots::SLOTS;
@@ -37,12 +38,24 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) awaits_transmission: bool,
     /// Its expiry, if it is parked, in an outbox, on a transmission queue or on its way to a peer.
     pub(in crate::core) expiry_ms: Option<u64>,
+    /// Its MsgId in hexadecimal, if another gateway or queue manager can have it before this one learns of that.
+    pub(in crate::core) in_transit: Option<String>,
     /// Whether it waits for its time or its waves.
     pub(in crate::core) is_held: bool,
     /// Whether the hub holds it until `expiry_ms`, and this member only watches for its device.
     pub(in crate::core) is_at_hub: bool,
     /// The number of slots for which it is copied, if it is for a group.
     pub(in crate::core) group_slots: Option<usize>,
+}
+
+/// What has become of a watched message.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) enum Ending {
+    Known(ClaimChange),
+    /// It has expired or been lost in transit, unless its receiver has it already.
+    Unconfirmed,
+    /// Its receiver has it after all.
+    Confirmed(MsgId),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -60,7 +73,7 @@ pub(in crate::core) struct WatchedMessages {
     messages: BTreeMap<Id, Watched>,
     parked: BTreeMap<DeviceName, BTreeSet<Id>>,
     expiring: BTreeSet<(u64, Id)>,
-    /// The private keys of the parked, held, moving and non-persistent messages' claims.
+    /// The private keys of the claims of the messages that are parked, held, moving, in transit or non-persistent.
     by_claim: BTreeSet<(StateKey, Id)>,
     /// The messages whose keys others have taken, until their return has begun.
     superseded: BTreeSet<Id>,
@@ -68,6 +81,8 @@ pub(in crate::core) struct WatchedMessages {
     devices_checked: usize,
     /// The messages that a restart or the current batch has deleted on their way.
     lost: Vec<Id>,
+    /// The messages that a queue manager has confirmed in the current batch.
+    confirmed: Vec<Id>,
 }
 
 impl WatchedMessages {
@@ -177,6 +192,16 @@ impl WatchedMessages {
         }
     }
 
+    /// Notes that a remote queue manager has committed these records.
+    pub(in crate::core) fn note_confirmed(&mut self, records: impl Iterator<Item = Id>) {
+        self.confirmed.extend(records.filter(|record| self.messages.contains_key(record)));
+    }
+
+    /// Does that for each record that these operations delete.
+    pub(in crate::core) fn note_all_confirmed(&mut self, ops: &[Op]) {
+        self.note_confirmed(deletions(ops));
+    }
+
     /// Stops watching a group's message if a copy is in a device's queue, or held for one. Call it after each step, before a
     /// device can reject that.
     pub(in crate::core) fn check_copies(
@@ -193,17 +218,12 @@ impl WatchedMessages {
         }
     }
 
-    /// Stops watching the entry with which a hub has routed an expiring message to its own store, where it has arrived.
-    pub(in crate::core) fn end_transit(&mut self, expiry_ms: u64, trail: &Trail, commit: &mut Commit) {
-        let same_time =
-            self.expiring.range((expiry_ms, Id::from_u64(0))..=(expiry_ms, Id::from_u64(u64::MAX)));
-        let is_entry = |id: &Id| {
-            self.messages
-                .get(id)
-                .is_some_and(|it| it.risks.parked_for.is_none() && it.trail.claims == trail.claims)
-        };
-        if let Some(id) = same_time.map(|(_, id)| *id).find(is_entry) {
-            self.remove(id, commit);
+    /// Stops watching a message in transit, because its receiver has answered.
+    pub(in crate::core) fn end_transit(&mut self, trail: &Trail, commit: &mut Commit) {
+        for id in trail.claims.first().map(|claim| self.with_claim(claim)).unwrap_or_default() {
+            if self.messages.get(&id).is_some_and(|message| message.risks.in_transit.is_some()) {
+                self.remove(id, commit);
+            }
         }
     }
 
@@ -214,7 +234,7 @@ impl WatchedMessages {
         area: &Area,
         now_ms: u64,
         commit: &mut Commit,
-    ) -> Vec<(Trail, ClaimChange)> {
+    ) -> Vec<(Trail, Ending)> {
         let mut changes = Vec::new();
         if self.messages.is_empty() {
             return changes;
@@ -225,12 +245,31 @@ impl WatchedMessages {
                 self.remove(record.id, &mut Commit::default());
             }
         }
+        for id in std::mem::take(&mut self.confirmed) {
+            if let Some(Watched { trail, risks, .. }) = self.remove(id, commit)
+                && risks.expiry_ms.is_some_and(|at| at <= now_ms)
+                && let Some(msg_id) = risks.in_transit.and_then(|text| MsgId::from_hex(&text))
+            {
+                changes.push((trail, Ending::Confirmed(msg_id)));
+            }
+        }
+
         let mut lost = std::mem::take(&mut self.lost);
-        lost.extend(self.expiring.iter().take_while(|(at, _)| *at <= now_ms).map(|(_, id)| *id));
+        for (_, id) in self.expiring.extract_if(..=(now_ms, Id::from_u64(u64::MAX)), |_| true) {
+            match self.messages.get(&id).filter(|message| message.risks.in_transit.is_some()) {
+                // It stays watched for its receiver's answer.
+                Some(message) => changes.push((message.trail.clone(), Ending::Unconfirmed)),
+                None => lost.push(id),
+            }
+        }
         let ended = lost.into_iter().map(|id| (id, true)).chain(deletions(batch.ops()).map(|id| (id, false)));
         for (id, is_lost) in ended {
             let parked_for = self.parked_for(id);
             let Some(message) = self.remove(id, commit) else { continue };
+            if is_lost && message.risks.in_transit.is_some() {
+                changes.push((message.trail, Ending::Unconfirmed));
+                continue;
+            }
             let moving_device = message.risks.moving_device.as_deref();
             let change = match (message.risks.group_slots, parked_for) {
                 (Some(slots), _) => {
@@ -256,7 +295,7 @@ impl WatchedMessages {
                 (_, Some(_)) => Some(ClaimChange::Undelivered),
                 (_, None) => None,
             };
-            changes.extend(change.map(|change| (message.trail, change)));
+            changes.extend(change.map(|change| (message.trail, Ending::Known(change))));
         }
         changes
     }
@@ -265,7 +304,8 @@ impl WatchedMessages {
     pub(in crate::core) fn supersede(&mut self, claims: &[Claim], commit: &mut Commit) {
         for claim in claims {
             for record in self.with_claim(claim) {
-                let Some(message) = self.messages.get_mut(&record) else { continue };
+                let message = self.messages.get_mut(&record);
+                let Some(message) = message.filter(|it| it.risks.in_transit.is_none()) else { continue };
                 message.risks.is_superseded = true;
                 commit.changes.push(message.to_change(record));
                 self.superseded.insert(record);
@@ -285,11 +325,7 @@ impl WatchedMessages {
 
     /// Returns the changes for the parked messages whose devices exist now. Unless `is_forced`, it looks only after the number of
     /// devices has changed.
-    pub(in crate::core) fn take_unparked(
-        &mut self,
-        area: &Area,
-        is_forced: bool,
-    ) -> Vec<(Trail, ClaimChange)> {
+    pub(in crate::core) fn take_unparked(&mut self, area: &Area, is_forced: bool) -> Vec<(Trail, Ending)> {
         let checked = std::mem::replace(&mut self.devices_checked, area.device_count());
         if checked == self.devices_checked && !is_forced {
             return Vec::new();
@@ -297,7 +333,9 @@ impl WatchedMessages {
         let unparked =
             self.parked.extract_if(.., |device, _| area.has_device(device)).flat_map(|(_, ids)| ids);
         unparked
-            .filter_map(|id| Some((self.messages.get(&id)?.trail.clone(), ClaimChange::Unparked)))
+            .filter_map(|id| {
+                Some((self.messages.get(&id)?.trail.clone(), Ending::Known(ClaimChange::Unparked)))
+            })
             .collect()
     }
 
@@ -324,8 +362,13 @@ impl WatchedMessages {
         if let Some(device) = message.device() {
             self.parked.entry(device).or_default().insert(record);
         }
-        let Risks { parked_for, moving_device, is_held, .. } = &message.risks;
-        if parked_for.is_some() || moving_device.is_some() || *is_held || message.entry.is_some() {
+        let Risks { parked_for, moving_device, in_transit, is_held, .. } = &message.risks;
+        if parked_for.is_some()
+            || moving_device.is_some()
+            || in_transit.is_some()
+            || *is_held
+            || message.entry.is_some()
+        {
             self.by_claim.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
         }
         if message.risks.is_superseded {

@@ -45,11 +45,8 @@ impl Placement {
                 }
                 false => Stay::Destination,
             };
-            if stay == Stay::Destination
-                && self.sharding.is_some()
-                && let Some(expiry_ms) = message.expiry_ms.filter(|_| message.annotation().is_some())
-            {
-                unit.stores.watched.end_transit(expiry_ms, &trail_of(message, None), &mut unit.record);
+            if stay == Stay::Destination {
+                self.report_arrival(message, first_op, unit);
             }
             self.watch_claims(message, first_op, stay, unit);
         }

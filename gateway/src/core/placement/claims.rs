@@ -11,7 +11,7 @@ use store::Commit;
 use super::Placement;
 use super::peer_claims::is_order;
 use super::redirect::check_redirect;
-use crate::core::exit_state::{ANY_GROUP, ClaimChange, Risks, StateUse, first_written};
+use crate::core::exit_state::{ANY_GROUP, ClaimChange, Ending, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
@@ -56,6 +56,7 @@ impl Placement {
     /// Does that for an outbox entry that a remote queue manager has refused.
     pub(crate) fn free_claims_of_entry(&mut self, trail: &Trail, stores: &mut Stores, turn: &mut Turn) {
         let mut unit = Unit::begin(stores, turn);
+        unit.stores.watched.end_transit(trail, &mut unit.record);
         self.free_claims(Some(trail), &mut unit);
         unit.commit(self);
     }
@@ -63,6 +64,9 @@ impl Placement {
     pub(in crate::core) fn change_claims(&self, trail: &Trail, change: ClaimChange, unit: &mut Unit<'_>) {
         if trail.claims.is_empty() {
             return;
+        }
+        if change == ClaimChange::Parked {
+            unit.stores.watched.end_transit(trail, &mut unit.record);
         }
         // The keys of a member's copy are those of the whole message, which other members may have.
         let change = match change {
@@ -204,6 +208,9 @@ impl Placement {
         }
 
         let trail = trail_of(message, None);
+        if stay == Stay::Transit || risks.awaits_transmission {
+            risks.in_transit = Some(message.descriptor.msg_id.to_string());
+        }
         if trail.claims.is_empty()
             || trail.stage == Stage::Copy
             || risks.moving_device.is_some() && !is_order(&trail)
@@ -241,8 +248,12 @@ impl Placement {
 
         let mut unit = Unit::begin(stores, turn);
         unit.record.changes = commit.changes;
-        for (trail, change) in changes {
-            self.change_claims(&trail, change, &mut unit);
+        for (trail, ending) in changes {
+            match ending {
+                Ending::Known(change) => self.change_claims(&trail, change, &mut unit),
+                Ending::Unconfirmed => self.give_up_transit(&trail, &mut unit),
+                Ending::Confirmed(msg_id) => self.confirm_transit(&trail, msg_id, &mut unit),
+            }
         }
         unit.commit(self);
     }

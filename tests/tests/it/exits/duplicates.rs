@@ -1,6 +1,7 @@
 //! `deduplicate` leaves exactly one copy of each order, whatever becomes of the first.
 
 mod gateways;
+mod in_transit;
 mod moved_members;
 
 use integration_tests::linked::{self, QueueManagerPair};

@@ -12,7 +12,7 @@ use twox_hash::XxHash64;
 
 use super::Sharding;
 use super::member::{lane_of, send_to_hub};
-use super::note::{Routed, Upstream};
+use super::note::{Routed, Subject, Upstream};
 use super::route::to_entry;
 use super::topology::{Member, MemberName, StoreTag, Topology};
 use crate::core::exit_state::{ClaimChange, Risks};
@@ -70,6 +70,12 @@ impl Placement {
             let note = Routed::FreeClaims { claims: trail.claims.clone() };
             self.add_routed((member.name, false), &empty_entry(), &note, unit);
         }
+    }
+
+    /// Tells the hub that a message with keys is in its device's queue.
+    pub(in crate::core::placement) fn share_arrival(trail: Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
+        let note = Upstream::Arrived { trail: Box::new(trail), subject: Subject(msg_id) };
+        send_to_hub(lane_of(None), &empty_entry(), &note, unit);
     }
 
     /// Returns the trail of a member's put. One that a restore has brought back gets the number of the new store, because the hub

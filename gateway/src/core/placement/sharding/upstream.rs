@@ -316,6 +316,12 @@ impl Placement {
             }
             Upstream::Claims { trail, change } => {
                 self.change_claims(trail, *change, unit);
+                // A resend can follow in the same batch.
+                unit.stage_state(None);
+                Ok(())
+            }
+            Upstream::Arrived { trail, subject } => {
+                self.confirm_transit(trail, subject.0, unit);
                 Ok(())
             }
             Upstream::Event => self.put_members_event(q_mgr, message, unit),
