@@ -8,6 +8,10 @@ use sha2::{Digest, Sha256};
 
 use crate::settings::{Config, section_values};
 
+/// The keys that version 0.1.14 lacks, with the values at which a node behaves as that version does.
+const NEWER_DEFAULTS: [(&str, &str); 3] =
+    [("convert_text", "true"), ("segment_wait_seconds_max", "600"), ("wave_minimum", "1")];
+
 /// Returns a short digest of each part of the configuration. Omits settings that may differ between nodes:
 /// listen addresses, paths, resource limits and each node's own certificates.
 pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, String> {
@@ -24,7 +28,7 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
         config.listeners.iter().map(section_values).collect(),
         config.sharding.is_on().then(|| section_values(&config.sharding)).into_iter().collect(),
     ];
-    let shared = sections.into_iter().flatten().flatten().filter(|(key, _)| is_shared(key));
+    let shared = sections.into_iter().flatten().flatten().filter(is_compared);
     let settings =
         shared.map(|(_, value)| value).chain([format!("{:?} {}", config.exits, config.ha.lease_ms)]);
     let classes = config.classes.iter().filter_map(|class| class.devices.enrolment_key_file.as_ref());
@@ -45,9 +49,6 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
 /// Returns a short digest of each part of the configuration that the hub and its members must share.
 pub(crate) fn member_digests(config: &Config) -> BTreeMap<String, String> {
     let of_sections = |sections: Vec<Vec<(&str, String)>>| {
-        // A member of an older version lacks the newer key, and behaves as with its default.
-        let is_compared =
-            |(key, value): &(&str, String)| is_shared(key) && (*key != "convert_text" || value != "true");
         digest(sections.into_iter().flatten().filter(is_compared).map(|(_, value)| value))
     };
     let classes = config.classes.iter().filter_map(|class| class.devices.enrolment_key_file.as_ref());
@@ -64,8 +65,8 @@ pub(crate) fn member_digests(config: &Config) -> BTreeMap<String, String> {
     parts.into_iter().map(|(name, digest)| (name.to_owned(), digest)).collect()
 }
 
-fn is_shared(key: &str) -> bool {
-    !key.ends_with("_file") && !["listen", "mqsc"].contains(&key)
+fn is_compared((key, value): &(&str, String)) -> bool {
+    !key.ends_with("_file") && !["listen", "mqsc"].contains(key) && !NEWER_DEFAULTS.contains(&(key, value))
 }
 
 fn digest_files<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> String {
@@ -82,6 +83,15 @@ fn digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn defaults_have_the_digests_of_version_0_1_14() {
+        let config = Config::parse("f.toml".as_ref(), "").0;
+        assert_eq!(
+            [&digests(&config, "token")["configuration"], &member_digests(&config)["[devices]"]],
+            ["f160902f", "2e69228e"]
+        );
+    }
 
     #[test]
     fn digests_ignore_node_specific_settings() {
