@@ -372,6 +372,12 @@ impl Chain {
         self.stages().exits().any(|exit| exit.receives_copies.load(Relaxed))
     }
 
+    /// Returns whether the chain has an exit of this kind.
+    #[doc(hidden)]
+    pub fn has_kind(&self, kind: &str) -> bool {
+        self.stages().exits().any(|exit| exit.section.config.kind == kind)
+    }
+
     /// Returns the highest number of overlapping calls of any exit that is called for copies.
     #[doc(hidden)]
     pub fn copy_concurrency(&self) -> usize {

@@ -36,6 +36,7 @@ use std::time::Duration;
 use mq_channel::message::{MessageChannelConfig, NegotiatedChannelParams, OpenChannel};
 use mq_wire::{Ccsid, ChannelName, Chars, QMgrName};
 use mqe_exits::channel::{ChannelExitError, ExitHost};
+use mqe_exits::{Chain, Deduplicate};
 use mqe_exits::{Direction, Origin};
 use mqsc::{Attribute, Attributes, Keyword};
 use qmgr::{ChannelEndReason, ChannelInstanceId, NegotiatedParameters};
@@ -68,6 +69,8 @@ pub(crate) struct ChannelServer {
     pub(crate) requires_tls: bool,
     /// The host that starts channel exits, including those of server-connection channels.
     pub(crate) exits: ExitHost,
+    /// The gateway's own exits.
+    pub(crate) chain: Arc<Chain>,
     pub(crate) bodies: BodyBudget,
     pub(crate) incoming: crate::net::IncomingBudget,
     /// Cancelled when the queue manager is stopping, so that channels stop between batches.
@@ -133,6 +136,9 @@ impl ChannelServer {
         let number = |attribute| {
             attributes.int(attribute).and_then(|number| u32::try_from(number).ok()).unwrap_or_default()
         };
+        // A fast message that is lost with its link would keep its key, and its resend would be discarded.
+        let needs_batches =
+            attributes.name(Attribute::XMITQ).is_some() && self.chain.has_kind(Deduplicate::KIND);
         MessageChannelConfig {
             channel,
             qmgr_name: self.q_mgr,
@@ -148,7 +154,7 @@ impl ChannelServer {
             },
             wrap: number(Attribute::SEQWRAP),
             heartbeat_s: number(Attribute::HBINT),
-            fast: attributes.is(Attribute::NPMSPEED, Keyword::FAST),
+            fast: attributes.is(Attribute::NPMSPEED, Keyword::FAST) && !needs_batches,
             secures: attributes.text(Attribute::SCYEXIT).is_some_and(|exit| !exit.is_empty()),
         }
     }

@@ -404,6 +404,7 @@ impl Service {
         let channels = Arc::new(ChannelServer {
             incoming: incoming.clone(),
             exits: ExitHost::new(Arc::clone(&invocation.registry), config.gateway_names(), exit_limit),
+            chain: Arc::clone(&chain),
             core: core.connection(),
             q_mgr: config.queue_manager.name,
             q_mgr_id: identity.qmgr_id,

@@ -198,6 +198,7 @@ fn put_that_leaves_a_transmission_queue_unsent_frees_its_key() {
     pair.restart_channel_with("MAXMSGL(40000)", "MAXMSGL(90000)");
     wait_for_depth(&pair.two, "DEV.QUEUE.1", 1);
     wait_for_keys(gateway, &["d:sent"]);
+    assert!(gateway.mqsc("DISPLAY CHSTATUS(*) NPMSPEED").contains("NPMSPEED(NORMAL)"));
     pair.restart_channel_with("MAXMSGL(90000)", "MAXMSGL(90000)");
     post_order(gateway, "DEV1", "DEV.SALES", "resent");
     fails(gateway, "dead-letters retry --all --yes", "key d:resent");
