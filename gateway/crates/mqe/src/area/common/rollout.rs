@@ -98,7 +98,7 @@ pub enum Pause {
     Failures { wave: u8, failed: u64, copies: u64 },
     #[error("only {succeeded} of the {copies} devices in wave {wave} had succeeded when it ended")]
     TooFewSucceeded { wave: u8, succeeded: u64, copies: u64 },
-    #[error("wave {wave} has no devices")]
+    #[error("wave {wave} has no devices to send it to")]
     NoDevices { wave: u8 },
 }
 
