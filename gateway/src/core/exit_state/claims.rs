@@ -53,6 +53,10 @@ impl Duplicate {
         Self { key, stored, owner }
     }
 
+    pub(in crate::core) fn key(&self) -> &str {
+        &self.owner.key
+    }
+
     /// Returns the claim of the earlier message, if a restart may delete that.
     pub(in crate::core) fn non_persistent_first(&self) -> Option<Claim> {
         non_persistent_put(&self.key, &self.stored)

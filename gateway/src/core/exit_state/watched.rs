@@ -202,6 +202,13 @@ impl WatchedMessages {
         self.note_confirmed(deletions(ops));
     }
 
+    /// Notes that a record in transit can no longer arrive, if it has expired.
+    pub(in crate::core) fn note_if_sent_too_late(&mut self, record: Id, now_ms: u64) {
+        if self.messages.get(&record).and_then(|it| it.risks.expiry_ms).is_some_and(|at| at <= now_ms) {
+            self.lost.push(record);
+        }
+    }
+
     /// Stops watching a group's message if a copy is in a device's queue, or held for one. Call it after each step, before a
     /// device can reject that.
     pub(in crate::core) fn check_copies(

@@ -53,9 +53,13 @@ impl Placement {
         if !state.has_lost_key(&trail, now_ms) {
             state.reclaim(&trail, msg_id, unit.id, now_ms);
         } else if let Some(resend) = state.find_duplicate(&trail, Some(unit.id), now_ms) {
+            let first = trail
+                .sender()
+                .map_or_else(|| format!("message {msg_id}"), |it| format!("a put of device {it}"));
             let description = format!(
-                "message {msg_id} may have arrived twice, because it was sent again while the outcome of its transfer was unknown \
-                 ({resend}); check its recipient"
+                "{first} with key {} may have arrived twice, because it was sent again while the outcome of its transfer was \
+                 unknown; check its recipient",
+                resend.key().escape_debug()
             );
             unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
         }

@@ -222,6 +222,11 @@ impl Placement {
 
         let name = queue.name();
         let now = turn.mqe_now();
+        // Version 0.1.14 reports no arrival, so an entry counts as arrived if it was last sent before its expiry.
+        if !pull.knows_claims {
+            let accepted = pull.applied.iter().filter(|(_, refusal)| refusal.is_none());
+            stores.watched.note_confirmed(accepted.map(|(id, _)| Id::from_u64(*id)));
+        }
         delete_applied(&name, &pull.applied, stores, turn);
         pull.deferred.iter().for_each(|id| _ = stores.outbox.hold(now, &name, Id::from_u64(*id)));
         if pull.ends_delays {
@@ -242,8 +247,11 @@ impl Placement {
                 || lane.content == LaneContent::Cancellations && cancellations_overtake;
             queue == Queue::ToHub || (!is_held && (!pull.wants_only_cancellations || may_overtake))
         };
-        let entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected).into_iter();
-        let entries = entries.map(|(id, location)| {
+        let entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected);
+        if !pull.knows_claims {
+            entries.iter().for_each(|(id, _)| stores.watched.note_if_sent_too_late(*id, now.wall_ms));
+        }
+        let entries = entries.into_iter().map(|(id, location)| {
             (id, location, stores.outbox.lane(&name, id).unwrap_or_default(), stores.is_refusable(id))
         });
         let (responder, batch) = oneshot::channel();
