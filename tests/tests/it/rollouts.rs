@@ -1,6 +1,7 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
 mod stopping;
+mod versions;
 
 use std::time::{Duration, SystemTime};
 
@@ -64,18 +65,29 @@ fn report_result(gateway: &Service, device: &str, id: &str, result: &str) -> u16
     http::call(gateway, &format!("POST /v1/devices/{device}/results/{id}"), &[], result).status
 }
 
-/// Lets each device with a waiting copy take it and report a result, and returns these devices.
+fn waiting_devices(hub: &Service, id: &str) -> Vec<String> {
+    let report = report(hub, id);
+    let waiting = report["devices"].as_array().unwrap().iter().filter(|copy| copy["state"] == "waiting");
+    waiting.map(|copy| copy["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[track_caller]
+fn wait_until_waiting(hub: &Service, id: &str, devices: &[&str]) {
+    wait::until("the copies", TIMEOUT, || (waiting_devices(hub, id) == devices).then_some(()));
+}
+
+/// Lets each device with a waiting copy take it and then report a result, and returns these devices.
 fn answer_waiting<'a>(
     hub: &Service,
     owner: impl Fn(&str) -> &'a Service,
     id: &str,
     result: &str,
 ) -> Vec<String> {
-    let report = report(hub, id);
-    let waiting = report["devices"].as_array().unwrap().iter().filter(|copy| copy["state"] == "waiting");
-    let devices = Vec::from_iter(waiting.map(|copy| copy["name"].as_str().unwrap().to_owned()));
+    let devices = waiting_devices(hub, id);
     for device in &devices {
         http::receive(owner(device), device);
+    }
+    for device in &devices {
         assert_eq!(report_result(owner(device), device, id, result), 204);
     }
     devices
@@ -327,9 +339,9 @@ fn finish_rollout(gateway: &Service) {
         assert_eq!(http::receive(gateway, "SHOP3"), "");
     }
     succeeds(gateway, &format!("deliveries retry {id}"), "again");
-    for shops in [["SHOP1", "SHOP2"], ["SHOP3", "SHOP4"]] {
-        wait_for_report(gateway, id, "/counts/waiting", 2);
-        assert_eq!(answer_waiting(gateway, |_| gateway, id, "applied").len(), shops.len());
+    for shops in [&["SHOP1"][..], &["SHOP2"], &["SHOP3", "SHOP4"]] {
+        wait_until_waiting(gateway, id, shops);
+        answer_waiting(gateway, |_| gateway, id, "applied");
     }
     assert_eq!(replies(gateway, 1)[0]["results"]["applied"], 4);
 }
@@ -426,8 +438,8 @@ fn retry_keeps_the_earlier_result_until_it_is_delivered() {
     let copy = http::call(&gateway, "GET /v1/devices/SHOP1/messages/next", &[], "");
     assert!(copy.head.contains("mqe_result") && !copy.head.contains("mqe_waves"), "{}", copy.head);
     http::receive(&gateway, "SHOP1");
-    assert_eq!(report_result(&gateway, "SHOP1", &id, "failed: busy"), 204);
     answer_waiting(&gateway, |_| &gateway, &id, "failed: busy");
+    assert_eq!(report_result(&gateway, "SHOP1", &id, "failed: busy"), 204);
     succeeds(&gateway, &format!("deliveries show {id} --csv"), "SHOP1,delivered,failed,busy");
     succeeds(&gateway, &format!("deliveries retry {id}"), "to 2 devices");
     wait_for_report(&gateway, &id, "/counts/waiting", 2);

@@ -54,7 +54,8 @@ fn bad_list_stops_at_the_pilots_through_kills() {
     let parse = |line: String| -> Value { serde_json::from_str(line.split_once(' ').unwrap().1).unwrap() };
 
     call(&["set mqe_retain true", "set mqe_result true", "set mqe_waves pilot,10%,50%,100%"]);
-    call(&["set version 1", "set sim_failure_rate 1"]);
+    // An earlier pause would withdraw the copies that the other pilots wait for.
+    call(&["set version 1", "set sim_failure_rate 1", "set mqe_wave_failures 99"]);
     let bad = call(&["send replacing PRICES%/all bad", "commit"]);
     crash(&mut gateway);
     assert_eq!(parse(call(&["answer", "commit"]))["rollout"]["state"], "paused");
@@ -63,7 +64,7 @@ fn bad_list_stops_at_the_pilots_through_kills() {
     crash(&mut gateway);
     gateway.wait_until_problem("in wave 1 failed");
 
-    call(&["set version 2", "set sim_failure_rate 0"]);
+    call(&["set version 2", "set sim_failure_rate 0", "set mqe_wave_failures 10"]);
     let good = call(&["send replacing PRICES%/all good", "commit"]);
     for wave in 2..=4 {
         wait_for_value(&gateway, &good, "/rollout/released", |released| released.as_u64() >= Some(wave));

@@ -1,10 +1,11 @@
 //! A version does not spread on too little evidence, and its correction is not refused.
 
+use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
 use crate::inputs::assert_shell;
 
 /// Runs a test at a single gateway, and at a hub whose devices are all at a member.
-fn with_and_without_member(config: &str, test: impl Fn(&Service, &Service)) {
+pub(super) fn with_and_without_member(config: &str, test: impl Fn(&Service, &Service)) {
     let gateway = start(&[LISTED, config]);
     test(&gateway, &gateway);
 
@@ -46,11 +47,10 @@ fn failures_stand_during_a_retry_until_their_devices_succeed() {
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
     let [hub, member] = [&shards[0], &shards[1]];
     let id = start_rollout(hub, "--property mqe_wave_failures=25 --property mqe_wave_success=25");
-    for shop in ["SHOP2", "SHOP3", "SHOP4"] {
-        answer(hub, shop, &id, "failed: line 7");
-    }
+    http::receive(hub, "SHOP1");
+    answer_waiting(hub, |_| hub, &id, "failed: line 7");
     hub.wait_until_problem("in wave 1 failed");
-    answer(hub, "SHOP1", &id, "applied");
+    assert_eq!(report_result(hub, "SHOP1", &id, "applied"), 204);
     succeeds(hub, &format!("deliveries retry {id}"), "again");
     wait_for_report(hub, &id, "/waves/0/retrying", 3);
 
@@ -61,6 +61,69 @@ fn failures_stand_during_a_retry_until_their_devices_succeed() {
     assert_eq!(progress(hub, &id), json!(["paused", 1]));
     answer(member, "SHOP3", &id, "applied");
     wait_for_report(hub, &id, "/rollout/released", 2);
+}
+
+#[test]
+fn failures_stop_the_waiting_copies_until_the_rollout_is_resumed() {
+    with_and_without_member("", |hub, owner| {
+        succeeds(hub, "devices add SHOP9 && gw groups add pilot SHOP9", "");
+        put_version(hub, "/all", "good", CURRENT, 1);
+        add_shops(hub, 3);
+        let id = put_version(hub, "/all", "list", &format!("{WAVES} {RESULT}"), 3);
+        answer(owner, "SHOP1", &id, "failed");
+        hub.wait_until_problem("in wave 1 failed");
+        wait_for_report(hub, &id, "/counts/cancelled", 2);
+        assert_eq!(received(owner, "SHOP9"), ["good"]);
+
+        succeeds(hub, &format!("deliveries resume {id}"), "");
+        wait_for_report(hub, &id, "/counts/waiting", 3);
+        assert_eq!(report(hub, &id)["copies"], 4);
+        for shop in ["SHOP2", "SHOP3", "SHOP9"] {
+            assert_eq!(received(owner, shop), ["list"]);
+        }
+    });
+}
+
+#[test]
+fn correction_withdraws_the_copies_of_a_paused_rollout() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let bad = put_version(hub, "/all", "bad", &format!("{CURRENT} --property mqe_waves=100%"), 3);
+        succeeds(hub, &format!("deliveries pause {bad}"), "");
+        put_version(hub, "/all", "correction", WAVES, 2);
+        wait_for_report(hub, &bad, "/counts/waiting", 0);
+        assert_eq!(received(owner, "SHOP3"), [""; 0]);
+    });
+}
+
+#[test]
+fn failures_after_completion_make_the_previous_version_current() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 6);
+        let good = put_version(hub, "/all", "good", CURRENT, 6);
+        let options = format!("{WAVES} {RESULT} --reply-to DEV.QUEUE.1 --property mqe_wave_success=25");
+        let id = put_version(hub, "/all", "list", &options, 2);
+        answer(owner, "SHOP1", &id, "applied");
+        wait_for_report(hub, &id, "/copies", 6);
+        answer(owner, "SHOP3", &id, "applied");
+        wait_for_report(hub, &id, "/is_current", true);
+        assert_eq!(report(hub, &good)["is_current"], Value::Null);
+
+        answer(owner, "SHOP4", &id, "failed");
+        let pause = replies(hub, 1).remove(0);
+        assert_eq!([&pause["results"]["applied"], &pause["copies"]], [2, 6]);
+        hub.wait_until_problem("1 of the 4 devices in wave 2 failed");
+        wait_for_report(hub, &good, "/is_current", true);
+        succeeds(hub, "devices add NEW1", "");
+        let shops = ["SHOP1", "SHOP4", "SHOP5", "NEW1"];
+        assert_eq!(shops.map(|shop| received(owner, shop).concat()), ["", "", "good", "good"]);
+
+        succeeds(hub, &format!("deliveries resume {id}"), "");
+        wait_for_report(hub, &id, "/is_current", true);
+        wait_for_report(hub, &id, "/copies", 7);
+        assert_eq!(shops.map(|shop| received(owner, shop).concat()), ["", "", "list", "list"]);
+        assert_eq!(hub.problems(), "");
+    });
 }
 
 #[test]

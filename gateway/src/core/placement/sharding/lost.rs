@@ -50,11 +50,11 @@ impl Placement {
         };
         let original = original.as_ref();
         match note {
-            Routed::Group { scope, .. } => {
+            Routed::Group { scope, is_retry, .. } => {
                 let scopes = topology.scopes().into_iter();
                 let entries = scopes.map(|(destination, own)| {
                     let scope = own.without(&own.without(&scope));
-                    (destination, move |stub| Routed::Group { scope, stub }.with_original(original))
+                    (destination, move |stub| Routed::Group { scope, stub, is_retry }.with_original(original))
                 });
                 self.route_with_ticket(
                     entry.message.descriptor.msg_id,

@@ -179,13 +179,14 @@ impl Placement {
                 apply_cancellation(subject.0, is_operators, message, stub, unit);
                 return Ok(Disposition::Moved);
             }
-            (Delivery::Device { device, message }, &Routed::Group { scope, stub }) => {
+            (Delivery::Device { device, message }, &Routed::Group { scope, stub, is_retry }) => {
                 // Copies that move here later can share the body.
                 unit.turn.batch.deduplicate(message.payload.clone());
-                let stored = unit.stores.area.accept_scoped(
+                let stored = unit.stores.area.accept_scoped_as(
                     unit.turn.mqe_now(),
                     (*device, scope),
                     message,
+                    is_retry,
                     unit.id,
                     &mut unit.turn.batch,
                 );

@@ -64,6 +64,8 @@ pub(crate) enum Routed {
         #[serde(with = "slot_set")]
         scope: SlotSet,
         stub: Stub,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_retry: bool,
     },
     /// The same, for a retained message or a step of a rollout.
     Release {

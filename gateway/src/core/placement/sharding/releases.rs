@@ -22,7 +22,7 @@ use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
-use crate::schema::DeliveryReport;
+use crate::schema::{DeliveryReport, WaveReport};
 
 impl Placement {
     /// Returns whether any message is held or current, or about to be. Members without slots then need to know of
@@ -167,7 +167,7 @@ impl Placement {
     pub(in crate::core) fn next_supply(&self, stores: &Stores) -> Option<(MemberName, Id)> {
         let member = self.member_to_supply()?;
         let last = self.sharding.as_ref()?.supplied.get(&member);
-        stores.area.current().find(|id| Some(id) > last).map(|id| (member, id))
+        stores.area.current_and_previous().find(|id| Some(id) > last).map(|id| (member, id))
     }
 
     pub(in crate::core) fn supply(
@@ -181,6 +181,7 @@ impl Placement {
         let entries = kept.version.map(|version| {
             let mut release = Box::new(Release::retained(version));
             release.is_summarized = false;
+            release.keeps_previous = true;
             ((member, false), |stub| Routed::Release { scope: SlotSet::NONE, stub, release })
         });
         self.route_with_ticket(
@@ -263,10 +264,14 @@ pub(super) fn ticket_for(
     ticket
 }
 
-/// Returns this store's counts for each rollout that continues.
+/// Returns this store's counts for each rollout that continues, or has ended with failures.
 pub(super) fn running_reports(stores: &Stores) -> Vec<(Version, DeliveryReport)> {
     let report = |(msg_id, version)| Some((version, version_report(msg_id, version, stores)?));
-    stores.area.running_versions().filter_map(report).collect()
+    let has_failures = |(_, report): &(Version, DeliveryReport)| {
+        report.waves.iter().map(WaveReport::counts).any(|counts| counts.failed + counts.retrying > 0)
+    };
+    let ended = stores.area.ended_versions().filter_map(report).filter(has_failures);
+    stores.area.running_versions().filter_map(report).chain(ended).collect()
 }
 
 fn version_report(msg_id: MsgId, version: Version, stores: &Stores) -> Option<DeliveryReport> {

@@ -77,8 +77,9 @@ impl Placement {
         ticket.set_sender(sender, message);
         let may_replace = ticket.key.is_some() && self.keeps_messages(unit.stores);
         let scopes = if may_replace { sharding.topology.scopes_of_all() } else { sharding.topology.scopes() };
+        let is_retry = sender.intake() == Intake::Retry;
         let entries = scopes.into_iter().map(|(destination, scope)| {
-            (destination, move |stub| Routed::Group { scope, stub }.with_original(original))
+            (destination, move |stub| Routed::Group { scope, stub, is_retry }.with_original(original))
         });
         self.route_with_ticket(msg_id, ticket, entries, &entry, unit);
         Ok(requested_report(ReportKind::Arrival, message, unit.turn))

@@ -25,6 +25,12 @@ pub struct Release {
     pub wave: Option<u8>,
     /// Whether the rollout continues afterwards.
     pub is_running: bool,
+    /// Whether the waiting copies are withdrawn, and the version stops being current.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_halted: bool,
+    /// Whether a current message that it replaces is kept, in case this one is halted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_previous: bool,
     /// Whether the message replaces the group's current one with its key.
     pub replaces_current: bool,
     /// Whether the message becomes the current one.
@@ -45,11 +51,11 @@ pub enum Audience {
     All,
     /// Those that are also in this group.
     Group(DeviceName),
-    /// As many as bring the version to this percentage of the members.
+    /// As many as bring the version to this percentage of the members. With 0, only those whose copies were withdrawn.
     Percent(u8),
     /// Those that have reported a failure, or no result in time.
     Failed,
-    /// No member. The release only ends a rollout.
+    /// No member. The release only ends or halts a rollout.
     Nobody,
 }
 
@@ -71,6 +77,8 @@ impl Release {
             audience: Audience::All,
             wave: None,
             is_running: false,
+            is_halted: false,
+            keeps_previous: false,
             replaces_current: true,
             is_retained: true,
             is_summarized: true,
@@ -78,7 +86,7 @@ impl Release {
         }
     }
 
-    /// Returns whether it only ends a rollout that has not completed.
+    /// Returns whether it only ends or halts a rollout that has not completed.
     pub fn is_early_end(&self) -> bool {
         self.audience == Audience::Nobody && !self.replaces_current
     }

@@ -81,6 +81,16 @@ struct Progress {
     earlier_failures: u64,
     /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
     tolerated_retries: (u8, u64),
+    /// Whether the stores have been told to withdraw its waiting copies.
+    is_halted: bool,
+    /// Whether it was paused when it ended, so that its copies stay withdrawn.
+    ends_halted: bool,
+    /// The size of each wave when the last one passed. After completion, only the members with failures report theirs.
+    wave_sizes: Vec<u64>,
+    /// Whether failures have taken back its completion.
+    was_completed: bool,
+    /// Whether the report of that waits for the counts of all members.
+    awaits_counts: bool,
     ending: Option<Ending>,
     /// Whether the ending has been released to the stores.
     has_ended: bool,
@@ -248,12 +258,22 @@ impl Rollout {
     pub fn deadline_ms(&self) -> Option<u64> {
         let Progress { released, passed, pause, ending, owes_retry, wave_began_ms, .. } = self.progress;
         let is_waiting = passed < released && pause.is_none() && ending.is_none() && !owes_retry;
-        is_waiting.then(|| wave_began_ms + u64::from(self.timeout_s) * 1_000)
+        (is_waiting && !self.progress.is_halted).then(|| wave_began_ms + u64::from(self.timeout_s) * 1_000)
     }
 
     /// Returns whether its counts can change its state.
     pub fn needs_review(&self) -> bool {
-        self.deadline_ms().is_some() || self.progress.is_retrying && !self.progress.owes_retry
+        let Progress { is_retrying, owes_retry, is_halted, awaits_counts, accepted, released, .. } =
+            self.progress;
+        let may_fail_late =
+            self.is_completed() && accepted < released && !self.progress.wave_sizes.is_empty();
+        self.deadline_ms().is_some()
+            || (is_retrying || may_fail_late) && !owes_retry
+            || awaits_counts && is_halted
+    }
+
+    fn is_completed(&self) -> bool {
+        self.progress.has_ended && self.progress.ending == Some(Ending::Completed)
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -271,6 +291,9 @@ impl Rollout {
         if !self.needs_review() {
             return;
         }
+        if self.progress.is_halted && std::mem::take(&mut self.progress.awaits_counts) {
+            return;
+        }
         let wave = self.progress.released;
         let counts_of = |wave: u8| counts.get(usize::from(wave) - 1).copied().unwrap_or_default();
         self.progress.earlier_failures = (1..wave).map(|wave| counts_of(wave).failed).sum();
@@ -281,9 +304,16 @@ impl Rollout {
             failed + retrying.saturating_sub(if wave == retried_wave { tolerated } else { 0 })
         };
         for wave in self.progress.accepted + 1..=wave {
-            let WaveCounts { copies, retrying, .. } = counts_of(wave);
+            let WaveCounts { mut copies, retrying, .. } = counts_of(wave);
+            if self.is_completed() {
+                copies =
+                    copies.max(self.progress.wave_sizes.get(usize::from(wave) - 1).copied().unwrap_or(0));
+            }
             let failed = failures_in(wave);
             if failed * 100 > copies * u64::from(self.failure_percent) {
+                if self.is_completed() {
+                    self.reopen();
+                }
                 self.progress.owes_report |= !self.progress.is_retrying || retrying == 0;
                 self.progress.pause = Some(Pause::Failures { wave, failed, copies });
                 self.progress.is_retrying = retrying > 0;
@@ -310,6 +340,7 @@ impl Rollout {
         // In the end only the devices that have had the message count, so that offline ones cannot hold the rollout up.
         if is_covered || is_enough_of(copies) || (is_over && is_enough_of(reached)) {
             self.progress.passed = wave;
+            self.progress.wave_sizes = counts.iter().map(|counts| counts.copies).collect();
         } else if copies == 0 {
             self.set_pause(Pause::NoDevices { wave });
         } else if is_over {
@@ -354,10 +385,20 @@ impl Rollout {
     pub(crate) fn end(&mut self, ending: Ending) {
         if !self.progress.has_ended {
             self.progress.ending = self.progress.ending.or(Some(ending));
+            self.progress.ends_halted |= self.progress.pause.is_some();
         }
         self.progress.pause = None;
         self.progress.owes_retry = false;
         self.progress.is_retrying = false;
+        self.progress.awaits_counts = false;
+    }
+
+    /// Takes back its completion. It then completes again when it is resumed.
+    fn reopen(&mut self) {
+        self.progress.ending = None;
+        self.progress.has_ended = false;
+        self.progress.was_completed = true;
+        self.progress.awaits_counts = true;
     }
 
     pub(crate) fn next_step(&self, version: Version) -> Option<RolloutStep> {
@@ -368,12 +409,17 @@ impl Rollout {
             audience: Audience::Nobody,
             wave: Some(released.saturating_sub(1)),
             is_running: false,
+            is_halted: self.failed_wave().is_some() || self.progress.ends_halted,
+            keeps_previous: false,
             replaces_current: false,
             is_retained: false,
-            is_summarized: !has_ended,
+            is_summarized: !has_ended && !self.progress.was_completed,
             deferral: None,
         };
-        if owes_report && pause.is_some() {
+        if ending.is_none() && release.is_halted != self.progress.is_halted {
+            release.audience = if release.is_halted { Audience::Nobody } else { Audience::Percent(0) };
+            release.is_running = true;
+        } else if owes_report && pause.is_some() && !self.progress.awaits_counts {
             return Some(RolloutStep::Report);
         } else if owes_retry {
             release.audience = Audience::Failed;
@@ -393,6 +439,7 @@ impl Rollout {
             release.wave = if wave.is_some() { Some(released) } else { release.wave };
             release.replaces_current = wave.is_none();
             release.is_retained = wave.is_none() && self.is_retained;
+            release.keeps_previous = release.is_retained;
         }
         Some(RolloutStep::Release(release))
     }
@@ -413,6 +460,12 @@ impl Rollout {
                     progress.passed = progress.released - 1;
                 }
             }
+            RolloutStep::Release(Release {
+                audience: Audience::Nobody | Audience::Percent(0),
+                is_running: true,
+                is_halted,
+                ..
+            }) => progress.is_halted = *is_halted,
             RolloutStep::Release(Release { is_running: true, .. }) => {
                 progress.released += 1;
                 progress.wave_began_ms = now_ms;
@@ -437,6 +490,7 @@ impl Rollout {
     fn end_pause(&mut self, now_ms: u64) {
         self.progress.pause = None;
         self.progress.is_retrying = false;
+        self.progress.awaits_counts = false;
         self.progress.wave_began_ms = now_ms;
     }
 }

@@ -16,7 +16,7 @@ use store::{Batch, Id, UnitId};
 use super::Groups;
 use super::schedule::CopyingState;
 use crate::area::common::{DeviceNumber, EnqueueError, Notices, PendingReport};
-use crate::area::messages::{Messages, Outcome, Route, TraceEventKind, Transaction};
+use crate::area::messages::{Mark, Messages, Outcome, Route, TraceEventKind, Transaction};
 use crate::area::registry::{Recipient, Registry};
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -164,6 +164,12 @@ impl Groups {
                 && let Some(member) = registry.get(number)
                 && self.owes_early_copy(group, member, step)
             {
+                if let Some((version, _)) = step.messages.tracking().selection(original)
+                    && step.messages.reports().is_kept(original)
+                    && step.messages.tracking().mark(version, number) == Mark::Unserved
+                {
+                    self.change_zone(version, member, step.messages, step.tx);
+                }
                 let before = step.batch.bytes();
                 let is_early = self.early.is_blocked(original, number);
                 let served = if self.early.reserve_bytes < RESERVE_BYTES_MAX {
@@ -189,7 +195,7 @@ impl Groups {
 
     fn owes_early_copy(&self, group: DeviceNumber, member: &Recipient, step: &CopyStep<'_>) -> bool {
         let CopyStep { original, address, registry, .. } = *step;
-        self.owes_current((original, address), member, registry, step.messages)
+        self.unmet_mark((original, address), member, registry, step.messages).is_some()
             || (!step.messages.reports().is_kept(original)
                 && !self.early.is_served(original, member.number)
                 && self.owes_copy(registry, group, original, member)
@@ -266,21 +272,21 @@ impl CopyStep<'_> {
 
     /// Gives a member its turn.
     fn serve(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
-        self.decide_and_write(member, is_early)?;
-        self.messages.mark_served(self.original, member.number);
-        Ok(())
-    }
-
-    fn decide_and_write(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
-        let overtaken = || self.messages.is_overtaken(member, self.original).then_some(Outcome::Replaced);
-        if let Some(outcome) = self.messages.obsolete_outcome(member, self.original).or_else(overtaken) {
-            self.messages.skip_copy(member.number, self.original, outcome, self.tx);
+        if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
+            self.messages.skip_obsolete(self.original, member.number, outcome, self.tx);
             return Ok(());
         }
+        let next = self.messages.next_copy(self.original);
+        self.decide_and_write(member, is_early)?;
+        self.messages.mark_served(self.original, member.number, Some(next));
+        Ok(())
+    }
+
+    fn decide_and_write(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
         // Re-driving the copy from the dead-letter queue must not reach the whole group.
         let mut copy = self.message.clone().readdressed(&self.address, &member.name);
         let route = Route::Copy { original: self.original, is_early };

@@ -282,7 +282,7 @@ impl Groups {
 
     /// Returns whether later messages wait for a message. One that is unreadable would block them for ever, and the copies
     /// of one without a record cannot be ranked.
-    fn keeps_order(&self, original: Id, messages: &Messages) -> bool {
+    pub(super) fn keeps_order(&self, original: Id, messages: &Messages) -> bool {
         let is_unreadable = match self.copying.get(&original) {
             Some(progress) => progress.is_unreadable(original, messages),
             None => self.early.unreadable.contains(&original),

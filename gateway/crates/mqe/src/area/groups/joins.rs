@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use store::Id;
 
-use super::Groups;
+use super::{Groups, MemberChange};
 use crate::DeviceName;
-use crate::area::common::{Audience, DeviceNumber, Release};
-use crate::area::messages::{Mark, Messages, Selection};
+use crate::area::common::{Audience, DeviceNumber, Release, Version};
+use crate::area::messages::{Mark, Messages, Selection, Transaction};
 use crate::area::registry::{Recipient, Registry};
 use crate::slots::SlotSet;
 
@@ -45,6 +45,9 @@ impl Groups {
             Audience::Group(group) => return Some(Selection::Group(group)),
             Audience::Failed => return Some(Selection::Failed),
             Audience::Nobody => return None,
+            Audience::Percent(0) => {
+                return messages.tracking().is_owed_to_any(release.version).then_some(Selection::Lots(0));
+            }
             Audience::Percent(percent) => usize::from(percent),
         };
         let group = self.get(address)?;
@@ -74,7 +77,7 @@ impl Groups {
             match (selection, tracking.mark(version, device.number)) {
                 (Selection::Failed, mark) => mark == Mark::Failed,
                 (_, Mark::Served | Mark::Failed) => false,
-                (Selection::All, _) => true,
+                (Selection::All, _) | (_, Mark::Owed) => true,
                 (Selection::Group(group), _) => {
                     self.get(&group).is_some_and(|group| group.contains(device, None))
                 }
@@ -91,17 +94,89 @@ impl Groups {
         messages.tracking().current().filter(move |(_, address)| is_member(address)).map(|(id, _)| id)
     }
 
-    /// Returns whether a device lacks a message that is current for this group, and is a member.
+    /// Returns whether a device has never had its turn for a message that is current for this group, and is a member.
     pub(super) fn owes_current(
+        &self,
+        current: (Id, DeviceName),
+        device: &Recipient,
+        registry: &Registry,
+        messages: &Messages,
+    ) -> bool {
+        self.unmet_mark(current, device, registry, messages) == Some(Mark::Unserved)
+    }
+
+    /// Returns the mark of a member that lacks a message which is current for this group.
+    pub(super) fn unmet_mark(
         &self,
         (id, address): (Id, DeviceName),
         device: &Recipient,
         registry: &Registry,
         messages: &Messages,
-    ) -> bool {
-        messages.tracking().lacks_current(id, device, registry)
-            && !device.is_retiring()
-            && self.get(&address).is_some_and(|group| group.contains(device, None))
+    ) -> Option<Mark> {
+        let mark = messages.tracking().unmet_mark(id, device, registry)?;
+        (!device.is_retiring() && self.has_now(&address, device)).then_some(mark)
+    }
+
+    /// Returns a current message whose copy for a device was dropped, if the device's queue is empty. A new copy then displaces
+    /// nothing.
+    pub(crate) fn next_owed(
+        &self,
+        device: &Recipient,
+        registry: &Registry,
+        messages: &mut Messages,
+    ) -> Option<Id> {
+        if messages.mailbox(device.number).message_count() > 0 || !messages.has_owed_versions(device) {
+            return None;
+        }
+        let is_owed = |current: &(Id, DeviceName)| {
+            self.unmet_mark(*current, device, registry, messages) == Some(Mark::Owed)
+                && self.keeps_order(current.0, messages)
+                && messages.is_worth_copying(current.0, device)
+        };
+        messages.tracking().current().find(is_owed).map(|(id, _)| id)
+    }
+
+    /// Gives the devices that have left one group for another the other's versions, whichever of the two changes this is.
+    pub(crate) fn change_zones(
+        &mut self,
+        change: &MemberChange,
+        registry: &Registry,
+        messages: &mut Messages,
+        tx: &mut Transaction,
+    ) {
+        for (version, address) in messages.tracking().contested_versions() {
+            let current = messages
+                .tracking()
+                .current()
+                .map(|(id, _)| id)
+                .find(|id| messages.tracking().selection(*id).is_some_and(|(other, _)| other == version));
+            for device in change.numbers.iter().filter_map(|number| registry.get(*number)) {
+                if change.is_member && address == change.group {
+                    messages.note_join(version, device.number);
+                }
+                if !messages.has_joined(version, device.number) || !self.has_now(&address, device) {
+                    continue;
+                }
+                self.change_zone(version, device, messages, tx);
+                if let Some(id) = current.filter(|_| !messages.has_joined(version, device.number)) {
+                    self.early.request(id, device.number, false, messages.now().instant);
+                }
+            }
+        }
+    }
+
+    pub(super) fn change_zone(
+        &self,
+        version: Version,
+        device: &Recipient,
+        messages: &mut Messages,
+        tx: &mut Transaction,
+    ) {
+        messages.change_zone(version, device, |address| self.has_now(address, device), tx);
+    }
+
+    fn has_now(&self, address: &DeviceName, device: &Recipient) -> bool {
+        self.get(address).is_some_and(|group| group.contains(device, None))
     }
 
     /// Returns whether any device may have joined since the last check.

@@ -13,6 +13,8 @@ mod letters;
 mod moved;
 mod options;
 mod overflow;
+mod rank;
+mod reconcile;
 mod record;
 mod records;
 mod refused;
@@ -34,9 +36,11 @@ use mq_wire::UserId;
 use store::{Batch, Commit, Id, UnitId};
 
 use super::Messages;
+use super::outcome::Outcome;
+use super::queue::Entry;
 use super::transaction::Transaction;
 use crate::Now;
-use crate::area::common::{DeviceNumber, WaveMinimum, keys};
+use crate::area::common::{DeviceNumber, Version, WaveMinimum, keys};
 use crate::area::registry::Registry;
 pub(crate) use credit::Freed;
 pub(crate) use extras::Selection;
@@ -46,6 +50,7 @@ pub(crate) use intake::{CopyRules, NewRecord};
 use kept::KeptIndex;
 pub use kept::{KeptMessage, KeptStats};
 pub(crate) use options::ignored_request;
+use reconcile::RepeatedCopies;
 pub(super) use record::LAST_ID;
 use record::Record;
 pub use record::{CopyCounts, CopyRef, CopyState};
@@ -94,6 +99,9 @@ pub(crate) struct Tracking {
     retention: Retention,
     kept: KeptIndex,
     versions: Versions,
+    /// The next copy of each version whose waiting copies are being withdrawn. After a restart it begins again.
+    halting: BTreeMap<Version, CopyRef>,
+    repeated: RepeatedCopies,
     staged: BTreeMap<UnitId, StagedUnit>,
     next_check: Option<Instant>,
     /// When the offloaded queues that hold withdrawn messages are loaded.
@@ -119,7 +127,10 @@ impl Tracking {
         self.retention.recover(&mut self.records);
         for (id, record) in self.records.iter_mut() {
             self.kept.insert(id, record);
+            self.versions.recover_subject(record);
         }
+        let halted = self.versions.iter().filter(|(_, head)| head.is_halted);
+        self.halting.extend(halted.map(|(version, _)| (version, CopyRef::MIN)));
     }
 
     /// Records the outcome of a message, if it is tracked.
@@ -154,6 +165,23 @@ impl Tracking {
         }
     }
 
+    /// Handles the end of a waiting message, ahead of [`Self::on_finished`].
+    pub(super) fn on_ending(&mut self, number: DeviceNumber, entry: &Entry, outcome: Outcome) {
+        // A new copy of one that its device has deferred would start the count for the delivery limit again.
+        let may_be_owed = match outcome {
+            Outcome::Replaced | Outcome::Cancelled => true,
+            Outcome::Expired | Outcome::Displaced => entry.deliveries() == 0,
+            _ => false,
+        };
+        if may_be_owed
+            && !self.versions.is_empty()
+            && let Some(at) = self.records.find(entry.id)
+            && self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting)
+        {
+            self.on_copy_dropped(at.record, number, outcome);
+        }
+    }
+
     /// Records that a device may have a message although it is queued again, so that it is never reported as withdrawn.
     pub(super) fn on_possibly_delivered(&mut self, id: Id) {
         if let Some(at) = self.records.find(id) {
@@ -163,6 +191,7 @@ impl Tracking {
 
     /// Adds the changed records to `commit`.
     pub(crate) fn save(&mut self, now_ms: u64, commit: &mut Commit) {
+        self.hide_repeated();
         self.versions.save(commit);
         self.records.save(now_ms, commit, |id, record| {
             self.requests.on_record_changed(record.msg_id);
@@ -173,7 +202,8 @@ impl Tracking {
     pub(crate) fn next_timeout(&self, now: Instant) -> Option<Instant> {
         let check =
             (!self.records.is_empty() || !self.versions.is_empty()).then(|| self.next_check.unwrap_or(now));
-        check.into_iter().chain(self.requests.next_step(now)).min()
+        let halt = (!self.halting.is_empty()).then_some(now);
+        check.into_iter().chain(self.requests.next_step(now)).chain(halt).min()
     }
 }
 
@@ -202,6 +232,7 @@ impl Messages {
     pub(crate) fn continue_tracking(&mut self, now: Now, registry: &Registry, batch: &mut Batch) {
         let mut tx = Transaction::default();
         self.continue_cancellations(now, registry, &mut tx);
+        self.continue_halting(registry, &mut tx);
         self.commit(tx, batch);
         if self.tracking.next_check.is_some_and(|at| at > now.instant) {
             return;

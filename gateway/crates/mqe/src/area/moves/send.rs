@@ -313,6 +313,8 @@ pub(crate) fn prepare_freeze(device: &Recipient, messages: &mut Messages) -> Res
     } else if messages.mailbox(number).purging_count() > 0 {
         Err(FreezeError::Purging)
     } else {
+        // Its marks move with it, but not its finished copies.
+        messages.update_marks(device);
         Ok(())
     }
 }

@@ -50,6 +50,7 @@ impl Area {
     pub fn change_members(&mut self, change: &MemberChange, batch: &mut Batch) {
         let mut tx = Transaction::default();
         self.groups.apply_change(&self.registry, change, &mut tx);
+        self.groups.change_zones(change, &self.registry, &mut self.messages, &mut tx);
         self.messages.commit(tx, batch);
     }
 
@@ -110,7 +111,7 @@ impl Area {
         let tracking = self.messages.tracking();
         let is_recipient = |device| {
             self.groups.is_for(id, device, &self.messages)
-                || tracking.lacks_current(id, device, &self.registry)
+                || tracking.unmet_mark(id, device, &self.registry).is_some()
         };
         names.retain(|name| self.registry.find(name).is_some_and(is_recipient));
         names

@@ -197,6 +197,12 @@ impl Area {
         self.messages.tracking().current().map(|(id, _)| id)
     }
 
+    /// Iterates over the current messages and those that a halt would make current again, oldest first.
+    #[doc(hidden)]
+    pub fn current_and_previous(&self) -> impl Iterator<Item = Id> {
+        self.messages.tracking().current_and_previous()
+    }
+
     /// Deletes the current messages of a member that is leaving. The hub sends them again if it returns.
     #[doc(hidden)]
     pub fn forget_current(&mut self, batch: &mut Batch) {
@@ -236,6 +242,12 @@ impl Area {
     #[doc(hidden)]
     pub fn running_versions(&self) -> impl Iterator<Item = (MsgId, Version)> {
         self.messages.tracking().running_versions()
+    }
+
+    /// Iterates over the versions whose rollouts have ended, and may yet be halted.
+    #[doc(hidden)]
+    pub fn ended_versions(&self) -> impl Iterator<Item = (MsgId, Version)> {
+        self.messages.tracking().ended_versions()
     }
 
     /// Describes the delivery of one version, if it has a record here.

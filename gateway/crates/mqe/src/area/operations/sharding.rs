@@ -161,6 +161,20 @@ impl Area {
         unit: UnitId,
         batch: &mut Batch,
     ) -> Result<bool, EnqueueError> {
+        self.accept_scoped_as(now, (address, scope), message, false, unit, batch)
+    }
+
+    /// Like [`Self::accept_scoped`], for a message that may be a retried dead letter.
+    #[doc(hidden)]
+    pub fn accept_scoped_as(
+        &mut self,
+        now: Now,
+        (address, scope): (DeviceName, SlotSet),
+        message: &DeviceMessage,
+        is_retry: bool,
+        unit: UnitId,
+        batch: &mut Batch,
+    ) -> Result<bool, EnqueueError> {
         if !self.has_member_in(&address, &scope) {
             // It still replaces the group's current message.
             if self.has_kept() {
@@ -172,7 +186,7 @@ impl Area {
             }
             return Ok(false);
         }
-        let route = Route::ORDINARY;
+        let route = Route::New { is_retry, is_overflow: false };
         let mut admission = self.plan_accepted(now, (address, Intake::Deliver), message, route, None)?;
         self.messages.overflow_if_full(&mut admission.plan);
         self.apply(now, admission.with_scope(scope), unit, batch);

@@ -310,6 +310,12 @@ impl Exchange<'_> {
                 break;
             }
         }
+        if delivered.is_empty()
+            && let Some(current) = self.groups.next_owed(device, self.registry, self.messages)
+        {
+            self.groups.request_copy(current, number, now.instant);
+            waits_for_copy = true;
+        }
         if let Some(link) = self.sessions.link_mut(number) {
             link.waits_for_copy = waits_for_copy;
             link.waits_for_download = waits_for_download;

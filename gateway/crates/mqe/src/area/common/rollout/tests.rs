@@ -3,6 +3,8 @@
 use super::*;
 
 const TIMEOUT_MS: u64 = 60_000;
+/// The devices whose copies a halt has withdrawn.
+const WITHDRAWN: Audience = Audience::Percent(0);
 
 fn start(waves: &str) -> Rollout {
     let mut rollout = Rollout::new(waves.parse().unwrap(), [90, 10], 60, true);
@@ -19,6 +21,13 @@ fn step(rollout: &mut Rollout) -> Option<Audience> {
     let step = rollout.next_step(Version(1))?;
     rollout.complete_step(&step, 0);
     if let RolloutStep::Release(release) = step { Some(release.audience) } else { None }
+}
+
+#[track_caller]
+fn assert_halts(rollout: &mut Rollout) {
+    let next = rollout.next_step(Version(1));
+    assert!(matches!(next, Some(RolloutStep::Release(Release { is_halted: true, .. }))), "{next:?}");
+    assert_eq!(step(rollout), Some(Audience::Nobody));
 }
 
 #[test]
@@ -75,13 +84,35 @@ fn late_failures_pause_a_later_wave_until_they_are_accepted() {
     assert_eq!(step(&mut rollout), Some(Audience::Percent(50)));
     let counts = [[10, 3, 7, 0, 0], [10, 10, 0, 0, 0], [10, 10, 0, 0, 0]].map(WaveCounts::from_array);
     review(&mut rollout, &counts, 0);
+    assert_halts(&mut rollout);
     assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
     rollout.apply_request(RolloutRequest::Resume, 0);
+    assert_eq!(step(&mut rollout), Some(WITHDRAWN));
     assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
     review(&mut rollout, &counts, 0);
     assert_eq!(step(&mut rollout), Some(Audience::All));
     assert_eq!(rollout.ending(), Some(Ending::Completed));
+}
+
+#[test]
+fn failures_after_completion_are_judged_against_the_whole_wave() {
+    let mut rollout = start("100%");
+    review(&mut rollout, &[WaveCounts::from_array([100, 2, 0, 0, 98])], TIMEOUT_MS);
+    assert_eq!(step(&mut rollout), Some(Audience::All));
+    // Only one member has failures, and so reports its copies.
+    review(&mut rollout, &[WaveCounts::from_array([20, 0, 10, 0, 10])], 0);
+    assert_eq!(rollout.ending(), Some(Ending::Completed));
+    review(&mut rollout, &[WaveCounts::from_array([20, 0, 11, 0, 9])], 0);
+    assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 1, failed: 11, copies: 100 }));
+    assert_halts(&mut rollout);
+    assert_eq!(rollout.next_step(Version(1)), None);
+    review(&mut rollout, &[WaveCounts::from_array([100, 2, 11, 0, 0])], 0);
+    assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
+
+    rollout.apply_request(RolloutRequest::Resume, 0);
+    assert_eq!([step(&mut rollout), step(&mut rollout)], [Some(WITHDRAWN), Some(Audience::All)]);
+    assert!(!rollout.needs_review());
 }
 
 /// Returns a rollout in its second wave, which is paused for the first and retried.
@@ -91,6 +122,7 @@ fn retried() -> Rollout {
     step(&mut rollout);
     review(&mut rollout, &[[10, 1, 9, 0, 0], [900, 900, 0, 0, 0]].map(WaveCounts::from_array), 0);
     rollout.apply_request(RolloutRequest::Retry, 0);
+    assert_halts(&mut rollout);
     assert_eq!(step(&mut rollout), None);
     let retry = rollout.next_step(Version(1));
     assert!(matches!(retry, Some(RolloutStep::Release(Release { wave: Some(0), .. }))), "{retry:?}");
@@ -111,6 +143,8 @@ fn retry_ends_a_pause_only_through_successes() {
     assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 1, failed: 2, copies: 10 }));
     assert_eq!(rollout.next_step(Version(1)), None);
     review(&mut rollout, &after_retry(0, 1), 10 * TIMEOUT_MS);
+    assert_eq!(step(&mut rollout), Some(WITHDRAWN));
+    review(&mut rollout, &after_retry(0, 1), 0);
     assert_eq!(step(&mut rollout), Some(Audience::All));
 }
 

@@ -6,8 +6,9 @@ use store::{Id, UnitId};
 
 use super::Tracking;
 use super::intake::NewRecord;
+use super::rank::{Ranked, is_newer};
 use super::record::{CopyState, DeviceCopy};
-use super::replace::{Ranked, are_versions, is_newer};
+use super::replace::are_versions;
 use crate::area::common::{DeviceNumber, matches};
 use crate::area::messages::Messages;
 use crate::area::messages::admission::{Plan, Route};

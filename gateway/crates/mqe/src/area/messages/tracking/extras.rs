@@ -21,6 +21,21 @@ pub(super) struct Extras {
     pub(super) failures: Vec<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) not_before_ms: Option<u64>,
+    /// The digits of a scheduled message's own put time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) put_before_schedule: Option<u64>,
+    /// For a release: the id under which its message is held, if that is in this store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) held_as: Option<u64>,
+    /// Whether it is a version that was a dead letter.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_retried_letter: bool,
+    /// Whether it is a release of a message with `mqe_retain`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_retained: bool,
+    /// Whether its cancelled copies were withdrawn by a halt, and so still belong to their wave.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) was_halted: bool,
     /// For a scheduled message that has returned with its device: its first id here, which orders it among those with its time.
     /// A held copy has that of its group's message.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,6 +90,9 @@ pub(crate) enum Selection {
 pub(super) struct Kept {
     /// Whether it is its group's current message. Otherwise it is held for its releases, and has no copies of its own.
     pub(super) is_current: bool,
+    /// Whether it was current before a rollout, and only becomes so again if that is halted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_previous: bool,
     pub(super) bytes: u64,
     pub(super) expiry_ms: Option<u64>,
     pub(super) deferral: Option<Box<Deferral>>,

@@ -10,7 +10,8 @@ use super::extras::Extras;
 use super::options::Options;
 use super::overflow::Overflow;
 use super::record::{
-    CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, put_packed, read_id, read_msg_id, read_packed,
+    CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record, put_packed, read_id, read_msg_id,
+    read_packed,
 };
 use super::refused::number_of;
 use super::requests::reply_envelope;
@@ -378,8 +379,13 @@ impl Messages {
             {
                 record.link(copy_of, held);
             }
-            let is_outdated = matches!(route, Route::New { is_retry: true, .. })
-                && (self.has_later_version(to, &record)
+            let is_retry = matches!(route, Route::New { is_retry: true, .. });
+            if is_retry && (record.key.is_some() || self.is_newest_only(to, &message.queue)) {
+                record.extras.get_or_insert_default().is_retried_letter = true;
+            }
+            self.tracking.set_held_as(&mut record);
+            let is_outdated = is_retry
+                && (self.is_outranked(to, (LAST_ID, &record))
                     || self
                         .tracking
                         .departed_copy(registry, to.number, &record)

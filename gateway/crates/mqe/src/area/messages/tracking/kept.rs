@@ -29,6 +29,8 @@ pub(super) struct KeptIndex {
     scheduled: Schedule,
     pub(super) rollouts: BTreeSet<Id>,
     pub(super) current: BTreeSet<Id>,
+    pub(super) previous: BTreeSet<Id>,
+    previous_bytes: u64,
     by_address: BTreeSet<(MsgId, DeviceName, Id)>,
     bytes: u64,
     /// The part of them that counts towards the limit.
@@ -95,11 +97,15 @@ impl KeptIndex {
         self.bytes += kept.bytes;
         if kept.is_follower {
             self.followers = self.followers.plus(extras.limited_usage());
+        } else if kept.is_previous {
+            self.previous_bytes += kept.bytes;
         } else {
             self.limited_bytes += extras.limited_usage().bytes;
         }
 
-        if kept.is_current {
+        if kept.is_previous {
+            self.previous.insert(id);
+        } else if kept.is_current {
             self.current.insert(id);
             self.unchecked.insert(id);
         } else if extras.rollout.is_some() {
@@ -116,11 +122,14 @@ impl KeptIndex {
         self.bytes -= kept.bytes;
         if kept.is_follower {
             self.followers = self.followers.minus(extras.limited_usage());
+        } else if kept.is_previous {
+            self.previous_bytes -= kept.bytes;
         } else {
             self.limited_bytes -= extras.limited_usage().bytes;
         }
 
         self.current.remove(&id);
+        self.previous.remove(&id);
         self.unchecked.remove(&id);
         self.rollouts.remove(&id);
         self.scheduled.remove(extras.not_before_ms.unwrap_or(0), id);
@@ -162,6 +171,11 @@ impl Tracking {
     /// Iterates over the current messages with their groups, oldest first.
     pub(crate) fn current(&self) -> impl Iterator<Item = (Id, DeviceName)> {
         self.kept.current.iter().filter_map(|id| Some((*id, self.records.get(*id)?.address)))
+    }
+
+    /// Iterates over the current messages and the previous ones, oldest first.
+    pub(crate) fn current_and_previous(&self) -> impl Iterator<Item = Id> {
+        self.kept.current.union(&self.kept.previous).copied()
     }
 
     pub(crate) fn has_current(&self) -> bool {
@@ -271,7 +285,7 @@ impl Messages {
 
     /// Stops keeping the current messages, in such a way that they can become current again.
     pub(crate) fn forget_current(&mut self, tx: &mut Transaction) {
-        for id in self.tracking.kept.current.clone() {
+        for id in Vec::from_iter(self.tracking.current_and_previous()) {
             if let Some((version, msg_id)) =
                 self.tracking.records.get(id).and_then(|it| Some((it.version()?, it.msg_id)))
             {
@@ -312,9 +326,36 @@ impl Messages {
 
     /// Stops keeping a message. A rollout first tells the stores, in its last step.
     pub(super) fn withdraw_kept(&mut self, id: Id, ending: Ending, tx: &mut Transaction) {
+        if self.tracking.is_current(id) {
+            self.drop_previous(id, tx);
+        }
         self.tracking.change_rollout(id, |rollout| rollout.end(ending));
         if self.tracking.rollout(id).is_none_or(Rollout::has_ended) {
             self.stop_keeping(id, tx);
+        }
+    }
+
+    /// Keeps a current message that a rollout replaces, in case that is halted.
+    pub(super) fn keep_as_previous(&mut self, current: Id, tx: &mut Transaction) {
+        self.drop_previous(current, tx);
+        self.tracking.set_previous(current, true, self.now.wall_ms);
+    }
+
+    /// Makes the previous message current in place of a halted version, which can become current again.
+    pub(super) fn restore_previous(&mut self, halted: Version, tx: &mut Transaction) {
+        let Tracking { kept, records, versions, .. } = &mut self.tracking;
+        let mut current = kept.current.iter().filter_map(|id| Some((*id, records.get(*id)?)));
+        let Some((id, record)) = current.find(|(_, record)| record.version() == Some(halted)) else { return };
+        versions.update(halted, record.msg_id, self.now.wall_ms, |head| head.was_current = false);
+        if let Some(previous) = self.tracking.previous_of(id) {
+            self.tracking.set_previous(previous, false, self.now.wall_ms);
+        }
+        self.stop_keeping(id, tx);
+    }
+
+    fn drop_previous(&mut self, current: Id, tx: &mut Transaction) {
+        if let Some(previous) = self.tracking.previous_of(current) {
+            self.stop_keeping(previous, tx);
         }
     }
 
@@ -355,8 +396,18 @@ impl Messages {
                     completed > ROLLOUTS_MAX || at_ms.saturating_add(retention_ms) <= now_ms
                 })
         };
-        for id in Vec::from_iter(kept.rollouts.iter().rev().chain(&kept.current).copied().filter(is_over)) {
+        let all = kept.rollouts.iter().rev().chain(&kept.current).chain(&kept.previous);
+        for id in Vec::from_iter(all.copied().filter(is_over)) {
             self.withdraw_kept(id, Ending::Expired, tx);
+        }
+
+        // Previous messages only use the space that the limit leaves.
+        let bytes_max = BYTES_MAX.min(self.settings.total_bytes_max);
+        while let KeptIndex { previous, previous_bytes, limited_bytes, .. } = &self.tracking.kept
+            && previous_bytes + limited_bytes > bytes_max
+            && let Some(oldest) = previous.first().copied()
+        {
+            self.stop_keeping(oldest, tx);
         }
     }
 
@@ -373,12 +424,38 @@ impl Messages {
 }
 
 impl Tracking {
+    fn previous_of(&self, current: Id) -> Option<Id> {
+        let record = self.records.get(current)?;
+        let has_subject = |id: &Id| self.records.get(*id).is_some_and(|other| other.has_subject_of(record));
+        self.kept.previous.iter().copied().find(has_subject)
+    }
+
+    /// Makes a current message the previous one, or the reverse.
+    fn set_previous(&mut self, id: Id, is_previous: bool, now_ms: u64) {
+        let Some((record, version)) = self.records.get(id).and_then(|it| Some((it, it.version()?))) else {
+            return;
+        };
+        self.versions.update(version, record.msg_id, now_ms, |head| {
+            head.is_current = !is_previous;
+            head.is_previous = is_previous;
+        });
+        self.kept.remove(id, record);
+        self.records
+            .change_extras(id, |extras| extras.kept.iter_mut().for_each(|it| it.is_previous = is_previous));
+        if let Some(record) = self.records.get(id) {
+            self.kept.insert(id, record);
+        }
+    }
+
     /// Records that a message is no longer kept. Returns whether it was.
     pub(super) fn forget_kept(&mut self, id: Id, now_ms: u64) -> bool {
         let Some(record) = self.records.get(id) else { return false };
         let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return false };
         if let Some(version) = extras.version.filter(|_| kept.is_current) {
-            self.versions.update(version, record.msg_id, now_ms, |head| head.is_current = false);
+            self.versions.update(version, record.msg_id, now_ms, |head| {
+                head.is_current = false;
+                head.is_previous = false;
+            });
         }
         self.kept.remove(id, record);
         let state = if record.is_cancelled { CopyState::Cancelled } else { CopyState::DeadLettered };

@@ -167,6 +167,7 @@ impl Record {
     ) -> Self {
         let Options { key, result_s, not_before_ms, .. } = options;
         let has_extras = result_s.is_some() || not_before_ms.is_some();
+        let put_before_schedule = not_before_ms.and_then(|_| put_at(message));
         Self {
             msg_id: message.descriptor.msg_id,
             address,
@@ -182,7 +183,9 @@ impl Record {
             is_cancelled: false,
             priority: message.priority(),
             scope: None,
-            extras: has_extras.then(|| Box::new(Extras { result_s, not_before_ms, ..Extras::default() })),
+            extras: has_extras.then(|| {
+                Box::new(Extras { result_s, not_before_ms, put_before_schedule, ..Extras::default() })
+            }),
             totals: Totals::default(),
         }
     }
@@ -246,11 +249,6 @@ impl Record {
 
     pub(super) fn subject(&self) -> Option<u64> {
         Some(subject(&self.address, &self.queue, self.key.as_ref()?))
-    }
-
-    /// Returns whether the put times show that this message is newer.
-    pub(super) fn was_put_after(&self, other: &Self) -> bool {
-        other.put_at > 0 && self.put_at > other.put_at
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {

@@ -69,11 +69,16 @@ impl Records {
     }
 
     pub(super) fn rebuild_replaceable(&mut self) {
-        let mut replaceable = BTreeSet::new();
+        let mut replaceable = BTreeSet::<(Slot, CopyRef)>::new();
         for (id, record) in self.all.iter().rev() {
             for (at, _, copy) in self.copies(CopyRef::all_in(*id)).filter(|(.., copy)| copy.is_replaceable) {
                 let slot = Slot::new(copy.number, record);
-                let is_newest = || replaceable.range(slot.copies(false)).next().is_none();
+                // A later copy that has lapsed has uncovered this one.
+                let has_lapsed = |at| self.copy_at(at).is_some_and(|later| later.state.has_lapsed());
+                let is_newest = || {
+                    let mut later = replaceable.range(slot.copies(false));
+                    later.all(|(_, at)| !copy.state.has_lapsed() && has_lapsed(*at))
+                };
                 if copy.state.is_pending() || (copy.state != CopyState::Replaced && is_newest()) {
                     replaceable.insert((slot, at));
                 }
@@ -93,6 +98,12 @@ impl Records {
             record.totals.replaceable =
                 record.totals.replaceable.saturating_add_signed(if is_member { 1 } else { -1 });
         }
+    }
+
+    /// Removes a copy from those versions, also for the next start.
+    pub(super) fn forget_replaceable(&mut self, slot: Slot, at: CopyRef) {
+        self.set_replaceable(slot, at, false);
+        self.update(at, |copy| copy.is_replaceable = false);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -350,6 +361,10 @@ impl Records {
         }
         let totals = &mut record.totals;
         totals.next_position = totals.next_position.max(at.offset(1).position);
+        if copy.is_uncollected {
+            totals.uncollected = totals.uncollected.saturating_add_signed(change);
+            set_member(&mut self.uncollected, (copy.number, at), is_added);
+        }
         if copy.has_returned {
             return;
         }
@@ -374,10 +389,6 @@ impl Records {
         }
         if copy.reported_state() != copy.state {
             totals.discarded_letters = totals.discarded_letters.saturating_add_signed(change);
-        }
-        if copy.is_uncollected {
-            totals.uncollected = totals.uncollected.saturating_add_signed(change);
-            set_member(&mut self.uncollected, (copy.number, at), is_added);
         }
         if matches!(copy.state, CopyState::DeadLettered | CopyState::Moved) && !record.msg_id.is_none() {
             set_member(&mut self.may_return, (record.msg_id, copy.number, at), is_added);

@@ -11,18 +11,19 @@ use super::Tracking;
 use super::extras::{Kept, Selection};
 use super::intake::{NewRecord, Staged};
 use super::options::{Options, is_wave_option};
-use super::record::{CopyRef, FIRST_ID, Origin, Record};
+use super::rank::was_put_after;
+use super::record::{CopyRef, FIRST_ID, LAST_ID, Origin, Record};
 use super::replace::Slot;
 use super::requests::reply_envelope;
 use super::results::ResultState;
-use super::versions::Mark;
+use super::versions::{Mark, Subject};
 use crate::area::common::{
     Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Plan;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::{Recipient, Registry};
+use crate::area::registry::Recipient;
 use crate::{DeviceMessage, DeviceName, Now};
 
 /// How far ahead a message can be scheduled.
@@ -56,22 +57,31 @@ impl Tracking {
         self.versions.mark(version, number)
     }
 
-    /// Returns whether a device has yet to get a current message, if it is a member of its group.
-    pub(crate) fn lacks_current(&self, id: Id, device: &Recipient, registry: &Registry) -> bool {
-        let Some(record) = self.records.get(id) else { return false };
-        let Some((version, kept)) = record.version().zip(record.kept()) else { return false };
-        let epoch = registry.slot_rules().map_or(u64::MAX, |rules| rules.epoch);
-        kept.is_current
-            && self.versions.mark(version, device.number) == Mark::Unserved
-            && !kept
-                .deferral
-                .as_ref()
-                .is_some_and(|it| epoch <= it.last_epoch && it.slots.covers(&device.name))
-    }
-
     /// Iterates over the versions whose rollouts continue.
     pub(crate) fn running_versions(&self) -> impl Iterator<Item = (MsgId, Version)> {
         self.versions.running()
+    }
+
+    /// Iterates over the versions whose rollouts have ended without a halt, and so may still be judged.
+    pub(crate) fn ended_versions(&self) -> impl Iterator<Item = (MsgId, Version)> {
+        let ended = self.versions.iter().filter(|(_, it)| it.is_rollout && !it.is_running && !it.is_halted);
+        ended.map(|(version, head)| (head.msg_id, version))
+    }
+
+    /// Gives the record of a rollout's wave, or of a scheduled message, the place at which its message arrived.
+    pub(super) fn set_held_as(&self, record: &mut Record) {
+        let is_own = |id: &Id| {
+            let held =
+                self.records.get(*id).filter(|held| held.extras.as_ref().is_some_and(|it| it.is_held()));
+            held.is_some_and(|held| held.put_at == record.put_at && held.copy_of().is_none())
+        };
+        if record.key.is_some()
+            && record.is_released_in_steps()
+            && let Some(id) = self.kept.ids_for(record.msg_id, record.address).find(is_own)
+            && (record.wave().is_some() || record.is_due_after(0))
+        {
+            record.extras.get_or_insert_default().held_as = Some(id.as_u64());
+        }
     }
 
     /// Ends the deferral of a current message, if the original whose copying has ended was its release to the deferred slots.
@@ -235,15 +245,18 @@ impl Messages {
         let is_summarized =
             options.wants_summary && release.is_some_and(|(release, _)| release.is_summarized);
         let reply = if is_summarized { reply_envelope(message) } else { Bytes::new() };
+        let is_retained = options.is_retained;
         let mut record = Record::new(to, message, options, Origin::Local, now.wall_ms);
         if let Some((release, selection)) = release {
             let extras = record.extras.get_or_insert_default();
             extras.version = Some(release.version);
             extras.wave = release.wave;
             extras.selection = Some(selection);
+            extras.is_retained = is_retained;
             let deferral = release.deferral.map(Box::new);
             extras.kept = release.is_retained.then(|| Kept { deferral, ..kept(message, true) });
         }
+        self.tracking.set_held_as(&mut record);
         Box::new(NewRecord::new(record, reply))
     }
 
@@ -254,14 +267,21 @@ impl Messages {
 
     /// Applies what a release or an ordinary group message does besides making copies.
     pub(super) fn apply_release(&mut self, record: &Record, release: Option<&Release>, tx: &mut Transaction) {
-        if let Some(&Release { version, wave, is_running, audience, .. }) = release {
+        if let Some(&Release { version, wave, is_running, is_halted, audience, .. }) = release {
             if audience == Audience::Failed && self.tracking.versions.get(version).is_some() {
                 self.tracking.hide_failures(record.msg_id, version);
             }
             self.tracking.versions.update(version, record.msg_id, self.now.wall_ms, |head| {
                 head.is_rollout |= wave.is_some();
                 head.is_running = is_running;
+                head.is_halted = is_halted;
+                head.is_retained |= record.extras.as_ref().is_some_and(|extras| extras.is_retained);
+                head.subject = head.subject.or(Subject::of(record));
             });
+            if is_halted {
+                self.tracking.halting.insert(version, CopyRef::MIN);
+                self.restore_previous(version, tx);
+            }
             self.tracking.requests.on_record_changed(record.msg_id);
         }
         if record.key.is_none() || !self.tracking.has_kept() {
@@ -269,21 +289,26 @@ impl Messages {
         }
         let replaces_current = release.is_none_or(|release| release.replaces_current);
         let replaces_rollouts = replaces_current || release.is_some_and(|release| release.is_running);
-        let is_wave = release.is_some_and(|release| release.wave.is_some());
         let Tracking { kept, records, .. } = &self.tracking;
         let current = kept.current.iter().filter(|_| replaces_current);
         let is_replaced = |id: &Id| {
             let Some(old) = records.get(*id).filter(|old| old.has_subject_of(record)) else { return false };
             let is_unstarted = self.tracking.rollout(*id).is_some_and(|rollout| rollout.released() == 0);
             let not_before_ms = old.extras.as_ref().and_then(|extras| extras.not_before_ms);
-            // Rollouts that were put at the same time start in the order of their arrival.
-            let is_later = is_unstarted
-                && (not_before_ms > Some(self.now.wall_ms) || is_wave && old.put_at == record.put_at);
-            old.version() != record.version() && !is_later && !old.was_put_after(record)
+            let is_later = is_unstarted && not_before_ms > Some(self.now.wall_ms)
+                || was_put_after((*id, old), (LAST_ID, record));
+            old.version() != record.version() && !is_later
         };
-        let rollouts = kept.rollouts.iter().filter(|_| replaces_rollouts);
+        // A completed rollout is judged for as long as devices can get it.
+        let can_end =
+            |id: &&Id| replaces_current || self.tracking.rollout(**id).is_some_and(|it| !it.has_ended());
+        let rollouts = kept.rollouts.iter().filter(|_| replaces_rollouts).filter(can_end);
         for id in Vec::from_iter(current.chain(rollouts).copied().filter(is_replaced)) {
-            self.withdraw_kept(id, Ending::Replaced, tx);
+            if self.tracking.is_current(id) && release.is_some_and(|release| release.keeps_previous) {
+                self.keep_as_previous(id, tx);
+            } else {
+                self.withdraw_kept(id, Ending::Replaced, tx);
+            }
         }
     }
 
@@ -313,24 +338,11 @@ impl Messages {
         Options::read(&message).is_ok().then_some(message)
     }
 
-    /// Records that a device has had its turn in a release.
-    pub(crate) fn mark_served(&mut self, original: Id, number: DeviceNumber) {
-        if let Some((version, _)) = self.tracking.selection(original) {
-            self.tracking.versions.set_mark(version, number, Mark::Served);
-        }
-    }
-
-    /// Returns whether a device has had a message with the key of a release that was put later. Ids cannot tell, because a
-    /// release gets its id late.
-    pub(crate) fn is_overtaken(&self, to: &Recipient, original: Id) -> bool {
-        let record = self.tracking.records.get(original).filter(|record| record.version().is_some());
-        record.is_some_and(|record| self.has_later_version(to, record))
-    }
-
     /// Returns whether a device still has a copy of a current message, or of a newer one with its key, waiting.
     pub(crate) fn awaits_version(&self, to: &Recipient, current: Id) -> bool {
         let Some(record) = self.tracking.records.get(current) else { return false };
-        let mut newer = self.versions(to, record).filter(|(_, other)| !record.was_put_after(other));
+        let is_older = |other: &Record| record.put_time().compare(other.put_time()).is_gt();
+        let mut newer = self.versions(to, record).filter(|(_, other)| !is_older(other));
         newer.any(|(at, _)| self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.is_pending()))
             || self.tracking.held_record(record.msg_id, to.name).is_some()
     }
@@ -349,8 +361,7 @@ impl Messages {
             Vec::from_iter(self.versions(to, record).map(|(at, other)| (Slot::new(to.number, other), at)));
         for (slot, at) in had {
             if self.tracking.records.copy_at(at).is_some_and(|copy| !copy.state.is_pending()) {
-                self.tracking.records.set_replaceable(slot, at, false);
-                self.tracking.records.update(at, |copy| copy.is_replaceable = false);
+                self.tracking.records.forget_replaceable(slot, at);
             }
         }
         for version in versions {

@@ -1,21 +1,20 @@
 //! Decides which messages a newer one replaces.
 
-use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use mq_wire::QName;
+use serde::{Deserialize, Serialize};
 use store::Id;
 
-use super::record::{CopyRef, CopyState, Origin, Record};
+use super::rank::{Ranked, is_newer};
+use super::record::{CopyRef, CopyState, Record};
+use super::versions::Head;
 use crate::area::common::{DeviceNumber, matches};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::Recipient;
 use crate::digest;
-
-/// A record with its id, which gives the order of arrival.
-pub(super) type Ranked<'a> = (Id, &'a Record);
 
 /// A device, with digests of a queue and a key. The records resolve collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,34 +24,41 @@ pub(super) struct Slot {
     key: u64,
 }
 
+/// The digests of a queue and a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Key(u32, u64);
+
+impl Key {
+    /// Returns the range of this key, or of all keys of its queue.
+    pub(super) fn range(self, any_key: bool) -> (Self, Self) {
+        if any_key { (Self(self.0, 0), Self(self.0, u64::MAX)) } else { (self, self) }
+    }
+}
+
 impl Slot {
     pub(super) fn new(number: DeviceNumber, record: &Record) -> Self {
         let key = record.key.as_ref().map_or(0, |key| digest(key.as_bytes()));
         Self { number, queue: digest(record.queue.trimmed()) as u32, key }
     }
 
+    pub(super) fn with_key(number: DeviceNumber, Key(queue, key): Key) -> Self {
+        Self { number, queue, key }
+    }
+
+    pub(super) fn key(self) -> Key {
+        Key(self.queue, self.key)
+    }
+
+    /// Returns the index range of all of a device's slots.
+    pub(super) fn all_of(number: DeviceNumber) -> RangeInclusive<(Self, CopyRef)> {
+        let [first, last] = [Key(0, 0), Key(u32::MAX, u64::MAX)].map(|key| Self::with_key(number, key));
+        (first, CopyRef::MIN)..=(last, CopyRef::MAX)
+    }
+
     /// Returns the index range of this slot, or of all slots of its queue.
     pub(super) fn copies(self, any_key: bool) -> RangeInclusive<(Self, CopyRef)> {
-        let (first, last) = if any_key { (0, u64::MAX) } else { (self.key, self.key) };
-        (Self { key: first, ..self }, CopyRef::MIN)..=(Self { key: last, ..self }, CopyRef::MAX)
-    }
-}
-
-/// Returns whether a message is certainly newer than another. If the order of arrival and the put times disagree, as
-/// after a re-drive or with a wrong clock, neither is.
-pub(super) fn is_newer((id, record): Ranked<'_>, (other_id, other): Ranked<'_>) -> bool {
-    let has_times = record.put_at > 0 && other.put_at > 0;
-    match if has_times { record.put_at.cmp(&other.put_at) } else { Ordering::Equal } {
-        Ordering::Less => false,
-        // A scheduled message that has followed its device got its id before its time.
-        Ordering::Greater if record.is_early() && record.is_due_after(other.arrived_ms) => true,
-        // A message that came by way of another store may arrive after newer ones.
-        Ordering::Greater => id > other_id || other.origin != Origin::Local,
-        Ordering::Equal => match record.origin {
-            Origin::Local => id > other_id,
-            Origin::Forwarded => id > other_id && other.origin != Origin::Local,
-            Origin::Imported => false,
-        },
+        let (first, last) = self.key().range(any_key);
+        (Self::with_key(self.number, first), CopyRef::MIN)..=(Self::with_key(self.number, last), CopyRef::MAX)
     }
 }
 
@@ -79,24 +85,37 @@ impl Messages {
     /// Returns the outcome of a message that the device should no longer get. `id` is that of its record.
     pub(crate) fn obsolete_outcome(&self, to: &Recipient, id: Id) -> Option<Outcome> {
         let record = self.tracking.records.get(id)?;
-        if record.is_cancelled {
+        if record.is_cancelled || self.tracking.is_halted(record) {
             return Some(Outcome::Cancelled);
         }
-        let mut versions = self.versions(to, record).rev();
-        versions.any(|(at, other)| is_newer((at.record, other), (id, record))).then_some(Outcome::Replaced)
+        self.is_outranked(to, (id, record)).then_some(Outcome::Replaced)
     }
 
-    /// Returns whether a device has, or has had, a version that was put after this one.
-    pub(super) fn has_later_version(&self, to: &Recipient, record: &Record) -> bool {
-        record.put_at > 0 && self.versions(to, record).any(|(_, other)| other.put_at > record.put_at)
+    /// Returns whether a device has a newer version, or will get one. Unless the message is still in use, it is enough that it was
+    /// meant to.
+    pub(super) fn is_outranked(&self, to: &Recipient, (id, record): Ranked<'_>) -> bool {
+        let is_uncovered = |at| {
+            self.tracking.head_of(record).is_some_and(Head::is_in_use)
+                && self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.has_lapsed())
+        };
+        let mut versions = self.versions(to, record).rev();
+        versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at))
     }
 
     /// Makes a new copy replaceable, and withdraws the older versions that are waiting.
     pub(super) fn replace_older(&mut self, to: &Recipient, at: CopyRef, tx: &mut Transaction) {
         let Some(record) = self.tracking.records.get(at.record) else { return };
         let slot = Slot::new(to.number, record);
+        let any_key = self.is_newest_only(to, &record.queue);
         for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
-            if !self.withdraw_copy(to, older, Outcome::Replaced, tx) {
+            self.tracking.cover_older(older, any_key);
+            if self.withdraw_copy(to, older, Outcome::Replaced, tx) {
+                continue;
+            }
+            // A start takes the copy with the highest id for the latest.
+            if older.record > at.record {
+                self.tracking.records.forget_replaceable(slot, older);
+            } else {
                 self.tracking.records.set_replaceable(slot, older, false);
             }
         }

@@ -139,6 +139,7 @@ impl Tracking {
         if is_needed {
             self.retention.postponed.push_back((at_ms, id));
         } else {
+            self.cover_older_than_record(id);
             self.records.delete(id, commit);
         }
     }

@@ -287,7 +287,7 @@ impl DeliveryView {
                 self.not_before_ms.filter(|ms| *ms != Scheduled::RETURNED_MS).or(extras.not_before_ms);
             self.is_scheduled |= extras.is_held() && extras.not_before_ms.is_some() && !has_begun;
         }
-        self.is_current |= record.kept().is_some_and(|kept| kept.is_current);
+        self.is_current |= record.kept().is_some_and(|kept| kept.is_current && !kept.is_previous);
         self.rollout = extras.rollout.clone().or(self.rollout.take());
         if extras.result_s.is_some() {
             let sum = self.results.get_or_insert_default();
@@ -309,6 +309,7 @@ impl DeliveryView {
             let sum = &mut self.waves[wave];
             sum.copies +=
                 waiting + counts[CopyState::Delivered] + if is_restored { 0 } else { dropped + refused };
+            sum.copies += if extras.was_halted { counts[CopyState::Cancelled] } else { 0 };
             sum.succeeded +=
                 if extras.result_s.is_some() { results.applied } else { counts[CopyState::Delivered] };
             sum.failed += results.failed.iter().sum::<u64>() + results.missing;
@@ -384,7 +385,10 @@ impl Messages {
         let is_copy =
             records.find(id).is_some_and(|at| records.copying.contains(&at.record) && !is_wave(at.record));
         let has_ended = self.tracking.rollout(id).is_some_and(|rollout| rollout.ending().is_some());
-        if has_ended || (is_wave(id) && records.find(id).is_none()) {
+        if has_ended
+            || self.tracking.kept.previous.contains(&id)
+            || (is_wave(id) && records.find(id).is_none())
+        {
             return true;
         }
         let record = records.get(records.find(id).map_or(id, |at| at.record));

@@ -1,0 +1,281 @@
+//! Keeps each device's marks in step with what it has, so that it is owed exactly the versions that it lacks and that nothing
+//! newer covers (devices.md#versions).
+//!
+//! A device's latest copies are in the index of replaceable ones. Before one leaves that index, the older versions are marked as
+//! served, so a mark outlasts every delivery record.
+
+use std::collections::BTreeMap;
+
+use store::Id;
+
+use super::Tracking;
+use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record};
+use super::replace::Slot;
+use super::versions::{Head, Mark};
+use crate::DeviceName;
+use crate::area::common::{DeviceNumber, Version};
+use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::{Recipient, Registry};
+
+/// The maximum number of copies that one step of a halt examines.
+const STEP_MAX: usize = 256;
+
+/// For each version, the devices that get a further copy, with the place from which it is appended.
+pub(super) type RepeatedCopies = BTreeMap<Version, BTreeMap<DeviceNumber, CopyRef>>;
+
+impl CopyState {
+    /// Returns whether the copy has gone without a decision about its device, so that it covers no version that is still in use.
+    pub(super) fn has_lapsed(self) -> bool {
+        matches!(self, Self::Cancelled | Self::Expired | Self::Replaced)
+    }
+}
+
+impl Tracking {
+    pub(super) fn head_of(&self, record: &Record) -> Option<Head> {
+        self.versions.get(record.version()?)
+    }
+
+    /// Returns whether a record's waiting copies must not be sent. A retry goes to devices that have had the version.
+    pub(super) fn is_halted(&self, record: &Record) -> bool {
+        self.head_of(record).is_some_and(|head| head.is_halted) && !record.is_retry()
+    }
+
+    /// Returns the mark of a device that has yet to get a current message, if it is a member of its group.
+    pub(crate) fn unmet_mark(&self, id: Id, device: &Recipient, registry: &Registry) -> Option<Mark> {
+        let record = self.records.get(id)?;
+        let kept = record.kept().filter(|kept| kept.is_current && !kept.is_previous)?;
+        let epoch = registry.slot_rules().map_or(u64::MAX, |rules| rules.epoch);
+        let is_deferred =
+            kept.deferral.as_ref().is_some_and(|it| epoch <= it.last_epoch && it.slots.covers(&device.name));
+        let mark = self.versions.mark(record.version()?, device.number);
+        (matches!(mark, Mark::Unserved | Mark::Owed) && !is_deferred).then_some(mark)
+    }
+
+    pub(crate) fn is_owed_to_any(&self, version: Version) -> bool {
+        self.versions.is_owed_to_any(version)
+    }
+
+    /// Marks a version as owed again, if a device's copy ends unsent and the version can still be wanted.
+    pub(super) fn on_copy_dropped(&mut self, id: Id, number: DeviceNumber, outcome: Outcome) {
+        let Some(record) = self.records.get(id).filter(|record| !record.is_cancelled && !record.is_retry())
+        else {
+            return;
+        };
+        let Some((version, head)) = record.version().zip(self.head_of(record)) else { return };
+        let is_withheld = outcome == Outcome::Cancelled && head.is_halted;
+        let is_lost = matches!(outcome, Outcome::Replaced | Outcome::Expired | Outcome::Displaced);
+        if is_withheld && !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
+            self.records.change_extras(id, |extras| extras.was_halted = true);
+        }
+        if head.is_in_use()
+            && (is_withheld || is_lost && head.is_retained)
+            && self.versions.mark(version, number) != Mark::Failed
+        {
+            self.versions.set_mark(version, number, Mark::Owed);
+        }
+    }
+
+    /// Marks the versions as served that a device's finished copy covers. A current one that it has never been owed stays
+    /// unserved, because the device may join its group later.
+    pub(super) fn cover_older(&mut self, at: CopyRef, any_key: bool) {
+        let Some(record) = self.records.get(at.record).filter(|_| !self.versions.is_empty()) else { return };
+        let Some(DeviceCopy { number, state, .. }) = self.records.copy_at(at) else { return };
+        if state.is_pending() || state.has_lapsed() {
+            return;
+        }
+        let is_covered = |&(version, head): &(Version, Head)| {
+            head.subject.is_some_and(|subject| record.put_time().compare(subject.put_time).is_gt())
+                && match self.versions.mark(version, number) {
+                    Mark::Owed => true,
+                    Mark::Unserved => !head.is_current,
+                    Mark::Served | Mark::Failed => false,
+                }
+        };
+        let in_use = self.versions.in_use_with(Slot::new(number, record).key(), any_key);
+        for (version, _) in Vec::from_iter(in_use.filter(is_covered)) {
+            self.versions.set_mark(version, number, Mark::Served);
+        }
+    }
+
+    /// Does that for each device whose latest copy is in a record that is about to be deleted.
+    pub(super) fn cover_older_than_record(&mut self, id: Id) {
+        let Some(record) = self.records.get(id).filter(|record| record.totals.replaceable > 0) else {
+            return;
+        };
+        let any_key = record.key.is_none();
+        let key = Slot::new(DeviceNumber::NONE, record).key();
+        if self.versions.in_use_with(key, any_key).next().is_none() {
+            return;
+        }
+        let latest = self.records.copies(CopyRef::all_in(id)).filter(|(.., copy)| copy.is_replaceable);
+        for at in Vec::from_iter(latest.map(|(at, ..)| at)) {
+            self.cover_older(at, any_key);
+        }
+    }
+
+    /// Leaves the dropped copies out of the counts for which there are new ones.
+    pub(super) fn hide_repeated(&mut self) {
+        while let Some((version, devices)) = self.repeated.pop_first() {
+            let Some(head) = self.versions.get(version) else { continue };
+            // The hub balances the copies that have moved here against those that have left other members.
+            let records = self.records.with_msg_id(head.msg_id, FIRST_ID);
+            let own = records.filter(|(_, it)| it.version() == Some(version) && it.origin == Origin::Local);
+            let copies = own.flat_map(|(id, _)| self.records.copies(CopyRef::all_in(id)));
+            let dropped = copies.filter(|(at, _, copy)| {
+                (copy.state.has_lapsed() || copy.state == CopyState::Discarded)
+                    && devices.get(&copy.number).is_some_and(|new| at.record != new.record || at < new)
+            });
+            for at in Vec::from_iter(dropped.map(|(at, ..)| at)) {
+                self.records.update(at, |copy| copy.has_returned = true);
+            }
+        }
+    }
+
+    /// Returns the versions in use whose key has a version in use for another group too.
+    pub(crate) fn contested_versions(&self) -> Vec<(Version, DeviceName)> {
+        let is_contested =
+            |(version, _): &(Version, DeviceName)| self.versions.rivals(*version).next().is_some();
+        let in_use = self.versions.iter().filter(|(_, head)| head.is_in_use());
+        in_use
+            .filter_map(|(version, head)| Some((version, head.subject?.address)))
+            .filter(is_contested)
+            .collect()
+    }
+}
+
+impl Messages {
+    /// Records that a member has had its turn in a release. A new copy at `copy` stands for those that were dropped.
+    pub(crate) fn mark_served(&mut self, original: Id, number: DeviceNumber, copy: Option<CopyRef>) {
+        let Some((version, _)) = self.tracking.selection(original) else { return };
+        if let Some(copy) = copy.filter(|_| self.tracking.mark(version, number) == Mark::Owed) {
+            self.tracking.repeated.entry(version).or_default().insert(number, copy);
+        }
+        self.tracking.versions.set_mark(version, number, Mark::Served);
+    }
+
+    /// Returns the place of the next copy of a group's original.
+    pub(crate) fn next_copy(&self, original: Id) -> CopyRef {
+        let record = self.tracking.records.get(original);
+        CopyRef { record: original, position: record.map_or(0, |record| record.totals.next_position) }
+    }
+
+    /// Records that a member's copy would be obsolete. A device that is owed the version has been counted already.
+    pub(crate) fn skip_obsolete(
+        &mut self,
+        original: Id,
+        number: DeviceNumber,
+        outcome: Outcome,
+        tx: &mut Transaction,
+    ) {
+        if let Some((version, _)) = self.tracking.selection(original) {
+            if self.tracking.mark(version, number) == Mark::Owed {
+                return;
+            }
+            self.tracking.versions.set_mark(version, number, Mark::Served);
+        }
+        self.skip_copy(number, original, outcome, tx);
+        self.tracking.on_copy_dropped(original, number, outcome);
+    }
+
+    /// Updates a device's marks from its finished copies.
+    pub(crate) fn update_marks(&mut self, device: &Recipient) {
+        if self.tracking.versions.is_empty() {
+            return;
+        }
+        let records = &self.tracking.records;
+        let latest = records
+            .replaceable
+            .range(Slot::all_of(device.number))
+            .filter_map(|(_, at)| Some((*at, self.is_newest_only(device, &records.get(at.record)?.queue))));
+        for (at, any_key) in Vec::from_iter(latest) {
+            self.tracking.cover_older(at, any_key);
+        }
+    }
+
+    /// Returns whether a device is owed any version, after updating its marks.
+    pub(crate) fn has_owed_versions(&mut self, device: &Recipient) -> bool {
+        self.tracking.versions.may_owe(device.number) && {
+            self.update_marks(device);
+            self.tracking.versions.check_owes(device.number)
+        }
+    }
+
+    /// Returns whether a current message would be delivered, if it were copied for a device now.
+    pub(crate) fn is_worth_copying(&self, id: Id, device: &Recipient) -> bool {
+        let kept = self.tracking.records.get(id).and_then(Record::kept);
+        kept.is_some_and(|kept| kept.expiry_ms.is_none_or(|at_ms| at_ms > self.now.wall_ms))
+            && self.reports.is_kept(id)
+            && self.obsolete_outcome(device, id).is_none()
+    }
+
+    /// Remembers that a device joins a version's group while it has had another group's, which it may leave later.
+    pub(crate) fn note_join(&mut self, version: Version, number: DeviceNumber) {
+        let versions = &mut self.tracking.versions;
+        if versions.rivals(version).any(|(rival, _)| versions.mark(rival, number) != Mark::Unserved) {
+            versions.set_joined(version, number, true);
+        }
+    }
+
+    pub(crate) fn has_joined(&self, version: Version, number: DeviceNumber) -> bool {
+        self.tracking.versions.has_joined(version, number)
+    }
+
+    /// Lets a device that has joined a version's group get it, although it has had later ones from groups that it has left.
+    pub(crate) fn change_zone(
+        &mut self,
+        version: Version,
+        device: &Recipient,
+        is_member: impl Fn(&DeviceName) -> bool,
+        tx: &mut Transaction,
+    ) {
+        let Tracking { versions, records, .. } = &self.tracking;
+        let Some(subject) = versions.get(version).and_then(|head| head.subject) else { return };
+        let number = device.number;
+        let has_left = |address: &DeviceName| address.is_class() && !is_member(address);
+        let left_versions = Vec::from_iter(versions.rivals(version).filter_map(|(rival, address)| {
+            (has_left(&address) && versions.mark(rival, number) != Mark::Unserved).then_some(rival)
+        }));
+        let slot = Slot::with_key(number, subject.key);
+        let latest = records.replaceable.range(slot.copies(false));
+        let (left_copies, others): (Vec<_>, Vec<_>) = latest
+            .filter_map(|(_, at)| Some((*at, records.get(at.record)?)))
+            .partition(|(_, record)| has_left(&record.address));
+        if left_versions.is_empty() && left_copies.is_empty() {
+            return;
+        }
+
+        let has_it = others.iter().any(|(_, record)| record.version() == Some(version));
+        for at in Vec::from_iter(left_copies.into_iter().map(|(at, _)| at)) {
+            self.withdraw_copy(device, at, Outcome::Replaced, tx);
+            self.tracking.records.forget_replaceable(slot, at);
+        }
+        let versions = &mut self.tracking.versions;
+        left_versions.into_iter().for_each(|left| versions.set_mark(left, number, Mark::Unserved));
+        versions.set_joined(version, number, false);
+        if !has_it && versions.mark(version, number) == Mark::Served {
+            versions.set_mark(version, number, Mark::Owed);
+        }
+    }
+
+    /// Withdraws the next waiting copies of a halted version.
+    pub(super) fn continue_halting(&mut self, registry: &Registry, tx: &mut Transaction) {
+        let Some((version, from)) = self.tracking.halting.pop_first() else { return };
+        let Some(head) = self.tracking.versions.get(version).filter(|head| head.is_halted) else { return };
+        let records = &self.tracking.records;
+        let own =
+            records.with_msg_id(head.msg_id, from.record).filter(|(_, it)| it.version() == Some(version));
+        let copies = own.flat_map(|(id, _)| {
+            let (first, last) = CopyRef::all_in(id).into_inner();
+            records.copies(first.max(from)..=last)
+        });
+        let step = Vec::from_iter(copies.take(STEP_MAX + 1));
+        self.tracking.halting.extend(step.get(STEP_MAX).map(|(next, ..)| (version, *next)));
+        for (_, id, copy) in step.into_iter().take(STEP_MAX) {
+            if let Some((id, device)) = id.zip(registry.get(copy.number)) {
+                self.withdraw_if_obsolete(device, id, tx);
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Every shop ends on the version that it should have, and never goes back to an older one.
+
+use super::stopping::with_and_without_member;
+use super::*;
+
+/// Returns what a shop receives until nothing is left.
+pub(super) fn received(owner: &Service, shop: &str) -> Vec<String> {
+    let has_next = || {
+        let request = format!("GET /v1/devices/{shop}/messages/next?wait=0");
+        http::call(owner, &request, &[], "").status == 200
+    };
+    std::iter::from_fn(|| has_next().then(|| http::receive(owner, shop))).collect()
+}
+
+/// Puts a version, and waits until it has this number of copies.
+pub(super) fn put_version(hub: &Service, to: &str, text: &str, options: &str, copies: u64) -> String {
+    let id = put(hub, &format!("PRICES%{to}"), text, &format!("--property mqe_replace=list {options}"));
+    wait_for_report(hub, &id, "/copies", copies);
+    id
+}
+
+pub(super) const CURRENT: &str = "--property mqe_retain=true";
+pub(super) const WAVES: &str = "--property mqe_retain=true --property mqe_waves=pilot,100%";
+
+#[test]
+fn new_member_of_two_groups_ends_on_the_later_put() {
+    with_and_without_member("[[group]]\nname = 'north'\npattern = 'NORTH*'\n", |hub, owner| {
+        add_shops(hub, 3);
+        succeeds(hub, "devices add NORTH0", "");
+        let national = put_version(hub, "/all", "national", WAVES, 2);
+        put_version(hub, "/north", "regional", CURRENT, 1);
+        for pilot in ["SHOP1", "SHOP2"] {
+            http::receive(owner, pilot);
+        }
+        wait_for_report(hub, &national, "/counts/replaced", 1);
+        wait_for_report(hub, &national, "/counts/waiting", 1);
+        http::receive(owner, "SHOP3");
+        wait_for_report(hub, &national, "/is_current", true);
+
+        for shop in ["NORTH1", "NORTH2", "NORTH3", "NORTH4"] {
+            succeeds(hub, &format!("devices add {shop}"), "");
+            assert_eq!(received(owner, shop), ["regional"], "{shop}");
+        }
+    });
+}
+
+#[test]
+fn later_put_wins_among_versions_for_the_same_time() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let due = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(2);
+        let at = format!("--property mqe_not_before={}", due.as_millis());
+        let first = put_version(hub, "/all", "first", &format!("{CURRENT} {at}"), 0);
+        let correction = put_version(hub, "/all", "correction", &format!("{WAVES} {at}"), 0);
+        wait_for_report(hub, &first, "/copies", 3);
+        wait_for_report(hub, &correction, "/counts/waiting", 2);
+        for pilot in ["SHOP1", "SHOP2"] {
+            assert_eq!(received(owner, pilot), ["correction"]);
+        }
+        wait_for_report(hub, &correction, "/copies", 3);
+        assert_eq!(received(owner, "SHOP3"), ["correction"]);
+    });
+}
+
+#[test]
+fn retried_letter_of_a_group_does_not_follow_a_later_version() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        let old = put(hub, "PRICES%/west", "old", "--property mqe_replace=list");
+        wait::until("the letter", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+        succeeds(hub, "groups add west SHOP1 SHOP2", "");
+        put_version(hub, "SHOP1", "new", "", 1);
+        assert_eq!(received(owner, "SHOP1"), ["new"]);
+        succeeds(hub, "dead-letters retry --all --yes", "");
+        wait_for_report(hub, &old, "/counts/replaced", 1);
+        wait_for_report(hub, &old, "/counts/waiting", 1);
+        assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")].concat(), ["old"]);
+    });
+}
+
+#[test]
+fn wave_spares_a_shop_with_a_later_version_whose_record_is_gone() {
+    with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
+        add_shops(hub, 4);
+        let rollout = put_version(hub, "/all", "rollout", WAVES, 2);
+        let special = put_version(hub, "SHOP3", "special", "", 1);
+        assert_eq!(received(owner, "SHOP3"), ["special"]);
+        wait::until("the deletion", TIMEOUT, || {
+            let (status, body) = hub.get(&format!("/deliveries/{special}"));
+            (status != 200 || body.contains("\"from_history\":true")).then_some(())
+        });
+        for pilot in ["SHOP1", "SHOP2"] {
+            http::receive(owner, pilot);
+        }
+        wait_for_report(hub, &rollout, "/counts/waiting", 1);
+        assert_eq!([received(owner, "SHOP3"), received(owner, "SHOP4")].concat(), ["rollout"]);
+    });
+}
+
+#[test]
+fn cancellation_uncovers_the_current_version_only_for_shops_that_lack_it() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        let current = put_version(hub, "/all", "current", CURRENT, 2);
+        assert_eq!(received(owner, "SHOP1"), ["current"]);
+        let next = put_version(hub, "/all", "next", WAVES, 2);
+        succeeds(hub, &format!("deliveries cancel {next} --yes"), "");
+        wait_for_report(hub, &next, "/counts/cancelled", 2);
+
+        assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")].concat(), ["current"]);
+        let report = report(hub, &current);
+        assert_eq!([&report["copies"], &report["counts"]["delivered"]], [2, 2]);
+    });
+}
+
+#[test]
+fn shop_does_not_go_back_when_the_version_after_its_own_is_cancelled() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        put_version(hub, "/all", "current", CURRENT, 2);
+        put_version(hub, "SHOP1", "special", "", 1);
+        assert_eq!(received(owner, "SHOP1"), ["special"]);
+        let next = put_version(hub, "/all", "next", WAVES, 2);
+        succeeds(hub, &format!("deliveries cancel {next} --yes"), "");
+        wait_for_report(hub, &next, "/counts/cancelled", 2);
+        assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")].concat(), ["current"]);
+    });
+}
+
+#[test]
+fn displaced_current_version_arrives_once_there_is_room_in_every_protocol() {
+    let mut gateway = start(&[LISTED, "messages_max = 1\nwhen_full = 'drop-oldest'\n"]);
+    add_shops(&gateway, 3);
+    let id = put_version(&gateway, "/all", "list", CURRENT, 3);
+    put(&gateway, "NEWS%/all", "news", "");
+    wait_for_report(&gateway, &id, "/counts/discarded", 3);
+    gateway.kill();
+    gateway.restart();
+
+    assert_eq!(received(&gateway, "SHOP1"), ["news", "list"]);
+    assert_eq!(pull(&gateway, "SHOP2", 2), ["news", "list"]);
+    let mut client = Client::connect_and_subscribe(&gateway, "SHOP3", QoS::AtLeastOnce);
+    for text in ["news", "list"] {
+        let message = client.expect_message(text);
+        client.send(Packet::PubAck(mqtt::PubAck::new(message.pkid, None)));
+    }
+    wait_for_report(&gateway, &id, "/counts/delivered", 3);
+    assert_eq!(report(&gateway, &id)["copies"], 3);
+}
+
+#[test]
+fn shop_that_changes_its_zone_gets_the_version_of_the_new_one() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 4);
+        succeeds(hub, "groups add north SHOP1 SHOP2 SHOP3 && gw groups add south SHOP4", "");
+        put_version(hub, "/all", "national", CURRENT, 4);
+        put_version(hub, "/south", "south", CURRENT, 1);
+        put_version(hub, "/north", "north", CURRENT, 3);
+        for shop in ["SHOP1", "SHOP2", "SHOP3"] {
+            assert_eq!(received(owner, shop), ["north"]);
+        }
+
+        succeeds(hub, "groups remove north SHOP1 && gw groups add south SHOP1", "");
+        assert_eq!(received(owner, "SHOP1"), ["south"]);
+        succeeds(hub, "groups add south SHOP2", "");
+        assert_eq!(received(owner, "SHOP2"), [""; 0]);
+        succeeds(hub, "groups remove north SHOP2", "");
+        assert_eq!(received(owner, "SHOP2"), ["south"]);
+
+        succeeds(hub, "groups remove south SHOP1 && gw groups add north SHOP1", "");
+        assert_eq!(received(owner, "SHOP1"), ["north"]);
+        succeeds(hub, "groups add south SHOP1 && gw groups remove north SHOP1", "");
+        assert_eq!(received(owner, "SHOP1"), ["south"]);
+
+        for change in ["remove", "add"] {
+            succeeds(hub, &format!("groups {change} north SHOP3"), "");
+            assert_eq!(received(owner, "SHOP3"), [""; 0], "{change}");
+        }
+    });
+}
