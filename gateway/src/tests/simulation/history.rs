@@ -131,6 +131,8 @@ pub(super) enum Event {
     PauseReport,
     /// The operator tried to resume the rollout.
     ResumeRequested,
+    /// The operator tried to pause it.
+    PauseRequested,
     /// The operator tried to retry the rollout, or to send a device the message again.
     RepeatRequested {
         device: Option<usize>,

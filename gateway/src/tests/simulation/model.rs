@@ -32,6 +32,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod versions;
 
 use mq_wire::Reason;
 
@@ -103,6 +104,7 @@ pub(super) fn check(
     model.check_duplicates();
     model.check_duplicate_puts();
     model.check_releases();
+    model.check_versions();
     model.check_presence();
     let observed: Vec<_> = observed.collect();
     // A run that has stopped early has messages without an outcome.

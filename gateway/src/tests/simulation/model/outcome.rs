@@ -196,6 +196,8 @@ impl Model<'_> {
             message.is_kept() || self.may_be_cancelled(message) && self.may_follow_due_message(message);
         let unknown = (missing + maybe_sent + unconfirmed)
             .max(usize::from(message.route == Route::ToTills || may_be_held));
+        let unknown =
+            unknown + if self.may_be_copied_again(message) { message.recipients().len() } else { 0 };
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
         let may_fail = self.may_be_refused(message) || self.may_be_displaced(message);

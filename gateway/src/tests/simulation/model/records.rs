@@ -70,6 +70,7 @@ impl Model<'_> {
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
         let is_tracked = message.key.is_some() || message.wants_summary || message.result_seconds.is_some();
         let has_successor = self.has_successor(message, device);
+        let may_stay_withdrawn = self.may_be_halted(message) && has_successor;
         let is_only_copy = self.repeats_at(message, device) == 0;
         let faults = [
             (
@@ -89,7 +90,10 @@ impl Model<'_> {
                 "the device stored a withdrawn copy",
             ),
             (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),
-            (is("cancelled") && !self.may_be_cancelled(message), "nobody cancelled it"),
+            (
+                is("cancelled") && !self.may_be_cancelled(message) && !may_stay_withdrawn,
+                "nobody cancelled it",
+            ),
             (
                 is("delivered") && !is_stored && self.guarantee(device) != Guarantee::AtMostOnce,
                 "its record claims a delivery",

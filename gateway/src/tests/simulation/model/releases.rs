@@ -124,25 +124,28 @@ impl Model<'_> {
             _ if self.repeats_at(message, device) > 0 => true,
             (Route::ToTills, _) if self.scenario.may_roam(device) => true,
             (Route::ToTills, Route::ToTills) => false,
-            (Route::ToTills, _) => message.has_waves || !self.is_till_throughout(device, since_later),
+            (Route::ToTills, _) => {
+                message.has_waves
+                    || !self.is_till_throughout(device, since_later)
+                    || self.may_be_copied_again(message)
+            }
             _ => false,
         }
     }
 
     /// Returns whether a version certainly counts as put after all others, and lasts.
     fn is_last_version(&self, version: &Message) -> bool {
-        let earliest = version.due.max(version.not_before.unwrap_or_default());
-        let is_earlier = |other: &Message| {
-            let is_accepted =
-                |entry: &&super::Entry| entry.message == Some(other.number) && entry.event == Event::Accepted;
-            let accepted = self.history.iter().find(is_accepted).map_or(Duration::MAX, |entry| entry.at);
-            let latest =
-                other.not_before.map(|at| at.max(accepted).saturating_add(Duration::from_millis(50)));
-            latest.map_or(other.number < version.number, |latest| latest < earliest)
-                && self.returns(other) == 0
-        };
-        !self.may_expire(version)
-            && self.scenario.versions().filter(|other| other.number != version.number).all(is_earlier)
+        let mut others = self.scenario.versions().filter(|other| other.number != version.number);
+        !self.may_expire(version) && others.all(|other| self.is_certainly_before(other, version))
+    }
+
+    pub(super) fn is_certainly_before(&self, version: &Message, later: &Message) -> bool {
+        let earliest = later.due.max(later.not_before.unwrap_or_default());
+        let is_accepted =
+            |entry: &&super::Entry| entry.message == Some(version.number) && entry.event == Event::Accepted;
+        let accepted = self.history.iter().find(is_accepted).map_or(Duration::MAX, |entry| entry.at);
+        let latest = version.not_before.map(|at| at.max(accepted).saturating_add(Duration::from_millis(50)));
+        latest.map_or(version.number < later.number, |latest| latest < earliest) && self.returns(version) == 0
     }
 
     fn check_result(&mut self, message: &Message, device: usize) {

@@ -41,6 +41,7 @@ impl Operator<'_> {
                 self.operate(Operation::RetryRollout { message_id: message_id(version) }).await;
             }
             (3, Some(version)) if version.has_waves => {
+                run.record(version.number, Event::PauseRequested);
                 self.operate(Operation::PauseRollout { message_id: message_id(version) }).await;
             }
             (4, Some(version)) if version.has_waves => self.resume(version).await,
