@@ -127,6 +127,27 @@ fn failures_after_completion_make_the_previous_version_current() {
 }
 
 #[test]
+fn version_that_is_current_again_is_judged_again() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 4);
+        let options = format!("{CURRENT} {RESULT} --property mqe_waves=100% --property mqe_wave_success=25");
+        let [older, newer] = [(); 2].map(|()| {
+            let id = put_version(hub, "/all", "list", &options, 4);
+            answer(owner, "SHOP1", &id, "applied");
+            wait_for_report(hub, &id, "/is_current", true);
+            id
+        });
+        answer(owner, "SHOP2", &newer, "failed");
+        wait_for_report(hub, &older, "/is_current", true);
+        wait_for_report(hub, &newer, "/counts/waiting", 0);
+        answer(owner, "SHOP3", &older, "failed");
+        wait_for_state(hub, &older, "paused");
+        wait_for_value(hub, &older, "", |report| report["is_current"].is_null());
+        assert_eq!(received(owner, "SHOP4"), [""; 0]);
+    });
+}
+
+#[test]
 fn device_whose_retry_is_purged_counts_once() {
     let gateway = start(&[LISTED]);
     let id = start_rollout(&gateway, "--property mqe_wave_failures=25");

@@ -73,6 +73,8 @@ struct Progress {
     accepted: u8,
     wave_began_ms: u64,
     pause: Option<Pause>,
+    /// Whether failures have taken the place of a requested pause, which a retry must not end.
+    was_paused_by_request: bool,
     owes_report: bool,
     owes_retry: bool,
     /// Whether the rollout resumes automatically once enough of the retried devices have succeeded.
@@ -267,8 +269,10 @@ impl Rollout {
             self.progress;
         let may_fail_late =
             self.is_completed() && accepted < released && !self.progress.wave_sizes.is_empty();
+        let is_paused_otherwise =
+            released > 0 && self.progress.pause.is_some() && self.failed_wave().is_none();
         self.deadline_ms().is_some()
-            || (is_retrying || may_fail_late) && !owes_retry
+            || (is_retrying || may_fail_late || is_paused_otherwise) && !owes_retry
             || awaits_counts && is_halted
     }
 
@@ -315,13 +319,16 @@ impl Rollout {
                     self.reopen();
                 }
                 self.progress.owes_report |= !self.progress.is_retrying || retrying == 0;
+                self.progress.was_paused_by_request |= self.progress.pause == Some(Pause::Requested);
                 self.progress.pause = Some(Pause::Failures { wave, failed, copies });
                 self.progress.is_retrying = retrying > 0;
                 return;
             }
         }
         if self.progress.is_retrying {
+            let remaining = self.progress.was_paused_by_request.then_some(Pause::Requested);
             self.end_pause(now_ms);
+            self.progress.pause = remaining;
         }
 
         let Some(deadline_ms) = self.deadline_ms() else { return };
@@ -491,6 +498,7 @@ impl Rollout {
         self.progress.pause = None;
         self.progress.is_retrying = false;
         self.progress.awaits_counts = false;
+        self.progress.was_paused_by_request = false;
         self.progress.wave_began_ms = now_ms;
     }
 }

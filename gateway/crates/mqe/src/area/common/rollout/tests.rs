@@ -96,6 +96,21 @@ fn late_failures_pause_a_later_wave_until_they_are_accepted() {
 }
 
 #[test]
+fn failures_halt_a_rollout_that_is_paused_by_request() {
+    let mut rollout = start("100%");
+    rollout.apply_request(RolloutRequest::Pause, 0);
+    review(&mut rollout, &[WaveCounts::from_array([10, 9, 0, 0, 1])], 0);
+    assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
+    review(&mut rollout, &[WaveCounts::from_array([10, 0, 3, 0, 7])], 0);
+    assert_halts(&mut rollout);
+
+    rollout.apply_request(RolloutRequest::Retry, 0);
+    assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
+    review(&mut rollout, &[WaveCounts::from_array([10, 3, 0, 0, 0])], 0);
+    assert_eq!(rollout.pause(), Some(Pause::Requested));
+}
+
+#[test]
 fn failures_after_completion_are_judged_against_the_whole_wave() {
     let mut rollout = start("100%");
     review(&mut rollout, &[WaveCounts::from_array([100, 2, 0, 0, 98])], TIMEOUT_MS);

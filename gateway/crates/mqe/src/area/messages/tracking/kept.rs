@@ -304,6 +304,10 @@ impl Messages {
     }
 
     pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts]) {
+        // It is judged again if it becomes current again.
+        if self.tracking.head_with_id(id).is_some_and(|head| head.is_previous) {
+            return;
+        }
         let minimum = self.tracking.rules.as_ref().map(|rules| rules.wave_minimum).unwrap_or_default();
         self.tracking.change_rollout(id, |rollout| rollout.review(counts, minimum, self.now.wall_ms));
     }
@@ -355,8 +359,18 @@ impl Messages {
 
     fn drop_previous(&mut self, current: Id, tx: &mut Transaction) {
         if let Some(previous) = self.tracking.previous_of(current) {
-            self.stop_keeping(previous, tx);
+            self.forget_previous(previous, tx);
         }
+    }
+
+    /// Stops keeping a previous message, and its completed rollout.
+    fn forget_previous(&mut self, id: Id, tx: &mut Transaction) {
+        let version_of = |id: &Id| self.tracking.records.get(*id).and_then(Record::version);
+        let rollout = self.tracking.kept.rollouts.iter().find(|it| version_of(it) == version_of(&id));
+        if let Some(rollout) = rollout.copied() {
+            self.withdraw_kept(rollout, Ending::Replaced, tx);
+        }
+        self.stop_keeping(id, tx);
     }
 
     /// Keeps a message whose copying has ended or is not needed, if its record says so. Returns whether it does.
@@ -407,7 +421,7 @@ impl Messages {
             && previous_bytes + limited_bytes > bytes_max
             && let Some(oldest) = previous.first().copied()
         {
-            self.stop_keeping(oldest, tx);
+            self.forget_previous(oldest, tx);
         }
     }
 

@@ -83,8 +83,8 @@ impl Tracking {
         for old in kept() {
             let Some(extras) = old.extras.as_deref().filter(|extras| !extras.is_follower()) else { continue };
             let bytes = extras.limited_usage().bytes;
-            // A completed rollout shares its body with the current message.
-            if !versions.insert(old.version()) {
+            // A completed rollout shares its body with the current message, or with a previous one that makes way.
+            if !versions.insert(old.version()) || self.head_of(old).is_some_and(|head| head.is_previous) {
                 usage.bytes -= bytes;
                 continue;
             }

@@ -37,6 +37,10 @@ impl Tracking {
         self.versions.get(record.version()?)
     }
 
+    pub(super) fn head_with_id(&self, id: Id) -> Option<Head> {
+        self.head_of(self.records.get(id)?)
+    }
+
     /// Returns whether a record's waiting copies must not be sent. A retry goes to devices that have had the version.
     pub(super) fn is_halted(&self, record: &Record) -> bool {
         self.head_of(record).is_some_and(|head| head.is_halted) && !record.is_retry()

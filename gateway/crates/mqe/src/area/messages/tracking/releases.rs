@@ -300,11 +300,15 @@ impl Messages {
             old.version() != record.version() && !is_later
         };
         // A completed rollout is judged for as long as devices can get it.
-        let can_end =
-            |id: &&Id| replaces_current || self.tracking.rollout(**id).is_some_and(|it| !it.has_ended());
+        let keeps_previous = release.is_some_and(|release| release.keeps_previous);
+        let can_end = |id: &&Id| {
+            let stays_in_use =
+                keeps_previous && self.tracking.head_with_id(**id).is_some_and(|it| it.is_current);
+            replaces_current && !stays_in_use || self.tracking.rollout(**id).is_some_and(|it| !it.has_ended())
+        };
         let rollouts = kept.rollouts.iter().filter(|_| replaces_rollouts).filter(can_end);
         for id in Vec::from_iter(current.chain(rollouts).copied().filter(is_replaced)) {
-            if self.tracking.is_current(id) && release.is_some_and(|release| release.keeps_previous) {
+            if self.tracking.is_current(id) && keeps_previous {
                 self.keep_as_previous(id, tx);
             } else {
                 self.withdraw_kept(id, Ending::Replaced, tx);
