@@ -262,14 +262,14 @@ fn all_seeds_satisfy_model() {
 /// all held, a scheduled message whose key is taken, a message that is set aside while its segments are still on the queue, the
 /// purge of a batch in doubt, a device that is added during one, a message that becomes due between the segments of another, a
 /// resend that waits for its device to return, a backlog that returns to a peer, a redirect behind an overdue message, one with a
-/// summary at a hub, a message that expires just after a hub has passed it to its own store, and a misspelt address that an exit
-/// corrects.
+/// summary at a hub, a message that expires just after a hub has passed it to its own store, a misspelt address that an exit
+/// corrects, a current version that is displaced, and one that its device defers until the age limit.
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
     for seed in [
-        27, 126, 158, 187, 258, 261, 342, 345, 366, 417, 747, 844, 946, 1370, 1496, 1576, 1587, 2221, 2301,
-        2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844, 80102, 90118,
+        27, 30, 126, 158, 187, 203, 258, 261, 342, 345, 366, 417, 747, 844, 946, 1370, 1496, 1576, 1587,
+        2221, 2301, 2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844, 80102, 90118,
     ] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();

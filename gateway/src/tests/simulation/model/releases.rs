@@ -134,7 +134,7 @@ impl Model<'_> {
     }
 
     /// Returns whether a version certainly counts as put after all others, and lasts.
-    fn is_last_version(&self, version: &Message) -> bool {
+    pub(super) fn is_last_version(&self, version: &Message) -> bool {
         let mut others = self.scenario.versions().filter(|other| other.number != version.number);
         !self.may_expire(version) && others.all(|other| self.is_certainly_before(other, version))
     }

@@ -51,7 +51,9 @@ impl<'a> Model<'a> {
         rivals().find(is_last).filter(|version| {
             let has_expiry = version.expiry.is_some() || version.exit == ExitAction::SetExpiry;
             let is_accepted = self.has_event(version, |event| matches!(event, Event::Read { .. }));
-            version.is_retained && is_accepted && !self.may_be_cancelled(version) && !has_expiry
+            // Even a rollout that is cancelled later ends an unfinished one.
+            let completes = !version.has_waves || self.is_last_version(version);
+            version.is_retained && is_accepted && completes && !self.may_be_cancelled(version) && !has_expiry
         })
     }
 
