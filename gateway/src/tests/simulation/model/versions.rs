@@ -80,7 +80,11 @@ impl<'a> Model<'a> {
             Event::DeadLetter { device: to, .. } => to.is_none_or(|to| to == device),
             _ => false,
         };
+        // A restart deletes a non-persistent dead letter before anyone reads it.
+        let may_be_refused_unseen =
+            self.may_be_lost_in_restart(version) && self.may_fill_device(version, device);
         self.scenario.may_roam(device)
+            || may_be_refused_unseen
             || self.guarantee(device) == Guarantee::AtMostOnce
             || self.may_be_given_up(version, device)
             || self.has_event(version, is_refusal)
