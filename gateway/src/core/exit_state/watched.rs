@@ -48,7 +48,7 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) group_slots: Option<usize>,
 }
 
-/// What has become of a watched message.
+/// The outcome of a watched message.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::core) enum Ending {
     Known(ClaimChange),

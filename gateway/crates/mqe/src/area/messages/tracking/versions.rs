@@ -34,7 +34,7 @@ pub(crate) enum Mark {
     Owed,
 }
 
-/// What a version is compared with others by.
+/// The fields by which versions are compared.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Subject {
     pub(super) address: DeviceName,
