@@ -292,10 +292,14 @@ impl Placement {
             return self.route_release(to, message, before_exits, release, sender, unit);
         }
         let first_op = unit.turn.batch.ops().len();
-        unit.stores.area.accept_release(
-            unit.turn.mqe_now(),
+        let trail = trail_of(message, None);
+        let now = unit.turn.mqe_now();
+        let Stores { area, exit_state, .. } = &mut *unit.stores;
+        area.accept_release_for(
+            now,
             (to, SlotSet::ALL),
             (message, &release),
+            &|member| exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none(),
             unit.id,
             &mut unit.turn.batch,
         )?;

@@ -199,3 +199,33 @@ fn forwarded_resend_is_found_although_its_key_is_in_use_at_the_new_gateway() {
     put_at(old, "GATE1", "DEV1", &["waits", "group", "end"]);
     assert_eq!(pull(new, "DEV1", 1), ["end"]);
 }
+
+#[test]
+fn waves_draw_only_the_members_that_need_the_order() {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    let moved = Vec::from_iter((1..=9).map(|number| format!("DEV.M{number}"))).join(" ");
+    succeeds(old, &format!("devices add {moved}"), "");
+    succeeds(old, &format!("groups add north {moved}"), "");
+    let orders = ["a", "b", "c"];
+    for order in orders.iter().chain(&["needless"]) {
+        put_to_group(old, "GATE1", order, "", "");
+    }
+    peers.move_device(0, "DEV.M* --to GATE2").assert_success();
+
+    succeeds(new, "groups add pilot DEV.M1", "");
+    let needless = put_to_group(new, "GATE2", "needless", "", "--property mqe_waves=pilot,50%,100%");
+    wait::until("the end of the rollout", TIMEOUT, || {
+        let shown = run_tool(new, &["deliveries", "show", &needless, "--json"]);
+        let shown: serde_json::Value = serde_json::from_str(&shown).ok()?;
+        (shown["rollout"]["state"] == "completed").then_some(())
+    });
+
+    succeeds(new, "devices add DEV3", "");
+    succeeds(new, "groups add north DEV3", "");
+    for order in orders {
+        put_to_group(new, "GATE2", order, "", "--property mqe_waves=1%,100%");
+        assert_eq!(pull(new, "DEV3", 1), [order]);
+    }
+    assert_eq!(new.problems(), "");
+}

@@ -355,6 +355,11 @@ impl Rollout {
         }
     }
 
+    /// Lets the latest wave pass without being judged, because no device needs the message.
+    pub(crate) fn pass_wave(&mut self) {
+        self.progress.passed = self.progress.released;
+    }
+
     pub(crate) fn check_request(&self, request: RolloutRequest) -> Result<(), TrackingError> {
         match self.progress.ending {
             Some(Ending::Completed) if request == RolloutRequest::Retry => Ok(()),

@@ -32,15 +32,23 @@ pub(super) struct Joins {
 }
 
 impl Groups {
-    /// Returns the members that a release selects in this store, or `None` if there are none.
+    /// Returns the members that a release selects in this store, or `None` if there are none. `needs` is false for a device that
+    /// has had the message elsewhere, and is therefore not drawn.
     pub(crate) fn select(
         &self,
         (address, scope): (&DeviceName, &SlotSet),
         release: &Release,
+        needs: &dyn Fn(&DeviceName) -> bool,
         registry: &Registry,
         messages: &Messages,
     ) -> Option<Selection> {
         let percent = match release.audience {
+            // All have their turn at once, so that the rollout can complete.
+            Audience::Group(_) | Audience::Percent(1..)
+                if self.all_members(address, registry, |device| !needs(&device.name)) =>
+            {
+                return Some(Selection::All);
+            }
             Audience::All | Audience::Percent(100) => return Some(Selection::All),
             Audience::Group(group) => return Some(Selection::Group(group)),
             Audience::Failed => return Some(Selection::Failed),
@@ -58,6 +66,7 @@ impl Groups {
             if group.contains(device, None)
                 && !device.is_retiring()
                 && (has_all_slots || scope.covers(&device.name))
+                && needs(&device.name)
             {
                 members += 1;
                 if messages.tracking().mark(release.version, device.number) == Mark::Unserved {
@@ -68,6 +77,19 @@ impl Groups {
         let served = members - lots.len();
         let last = (members * percent).div_ceil(100).checked_sub(served + 1)?;
         Some(Selection::Lots(*lots.select_nth_unstable(last).1))
+    }
+
+    /// Returns whether a group has members, and a condition holds for each.
+    pub(crate) fn all_members(
+        &self,
+        address: &DeviceName,
+        registry: &Registry,
+        condition: impl Fn(&Recipient) -> bool,
+    ) -> bool {
+        let Some(group) = self.get(address) else { return false };
+        let mut members =
+            registry.iter().filter(|device| group.contains(device, None) && !device.is_retiring()).peekable();
+        members.peek().is_some() && members.all(condition)
     }
 
     /// Returns whether a message to a group is for this one of its members.
