@@ -269,6 +269,10 @@ async fn send_request_batches(
             let leaving = requests.iter().filter(|(_, request)| matches!(request, Request::End(_, Some(_))));
             let leaving = leaving.map(|(device, _)| device.to_string()).collect();
             send_keys(core, leaving, is_for_peer, &mut link, &mut pipe).await?;
+            if is_for_peer {
+                let devices = requests.iter().map(|(device, _)| *device).collect();
+                send_scheduled_parts(core, devices, &mut link, &mut pipe).await?;
+            }
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
             let responses = peer::decode_responses(&response)?;
@@ -320,6 +324,21 @@ async fn send_keys(
         parts.extend(Some(rest).filter(|rest| !rest.is_empty()));
     }
     Ok(())
+}
+
+/// Sends the changes to the parts of message groups that are scheduled here for these devices.
+async fn send_scheduled_parts(
+    core: &CoreHandle,
+    devices: Vec<DeviceName>,
+    link: &mut Link,
+    pipe: &mut Pipe,
+) -> anyhow::Result<()> {
+    let (notes, position) = core.update(move |core, _| core.stores.take_unsent_parts(&devices)).await?;
+    if notes.is_empty() || !link.holds_scheduled {
+        return Ok(());
+    }
+    core.wait_durable(Some(position)).await.ok().context("the journal failed")?;
+    link.send(pipe, &[KEYS_FRAME, &notes.encode()].concat()).await
 }
 
 /// Reads the messages of a batch of requests, so do not call it on a runtime thread.

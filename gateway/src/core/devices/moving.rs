@@ -122,6 +122,9 @@ impl Devices {
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());
+                if error.is_some() {
+                    stores.forget_sent_parts();
+                }
                 placement.departures.set_link_error(peer, error);
             }
             PeerCommand::Requests { peer, link, mut requests, records, responder: answer } => {

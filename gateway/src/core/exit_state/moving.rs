@@ -45,7 +45,8 @@ impl MovingKeys {
             } else if *exit == *NoteTable::EndMarks.name() {
                 &|entry| entry.value == [1]
             } else if *exit == *NoteTable::ScheduledParts.name() {
-                &|_| true
+                // A group's message does not follow a device to a peer.
+                if is_for_peer { &is_note } else { &|_| true }
             } else if is_for_peer {
                 &is_claim
             } else {
@@ -83,6 +84,11 @@ impl MovingKeys {
         decode_writes(bytes).map(Self)
     }
 
+    fn add(&mut self, exit: Arc<str>, entry: &Entry<'_>) {
+        let key = StateKey::new(exit, Bytes::copy_from_slice(entry.key));
+        self.0.insert(key, Write { value: Bytes::copy_from_slice(entry.value), expires_s: entry.expires_s });
+    }
+
     /// Adds the devices' keys among the next ones, and returns the start of the rest.
     fn add_step(
         &mut self,
@@ -97,11 +103,7 @@ impl MovingKeys {
             state.tables().get(exit)?.pages().list(&range, STEP_KEYS, clock::now().wall_ms, |entry| {
                 entry.key.clone_into(&mut next);
                 if is_moving(&entry) {
-                    let key = StateKey::new(Arc::clone(exit), Bytes::copy_from_slice(entry.key));
-                    self.0.insert(
-                        key,
-                        Write { value: Bytes::copy_from_slice(entry.value), expires_s: entry.expires_s },
-                    );
+                    self.add(Arc::clone(exit), &entry);
                 }
             });
         next.push(0);
@@ -132,6 +134,26 @@ impl StateUse {
 }
 
 impl ExitState {
+    /// Returns the selected notes about a device.
+    pub(in crate::core) fn notes_about(
+        &self,
+        table: NoteTable,
+        device: &DeviceName,
+        mut is_selected: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> MovingKeys {
+        let prefix = DeviceKey { device: device.as_str(), rest: &[] }.to_bytes();
+        let range = KeyRange { prefix, ..KeyRange::default() };
+        let mut notes = MovingKeys::default();
+        if let Some(stored) = self.shared.tables().get(table.name()) {
+            stored.pages().list(&range, usize::MAX, clock::now().wall_ms, |entry| {
+                if is_selected(entry.key, entry.value) {
+                    notes.add(table.name().into(), &entry);
+                }
+            });
+        }
+        notes
+    }
+
     /// Leaves out the keys that have been freed since the search, or still may be. The other gateway would not learn of that.
     pub(in crate::core) fn keep_final(&self, keys: &mut MovingKeys, watched: &WatchedMessages, now_ms: u64) {
         keys.0.retain(|key, write| match self.shared.get_at(key, now_ms) {

@@ -266,7 +266,7 @@ impl Placement {
 
     /// Lets the held parts that were cancelled or purged be reported as missing.
     pub(in crate::core) fn forget_withdrawn_parts(&mut self, stores: &mut Stores, turn: &mut Turn) {
-        for part in stores.find_withdrawn_parts(turn.now.wall_ms) {
+        for part in stores.check_scheduled_parts(self.has_whole_fleet(), turn) {
             let mut unit = Unit::begin(stores, turn);
             unit.note_scheduled_part(&part, None);
             self.tell_other_members(&Routed::ScheduledPart(part), &mut unit);

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use self::coverage::Lack;
 use self::part::{Part, Position};
 use self::record::PartsRecord;
+use self::scheduled::ScheduleCheck;
 use self::verdict::Verdict;
 use super::Unit;
 use super::stores::Stores;
@@ -48,8 +49,7 @@ pub(in crate::core) struct PartialGroups {
     reported: BTreeMap<Vec<u8>, String>,
     /// The key with which the next step starts.
     cursor: Vec<u8>,
-    /// The same for the notes about scheduled parts.
-    schedule_cursor: Vec<u8>,
+    schedule: ScheduleCheck,
 }
 
 /// The value of a note about one device and GroupId, as JSON.

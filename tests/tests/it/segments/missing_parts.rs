@@ -288,6 +288,36 @@ fn scheduled_member_that_follows_its_device_to_a_peer_is_missing_only_once_it_is
 }
 
 #[test]
+fn peer_learns_of_each_change_to_a_scheduled_member_that_stays_behind() {
+    let mut peers = Peers::start(GATEWAY);
+    let old = &peers.gateways[0];
+    put_to(old, "Q%DEV_1", member(1, 1));
+    schedule(old, "Q%DEV_1", 1, 2);
+    put_to(old, "Q%DEV_1", member(1, 3));
+    old.wait_until_transferred();
+    peers.move_device(0, "DEV_1 --to GATE2").assert_success();
+
+    let [old, new] = &peers.gateways;
+    put_to(old, "Q%DEV_1", member(2, 1));
+    schedule(old, "Q%DEV_1", 2, 2);
+    put_to(old, "Q%DEV_1", member(2, 3));
+    pull(new, "DEV_1", 4);
+    for number in [1, 3] {
+        app(new).put_md("Q%DEV_2", "GATE2", member(9, number), "member").unwrap();
+    }
+    pull(new, "DEV_2", 2);
+    wait_for_only_report(new, "DEV_2 may have only a part");
+
+    peers.gateways[1].kill();
+    succeeds(&peers.gateways[0], "devices purge DEV_1 --yes", "");
+    peers.gateways[0].kill();
+    for gateway in &mut peers.gateways {
+        gateway.restart();
+    }
+    peers.gateways[1].wait_until_problem("(one of 3 such groups");
+}
+
+#[test]
 fn member_that_the_hub_holds_is_not_missing_wherever_its_device_is() {
     let config = [JOIN, SHORT_WAIT].concat();
     for is_moved in [false, true] {

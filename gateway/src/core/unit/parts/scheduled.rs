@@ -1,15 +1,19 @@
-//! Remembers the parts of message groups that wait for their time, because a device does not lack those.
+//! Remembers the parts of message groups that wait for their time, because a device does not lack those. A part stays behind
+//! when its device moves, so the peer is told of each change to its note.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mq_wire::MsgId;
-use mqe::area::DeliveryView;
+use mqe::area::{CopyState, Role};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 
 use super::part::Position;
-use super::{DAY_S, STEP_RECORDS};
-use crate::core::exit_state::{DeviceKey, Note, NoteTable};
+use super::{DAY_S, STEP_RECORDS, YEAR_S};
+use crate::core::exit_state::{DeviceKey, MovingKeys, Note, NoteTable};
+use crate::core::placement::departures::is_away;
+use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -18,13 +22,23 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The number of scheduled copies of one part that are considered.
 const COPIES_MAX: usize = 64;
 
-/// The note about a scheduled part. Its value is the time, and except at a hub's members, also its MsgId.
+/// The note about a scheduled part. Its value is the time, and except at a hub's members, also its MsgId. The time 0 marks a
+/// withdrawal that a peer must learn of.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScheduledPart {
     /// The [`DeviceKey`] of its destination, GroupId and position, and then its MsgId, because a part can be scheduled twice.
     key: Vec<u8>,
     /// `None` once it has been withdrawn.
     due_ms: Option<u64>,
+}
+
+/// The progress of the regular check of the notes.
+#[derive(Debug, Default)]
+pub(super) struct ScheduleCheck {
+    /// The key with which the next step starts.
+    cursor: Vec<u8>,
+    /// The notes about moved devices that have been sent to their peers since the start or the last failure of a link.
+    sent: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl ScheduledPart {
@@ -42,7 +56,11 @@ impl Unit<'_> {
         let now_ms = self.turn.now.wall_ms;
         let mut value = part.due_ms.unwrap_or(0).to_be_bytes().to_vec();
         value.extend(held.iter().flat_map(|msg_id| msg_id.0));
-        let ttl_s = part.due_ms.map_or(0, |due_ms| due_ms.saturating_sub(now_ms) / 1_000 + DAY_S);
+        let ttl_s = match part.due_ms {
+            None => 0,
+            Some(0) => YEAR_S,
+            Some(due_ms) => due_ms.saturating_sub(now_ms) / 1_000 + DAY_S,
+        };
         let note = Note { table: NoteTable::ScheduledParts, key: &part.key, value: &value, ttl_s };
         self.stores.exit_state.stage_note(&note, self.id, now_ms);
     }
@@ -68,20 +86,70 @@ impl Stores {
             && self.area.groups_of(device).map(|group| group.address).chain([*device]).any(is_awaited_by)
     }
 
-    /// Checks the next notes, and returns the removals for the parts that have ended before their time.
-    pub(in crate::core) fn find_withdrawn_parts(&mut self, now_ms: u64) -> Vec<ScheduledPart> {
-        let start = std::mem::take(&mut self.partial_groups.schedule_cursor);
+    /// Checks the next notes, and returns the changes for the parts that have ended before their time.
+    pub(in crate::core) fn check_scheduled_parts(
+        &mut self,
+        has_peers: bool,
+        turn: &Turn,
+    ) -> Vec<ScheduledPart> {
+        let check = &mut self.partial_groups.schedule;
+        let start = std::mem::take(&mut check.cursor);
         let notes = self.exit_state.notes_from(NoteTable::ScheduledParts, start, STEP_RECORDS);
-        if let Some(last) = notes.get(STEP_RECORDS - 1) {
-            self.partial_groups.schedule_cursor.clone_from(&last.key);
+        match notes.get(STEP_RECORDS - 1) {
+            Some(last) => check.cursor.clone_from(&last.key),
+            None => check.sent.retain(|key, _| self.exit_state.has_note(NoteTable::ScheduledParts, key)),
         }
-        let is_withdrawn = |(due_ms, held): (u64, Option<MsgId>)| {
-            // A peer has no record of a part that has stayed behind.
-            let has_ended = |view: DeliveryView| view.not_before_ms.is_some() && !view.is_scheduled;
-            due_ms > now_ms && held.is_some_and(|msg_id| self.area.delivery(msg_id).is_ok_and(has_ended))
+
+        let mut changes = Vec::new();
+        for note in notes {
+            let device = DeviceKey::parse(&note.key).and_then(|key| DeviceName::new(key.device).ok());
+            let moving = device.and_then(|device| self.area.device(&device)?.moving);
+            let role = moving.filter(|_| has_peers).map(|moving| moving.role).unwrap_or_default();
+            if let Some(change) = self.early_end(&note.key, &note.value, role, turn.now.wall_ms) {
+                changes.push(change);
+            } else if let (Role::Away, Some(device)) = (role, device)
+                && self.partial_groups.schedule.sent.get(&note.key) != Some(&note.value)
+            {
+                self.area.ask_peer(turn.mqe_now(), &device);
+            }
+        }
+        changes
+    }
+
+    /// Returns the notes about these moved devices that their peer may lack. Each is returned once.
+    pub(crate) fn take_unsent_parts(&mut self, devices: &[DeviceName]) -> MovingKeys {
+        let sent = &mut self.partial_groups.schedule.sent;
+        let mut notes = MovingKeys::default();
+        for device in devices.iter().filter(|device| is_away(device, &self.area)) {
+            notes.extend(self.exit_state.notes_about(NoteTable::ScheduledParts, device, |key, value| {
+                sent.insert(key.to_vec(), value.to_vec()).is_none_or(|earlier| earlier != value)
+            }));
+        }
+        notes
+    }
+
+    /// Has the notes sent again, because a link has failed.
+    pub(in crate::core) fn forget_sent_parts(&mut self) {
+        self.partial_groups.schedule.sent.clear();
+    }
+
+    /// Returns the change to a note, if this store has held its part and no longer does. `role` is that of its device.
+    fn early_end(&self, key: &[u8], value: &[u8], role: Role, now_ms: u64) -> Option<ScheduledPart> {
+        let (due_ms, held) = decode(value)?;
+        // A peer has no record of a part that has stayed behind.
+        let view = self.area.delivery(held?).ok()?;
+        if due_ms <= now_ms || view.not_before_ms.is_none() || view.is_scheduled {
+            return None;
+        }
+        let is_forwarded = !view.is_cancelled && view.counts[CopyState::Moved] > 0;
+        let is_on_its_way = view.counts[CopyState::Waiting] + view.counts[CopyState::InDoubt] > 0;
+        let due_ms = match role {
+            Role::Home => None,
+            _ if is_on_its_way => return None,
+            _ if is_forwarded => None,
+            _ => Some(0),
         };
-        let withdrawn = notes.into_iter().filter(|note| decode(&note.value).is_some_and(is_withdrawn));
-        withdrawn.map(|note| ScheduledPart { key: note.key, due_ms: None }).collect()
+        Some(ScheduledPart { key: key.to_vec(), due_ms })
     }
 }
 
