@@ -277,7 +277,7 @@ impl OutboxTask {
             completed.extend(entries.drain(..).map(|entry| entry.id));
             completed.iter().for_each(|_| counts.add(EntryOutcome::Forwarded));
         }
-        for NextEntry { id, body, ordering_key, is_device_waiting } in entries {
+        for NextEntry { id, body, ordering_key, is_device_waiting, is_withdrawn } in entries {
             self.control.record_progress(Duration::ZERO);
             if held.contains(&ordering_key) {
                 continue;
@@ -298,6 +298,10 @@ impl OutboxTask {
                 }
             };
             // Earlier batches are settled, and this one has not put the entry, so no queue manager has it.
+            if is_withdrawn {
+                put::discard_withdrawn(core, source.clone(), id, entry).await?;
+                continue;
+            }
             if let Some(request) = self.control.blocking.take_request(|requested| requested == id.to_string())
                 && set_aside::set_aside(core, &self.control, id, &entry, request).await?
             {

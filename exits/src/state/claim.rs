@@ -327,9 +327,8 @@ impl Claim {
     /// Returns the message that has the key, unless that value leaves the key free for this claim. `device` is the sender of a
     /// put or the recipient of a message from MQ. If it is unknown, a peer's key applies to the same address.
     pub fn owner_in(&self, stored: &[u8], device: Option<&[u8]>) -> Option<KeyOwner> {
-        let key = self.key.clone();
         let Some(value) = ClaimValue::decode(stored) else {
-            return Some(KeyOwner { key, msg_id: None, device: None });
+            return Some(KeyOwner::of_stored(&self.key, stored));
         };
         let is_free = match value.state {
             // The key has expired at that member, or an operator has removed it there, unless it leaves the check to the hub.
@@ -343,7 +342,7 @@ impl Claim {
             }
             _ => value.id >> 24 != self.id >> 24,
         };
-        (!is_free).then(|| value.to_owner(key))
+        (!is_free).then(|| value.to_owner(self.key.clone()))
     }
 }
 
@@ -488,6 +487,15 @@ impl fmt::Display for ClaimValue {
             ClaimState::Held => "",
             ClaimState::Parked => ", which waits for an unknown device",
         })
+    }
+}
+
+impl KeyOwner {
+    /// Returns the owner that a key's value names. One that was set, and not claimed, names none.
+    #[doc(hidden)]
+    pub fn of_stored(key: &str, stored: &[u8]) -> Self {
+        let (msg_id, device) = ClaimValue::decode(stored).map(|value| value.owner()).unwrap_or_default();
+        Self { key: key.to_owned(), msg_id, device }
     }
 }
 

@@ -8,6 +8,7 @@ use mq_wire::{
     ByteOrder, Coding, ConvertOptions, DataDescription, DecodeError, EbcdicNewline, Encoding, Feedback,
     FormatName, Mqmd, Mqmde, Mqxqh, Reader, Reason, Writer, convert_message,
 };
+use mqe::DeviceMessage;
 use mqe_exits::ExitMessage;
 use mqe_exits::channel::{ChannelExitError, ChannelExits, ExitPoint, SuppressedMessage};
 use mqsc::{Attribute, Keyword};
@@ -79,6 +80,20 @@ pub(super) async fn prepare_messages(
         }
     };
     Ok(all.into_iter().map(|read| read.and_then(&mut finish)).collect())
+}
+
+/// Returns a message without its transmission header.
+pub(super) async fn read_as_put(
+    locked: LockedBody,
+    terms: &NegotiatedChannelParams,
+    channel: &Channel<'_>,
+) -> Result<DeviceMessage, UnsendableMessage> {
+    let (_, bytes) = read(locked, terms, channel).await?;
+    let header =
+        decode_header(&bytes).map_err(|error| refused(&bytes, Reason::XQH_ERROR, error.to_string()))?;
+    let data = bytes.slice(Mqxqh::LENGTH..);
+    let now_ms = crate::clock::now().wall_ms;
+    Ok(DeviceMessage::from_mq(header.remote_q_name, channel.server.q_mgr, &header.msg_desc, data, now_ms))
 }
 
 /// Checks that the partner will accept a message. A rejected message would block the channel forever.

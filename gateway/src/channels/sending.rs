@@ -22,7 +22,7 @@ use super::error::ChannelError;
 use super::link::Link;
 use super::{Channel, call_core, outgoing};
 use crate::clock;
-use crate::core::{ChannelCommand, Command, Lane, NextMessages};
+use crate::core::{ChannelCommand, Command, Lane, LockedBody, NextMessages};
 
 /// The number of bytes buffered in the state machine above which they are written.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
@@ -245,7 +245,11 @@ impl ChannelSender<'_> {
     }
 
     async fn send_messages(&mut self, next: NextMessages) -> Result<(), ChannelError> {
-        let NextMessages { luwid, mut previous_sequence, messages, mut after_durable, .. } = next;
+        let NextMessages { luwid, mut previous_sequence, mut messages, withdrawn, mut after_durable, .. } =
+            next;
+        for (locked, _) in messages.extract_if(.., |(locked, _)| withdrawn.contains(&locked.body.id())) {
+            after_durable = self.discard_withdrawn(locked).await?;
+        }
         let bytes = messages.iter().map(|(locked, _)| locked.length).sum();
         let permit = self.channel.server.bodies.acquire(bytes).await;
         let terms = self.protocol.terms().clone();
@@ -287,6 +291,20 @@ impl ChannelSender<'_> {
             batch.after_durable = after_durable;
         }
         self.flush().await
+    }
+
+    /// Discards a message that has turned out to be a duplicate. Returns the journal position of that change.
+    async fn discard_withdrawn(&self, locked: LockedBody) -> Result<Position, ChannelError> {
+        let Channel { core, run, .. } = *self.channel;
+        let id = locked.body.id();
+        let message = match outgoing::read_as_put(locked, self.protocol.terms(), self.channel).await {
+            Ok(message) => message,
+            Err(unsendable) => return self.dispose_unsendable(id, unsendable).await,
+        };
+        let discard = core.update(move |core, turn| {
+            core.placement.discard_withdrawn_transmission(run, id, message, &mut core.stores, turn);
+        });
+        Ok(discard.await?.1)
     }
 
     /// Disposes of a message that cannot be sent, or leaves it on its queue if it is unreadable. Returns the

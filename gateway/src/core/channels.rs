@@ -257,10 +257,11 @@ impl WaitingChannels {
                 reply(responder, manager.channel_in_doubt(name));
             }
             ChannelCommand::Resolve { name, in_doubt, commit, responder } => {
-                reply(
-                    responder,
-                    (manager.resolve_batch(now, (name, &in_doubt), commit, batch, out), batch.position()),
-                );
+                let outcome = manager.resolve_batch(now, (name, &in_doubt), commit, batch, out);
+                if commit {
+                    stores.watched.note_all_confirmed(&batch.ops()[first_op..]);
+                }
+                reply(responder, (outcome, batch.position()));
             }
         }
     }
@@ -273,6 +274,11 @@ impl WaitingChannels {
         stores: &mut Stores,
         turn: &mut Turn,
     ) {
+        // The resend of a message that has expired in the batch must wait for the batch's outcome.
+        let in_batch = stores.queue_manager.channel_batch(run);
+        if in_batch.iter().any(|id| stores.watched.is_overdue(*id, turn.now.wall_ms)) {
+            return reply(responder, Ok(None));
+        }
         match stores.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
             Ok(Some(next)) => turn.channels.push((responder, next)),
             Ok(None) => {
@@ -332,10 +338,13 @@ pub(super) fn reply_to_channels(
     batches: Vec<(NextMessagesResponder, ChannelBatch)>,
     after_durable: Position,
     storage: &Storage,
+    stores: &Stores,
 ) {
     for (responder, next) in batches {
         let ChannelBatch { luwid, before: previous_sequence, messages, last: is_last, full: is_batch_full } =
             next;
+        let ids = messages.iter().map(|locked| locked.id);
+        let withdrawn = ids.filter(|id| stores.watched.withdrawn(*id).is_some()).collect();
         let messages = messages.into_iter().map(|locked| {
             let body = LockedBody {
                 body: storage.store().body(locked.id, locked.place),
@@ -348,6 +357,7 @@ pub(super) fn reply_to_channels(
             luwid,
             previous_sequence,
             messages: messages.collect(),
+            withdrawn,
             is_last,
             is_batch_full,
             after_durable,

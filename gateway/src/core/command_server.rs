@@ -99,8 +99,11 @@ pub(super) fn run_command(
         Some(user) => stores.queue_manager.run_as(user, now, command, batch, mq_effects),
         None => stores.queue_manager.run(now, command, batch, mq_effects),
     };
-    if matches!(command, mqsc::Command::Clear { .. } | mqsc::Command::Delete(_)) {
-        stores.watched.note_all_unsent(&batch.ops()[first_op..]);
+    let ops = &batch.ops()[first_op..];
+    match command {
+        mqsc::Command::Clear { .. } | mqsc::Command::Delete(_) => stores.watched.note_all_unsent(ops),
+        mqsc::Command::ResolveChannel { commit: true, .. } => stores.watched.note_all_confirmed(ops),
+        _ => {}
     }
     outcome
 }

@@ -306,8 +306,8 @@ impl Core {
             reply(responder, Ok(bodies.collect()));
         }
 
-        reply_to_channels(channels, position, &self.storage);
-        reply_to_outboxes(outbox, latest, &self.storage);
+        reply_to_channels(channels, position, &self.storage, &self.stores);
+        reply_to_outboxes(outbox, latest, &self.storage, &self.stores);
         self.reply_to_inspections();
         self.reads.begin_reads(&self.storage, &self.stores);
         self.begin_scans();

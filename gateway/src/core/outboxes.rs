@@ -169,11 +169,13 @@ pub(super) fn reply_to_outboxes(
     batches: Vec<PendingOutboxReply>,
     after_durable: Position,
     storage: &Storage,
+    stores: &Stores,
 ) {
     for (responder, number, entries, retry_at) in batches {
         let entries = entries.into_iter().map(|(id, location, ordering_key, is_device_waiting)| {
             let body = storage.store().body(id, location);
-            NextEntry { id, body, ordering_key, is_device_waiting }
+            let is_withdrawn = stores.watched.withdrawn(id).is_some();
+            NextEntry { id, body, ordering_key, is_device_waiting, is_withdrawn }
         });
         reply(responder, NextBatch { number, entries: entries.collect(), after_durable, retry_at });
     }

@@ -163,7 +163,7 @@ impl RecoveredState {
     ) -> anyhow::Result<Self> {
         let summaries = take_summaries(&mut *store, &mut recovered)?;
         let last_write = LastWrite::recover(&recovered, &summaries, clock::now().wall_ms);
-        WatchedMessages::keep_repeated(&mut recovered);
+        WatchedMessages::keep_through_recovery(&mut recovered);
         let mut batch = store.begin();
         let mut state_machines = state_factory.build(&recovered, clock::now(), &mut batch)?;
         state_machines.area.start_offloading(summaries)?;

@@ -23,6 +23,8 @@ pub(crate) struct NextMessages {
     pub(crate) previous_sequence: u32,
     /// The messages, each with whether it is persistent.
     pub(crate) messages: Vec<(LockedBody, bool)>,
+    /// The messages that have turned out to be duplicates, and must be discarded.
+    pub(crate) withdrawn: Vec<Id>,
     /// Whether there is nothing more to add now, because the batch is full or the queue is empty.
     pub(crate) is_last: bool,
     /// Whether the batch is full.
@@ -60,6 +62,8 @@ pub(crate) struct NextEntry {
     pub(crate) ordering_key: u64,
     /// Whether the entry's device is waiting for the outcome.
     pub(crate) is_device_waiting: bool,
+    /// Whether it has turned out to be a duplicate, and must be discarded.
+    pub(crate) is_withdrawn: bool,
 }
 
 /// The reply channel for a lock request.

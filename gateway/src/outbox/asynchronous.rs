@@ -40,7 +40,9 @@ impl OpenConnection {
             let Ok(entry) = read_entry(next.body.clone()).await else { return Ok(Attempt::Skipped) };
             has_report |= entry.kind == EntryKind::Report;
             match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
-                (EntryKind::Put | EntryKind::Report, Some((md, body))) if !self.is_returning(&entry) => {
+                (EntryKind::Put | EntryKind::Report, Some((md, body)))
+                    if !self.is_returning(&entry) && !next.is_withdrawn =>
+                {
                     let (mut put, address) =
                         (to_put(settings, &entry, md, body), (entry.message.queue, entry.q_mgr));
                     if entry.kind == EntryKind::Report
@@ -50,7 +52,7 @@ impl OpenConnection {
                     }
                     puts.push(put);
                 }
-                // Dead letters, and expired or returning messages, need more than a plain put.
+                // Dead letters, and expired, returning or withdrawn messages, need more than a plain put.
                 _ => return Ok(Attempt::Skipped),
             }
         }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use mq_wire::{Chars, DataDescription, Feedback, Mqmd, Mqod, ObjectName, PutOptions, Reason, ReportOptions};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::{ReportKind, ReportMessage, report_message};
+use store::Id;
 
 use super::OpenConnection;
 use crate::clock;
@@ -74,6 +75,19 @@ pub(super) async fn free_claims(core: &CoreHandle, entry: &OutboxEntry) -> Resul
     }
     core.update_durably(move |core, turn| core.placement.free_claims_of_entry(&trail, &mut core.stores, turn))
         .await
+}
+
+/// Discards an entry that has turned out to be a duplicate.
+pub(super) async fn discard_withdrawn(
+    core: &CoreHandle,
+    source: String,
+    id: Id,
+    entry: OutboxEntry,
+) -> Result<(), Stopped> {
+    core.update_durably(move |core, turn| {
+        core.placement.discard_withdrawn_entry(&source, id, entry, &mut core.stores, turn);
+    })
+    .await
 }
 
 /// Counts an entry that was resolved locally.

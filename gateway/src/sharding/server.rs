@@ -156,19 +156,30 @@ async fn serve_pull(
         let mut next = Pull { applied: Vec::new(), deferred: Vec::new(), ..pull };
         let read = system::blocking(move || {
             let mut data = Vec::new();
+            let mut withdrawn = Vec::new();
             let mut damaged = None;
             for entry in entries {
                 match entry.body.clone().read() {
                     Ok(record) if next.omits(OutboxEntry::split_note(&record.envelope).0) => {
                         next.applied.push((entry.id.as_u64(), None));
                     }
+                    Ok(record) if entry.is_withdrawn => withdrawn.push((entry.id, record)),
                     Ok(record) => wire::encode_entry(&entry, &record, &mut data),
                     Err(error) => damaged = Some((entry.id, error)),
                 }
             }
-            (data, damaged, next)
+            (data, withdrawn, damaged, next)
         });
-        let (data, damaged, next) = read.await.map_err(|_| CallError::Stopped)?;
+        let (data, withdrawn, damaged, next) = read.await.map_err(|_| CallError::Stopped)?;
+        for (id, record) in withdrawn {
+            let discard = core.update(move |core, turn| {
+                core.placement.discard_withdrawn_record(queue, id, record, &mut core.stores, turn)
+            });
+            discard
+                .await?
+                .0
+                .map_err(|error| CallError::Refused(format!("cannot read entry {id}: {error:#}")))?;
+        }
         if !next.applied.is_empty() {
             pull = next;
             continue;

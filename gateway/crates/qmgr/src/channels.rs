@@ -52,6 +52,7 @@ pub use inbound::{PartnerConnectError, PartnerConnectOutcome, PartnerConnectRequ
 pub use operate::{InDoubtReport, PingTarget};
 pub use progress::ChannelProgress;
 pub use receiving::{ChannelMessage, ConfirmedBatch};
+pub use record::messages_in_doubt;
 pub use run::{ChannelEndReason, ChannelStartSource, NegotiatedParameters, ResyncInfo, Traffic};
 pub use sending::ChannelBatch;
 pub use undelivered::{Disposal, DisposalError, LetterForms, UndeliverableMessage, UndeliveredCounts};

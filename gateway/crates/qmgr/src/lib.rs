@@ -83,7 +83,7 @@ pub use channels::{
     ChannelRequest, ChannelStartSource, ChannelState, ChannelSummary, ClientSocket, ConfirmedBatch, Disposal,
     DisposalError, ExitNames, InDoubtReport, LetterForms, NegotiatedParameters, PartnerConnectError,
     PartnerConnectOutcome, PartnerConnectRequest, PingTarget, RequestedChannel, ResyncInfo, Traffic,
-    UndeliverableMessage, UndeliveredCounts,
+    UndeliverableMessage, UndeliveredCounts, messages_in_doubt,
 };
 pub use clock::put_date_time;
 pub use error::{RecordError, StartError};

@@ -53,8 +53,9 @@ impl Duplicate {
         Self { key, stored, owner }
     }
 
-    pub(in crate::core) fn key(&self) -> &str {
-        &self.owner.key
+    /// Returns the claim of the message that has the key.
+    pub(in crate::core) fn claim(&self) -> Option<Claim> {
+        Claim::of_stored(&self.key.exit, &self.key.key, &self.stored)
     }
 
     /// Returns the claim of the earlier message, if a restart may delete that.
@@ -147,10 +148,18 @@ impl ExitState {
 
     /// Returns whether another message has one of a message's keys, even if only for now.
     pub(in crate::core) fn has_lost_key(&self, trail: &Trail, now_ms: u64) -> bool {
-        trail.claims.iter().any(|claim| {
-            let (_, stored) = self.locate(claim, None, now_ms);
-            stored.is_some_and(|stored| claim.own_value(&stored).is_none())
-        })
+        !self.other_owners(trail, now_ms).is_empty()
+    }
+
+    /// Returns the other messages that have a message's keys.
+    pub(in crate::core) fn other_owners(&self, trail: &Trail, now_ms: u64) -> Vec<Duplicate> {
+        let other_owner = |claim: &Claim| {
+            let (key, stored) = self.locate(claim, None, now_ms);
+            let stored = stored.filter(|stored| claim.own_value(stored).is_none())?;
+            let owner = KeyOwner::of_stored(&claim.key, &stored);
+            Some(Duplicate { key, stored, owner })
+        };
+        trail.claims.iter().filter_map(other_owner).collect()
     }
 
     /// Gives a message that has passed the exits earlier its keys, unless it has them here.

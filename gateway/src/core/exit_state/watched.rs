@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `gK` record id | [`Watched`], as JSON |
 
+mod transit;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use mq_wire::MsgId;
@@ -32,7 +34,7 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) moving_device: Option<String>,
     /// Whether it has been sent to a peer, without a response so far.
     pub(in crate::core) is_offered: bool,
-    /// Whether another message has taken its key, so that it must become a dead letter.
+    /// Whether another message has taken its key. It is then discarded if it is in transit, and otherwise becomes a dead letter.
     pub(in crate::core) is_superseded: bool,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
@@ -40,6 +42,8 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) expiry_ms: Option<u64>,
     /// Its MsgId in hexadecimal, if another gateway or queue manager can have it before this one learns of that.
     pub(in crate::core) in_transit: Option<String>,
+    /// The entry of the hub's queue that has brought it to this member, if it is parked.
+    pub(in crate::core) routed_entry: Option<u64>,
     /// Whether it waits for its time or its waves.
     pub(in crate::core) is_held: bool,
     /// Whether the hub holds it until `expiry_ms`, and this member only watches for its device.
@@ -56,6 +60,10 @@ pub(in crate::core) enum Ending {
     Unconfirmed,
     /// Its receiver has it after all.
     Confirmed(MsgId),
+    /// Its receiver has it, although it is superseded.
+    Repeated(MsgId),
+    /// It was parked when this member applied the hub's entry with this id, and is in its device's queue now.
+    Queued(u64),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -75,6 +83,8 @@ pub(in crate::core) struct WatchedMessages {
     expiring: BTreeSet<(u64, Id)>,
     /// The private keys of the claims of the messages that are parked, held, moving, in transit or non-persistent.
     by_claim: BTreeSet<(StateKey, Id)>,
+    /// The keys of the messages in transit.
+    in_transit: BTreeSet<(StateKey, Id)>,
     /// The messages whose keys others have taken, until their return has begun.
     superseded: BTreeSet<Id>,
     /// The number of devices when the parked messages were last checked.
@@ -86,12 +96,14 @@ pub(in crate::core) struct WatchedMessages {
 }
 
 impl WatchedMessages {
-    /// Makes the repeated messages persistent for the queue manager's recovery.
-    pub(in crate::core) fn keep_repeated(recovered: &mut Recovered) {
-        let repeated = stored_messages(recovered).filter(|(_, message)| message.risks.is_repeated);
-        let repeated = BTreeSet::from_iter(repeated.map(|(id, _)| id));
+    /// Makes messages persistent for the queue manager's recovery: the repeated ones, and those that a channel's partner may have.
+    pub(in crate::core) fn keep_through_recovery(recovered: &mut Recovered) {
+        let in_doubt = qmgr::messages_in_doubt(recovered);
+        let kept =
+            stored_messages(recovered).filter(|(id, it)| it.risks.is_repeated || in_doubt.contains(id));
+        let kept = BTreeSet::from_iter(kept.map(|(id, _)| id));
         for message in &mut recovered.messages {
-            message.persistent |= repeated.contains(&message.id);
+            message.persistent |= kept.contains(&message.id);
         }
     }
 
@@ -134,6 +146,13 @@ impl WatchedMessages {
         self.insert(record, message);
     }
 
+    /// Makes the get of a non-persistent message durable. A restart would otherwise take a message that was read for a lost one.
+    pub(in crate::core) fn make_get_durable(&self, record: Id, queue_manager: &mut QueueManager) {
+        if let Some(entry) = self.messages.get(&record).and_then(|message| message.entry.as_ref()) {
+            queue_manager.make_get_durable(entry);
+        }
+    }
+
     /// Lets the non-persistent message that has a claim survive a restart.
     pub(in crate::core) fn keep(
         &mut self,
@@ -166,47 +185,26 @@ impl WatchedMessages {
         }
     }
 
+    /// Records the hub's entry for the parked message that was written since the batch had `first_op` operations.
+    pub(in crate::core) fn set_routed_entry(
+        &mut self,
+        entry: u64,
+        first_op: usize,
+        unit: UnitId,
+        batch: &mut Batch,
+    ) {
+        if let Some((record, _)) = first_written(&batch.ops()[first_op..])
+            && let Some(message) = self.messages.get_mut(&record)
+        {
+            message.risks.routed_entry = Some(entry);
+            batch.keyed(Some(unit), message.to_change(record));
+        }
+    }
+
     /// Returns the trail with which a message has been sent to a peer.
     pub(in crate::core) fn offered(&self, record: Id) -> Option<&Trail> {
         let message = self.messages.get(&record)?;
         message.risks.is_offered.then_some(&message.trail)
-    }
-
-    /// Returns the trail of a put that is on a transmission queue.
-    pub(in crate::core) fn in_transmission(&self, record: Id) -> Option<&Trail> {
-        let message = self.messages.get(&record)?;
-        message.risks.awaits_transmission.then_some(&message.trail)
-    }
-
-    /// Notes that a record leaves its transmission queue without reaching its destination.
-    pub(in crate::core) fn note_unsent(&mut self, record: Id) {
-        if self.in_transmission(record).is_some() {
-            self.lost.push(record);
-        }
-    }
-
-    /// Does that for each record that these operations delete.
-    pub(in crate::core) fn note_all_unsent(&mut self, ops: &[Op]) {
-        for record in deletions(ops) {
-            self.note_unsent(record);
-        }
-    }
-
-    /// Notes that a remote queue manager has committed these records.
-    pub(in crate::core) fn note_confirmed(&mut self, records: impl Iterator<Item = Id>) {
-        self.confirmed.extend(records.filter(|record| self.messages.contains_key(record)));
-    }
-
-    /// Does that for each record that these operations delete.
-    pub(in crate::core) fn note_all_confirmed(&mut self, ops: &[Op]) {
-        self.note_confirmed(deletions(ops));
-    }
-
-    /// Notes that a record in transit can no longer arrive, if it has expired.
-    pub(in crate::core) fn note_if_sent_too_late(&mut self, record: Id, now_ms: u64) {
-        if self.messages.get(&record).and_then(|it| it.risks.expiry_ms).is_some_and(|at| at <= now_ms) {
-            self.lost.push(record);
-        }
     }
 
     /// Stops watching a group's message if a copy is in a device's queue, or held for one. Call it after each step, before a
@@ -222,15 +220,6 @@ impl WatchedMessages {
             let mut commit = Commit::default();
             self.remove(original, &mut commit);
             batch.commit(commit);
-        }
-    }
-
-    /// Stops watching a message in transit, because its receiver has answered.
-    pub(in crate::core) fn end_transit(&mut self, trail: &Trail, commit: &mut Commit) {
-        for id in trail.claims.first().map(|claim| self.with_claim(claim)).unwrap_or_default() {
-            if self.messages.get(&id).is_some_and(|message| message.risks.in_transit.is_some()) {
-                self.remove(id, commit);
-            }
         }
     }
 
@@ -253,10 +242,11 @@ impl WatchedMessages {
             }
         }
         for id in std::mem::take(&mut self.confirmed) {
-            if let Some(Watched { trail, risks, .. }) = self.remove(id, commit)
-                && risks.expiry_ms.is_some_and(|at| at <= now_ms)
-                && let Some(msg_id) = risks.in_transit.and_then(|text| MsgId::from_hex(&text))
-            {
+            let Some(Watched { trail, risks, .. }) = self.remove(id, commit) else { continue };
+            let Some(msg_id) = risks.in_transit.as_deref().and_then(MsgId::from_hex) else { continue };
+            if risks.is_superseded {
+                changes.push((trail, Ending::Repeated(msg_id)));
+            } else if risks.has_expired(now_ms) {
                 changes.push((trail, Ending::Confirmed(msg_id)));
             }
         }
@@ -292,7 +282,7 @@ impl WatchedMessages {
                 _ if message.risks.is_at_hub => None,
                 _ if message.risks.is_held => Some(ClaimChange::Missed { slots: SLOTS }),
                 // It has reached its device's queue before it expired.
-                _ if message.risks.expiry_ms.is_some_and(|at| at <= now_ms)
+                _ if message.risks.has_expired(now_ms)
                     && message.device().is_some_and(|device| area.has_device(&device)) =>
                 {
                     Some(ClaimChange::Unparked)
@@ -302,7 +292,7 @@ impl WatchedMessages {
                 (_, Some(_)) => Some(ClaimChange::Undelivered),
                 (_, None) => None,
             };
-            changes.extend(change.map(|change| (message.trail, Ending::Known(change))));
+            changes.extend(change.map(|change| (message.trail, message.risks.ending(change))));
         }
         changes
     }
@@ -311,11 +301,9 @@ impl WatchedMessages {
     pub(in crate::core) fn supersede(&mut self, claims: &[Claim], commit: &mut Commit) {
         for claim in claims {
             for record in self.with_claim(claim) {
-                let message = self.messages.get_mut(&record);
-                let Some(message) = message.filter(|it| it.risks.in_transit.is_none()) else { continue };
-                message.risks.is_superseded = true;
-                commit.changes.push(message.to_change(record));
-                self.superseded.insert(record);
+                if self.transit(record).is_none() {
+                    self.mark_superseded(record, commit);
+                }
             }
         }
     }
@@ -339,11 +327,8 @@ impl WatchedMessages {
         }
         let unparked =
             self.parked.extract_if(.., |device, _| area.has_device(device)).flat_map(|(_, ids)| ids);
-        unparked
-            .filter_map(|id| {
-                Some((self.messages.get(&id)?.trail.clone(), Ending::Known(ClaimChange::Unparked)))
-            })
-            .collect()
+        let unparked = unparked.filter_map(|id| self.messages.get(&id));
+        unparked.map(|message| (message.trail.clone(), message.risks.ending(ClaimChange::Unparked))).collect()
     }
 
     /// Returns the claims that may yet be freed.
@@ -357,6 +342,15 @@ impl WatchedMessages {
         let key = claim.private_key();
         let later = self.by_claim.range((key.clone(), Id::from_u64(0))..);
         later.take_while(|(other, _)| *other == key).map(|(_, id)| *id).collect()
+    }
+
+    fn mark_superseded(&mut self, record: Id, commit: &mut Commit) {
+        let Some(message) = self.messages.get_mut(&record) else { return };
+        message.risks.is_superseded = true;
+        commit.changes.push(message.to_change(record));
+        if message.risks.in_transit.is_none() {
+            self.superseded.insert(record);
+        }
     }
 
     /// Returns the device that a message waits for, unless that has been added since.
@@ -378,7 +372,9 @@ impl WatchedMessages {
         {
             self.by_claim.extend(message.trail.claims.iter().map(|claim| (claim.private_key(), record)));
         }
-        if message.risks.is_superseded {
+        if in_transit.is_some() {
+            self.in_transit.extend(message.trail.claims.iter().map(|claim| (claim.state_key(), record)));
+        } else if message.risks.is_superseded {
             self.superseded.insert(record);
         }
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));
@@ -391,6 +387,7 @@ impl WatchedMessages {
         if !self.by_claim.is_empty() {
             for claim in &message.trail.claims {
                 self.by_claim.remove(&(claim.private_key(), record));
+                self.in_transit.remove(&(claim.state_key(), record));
             }
         }
         if let Some(at) = message.risks.expiry_ms {
@@ -402,6 +399,19 @@ impl WatchedMessages {
             self.parked.remove(&device);
         }
         Some(message)
+    }
+}
+
+impl Risks {
+    fn has_expired(&self, now_ms: u64) -> bool {
+        self.expiry_ms.is_some_and(|at| at <= now_ms)
+    }
+
+    fn ending(&self, change: ClaimChange) -> Ending {
+        match (change, self.routed_entry) {
+            (ClaimChange::Unparked, Some(entry)) => Ending::Queued(entry),
+            _ => Ending::Known(change),
+        }
     }
 }
 

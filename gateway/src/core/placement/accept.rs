@@ -45,9 +45,6 @@ impl Placement {
                 }
                 false => Stay::Destination,
             };
-            if stay == Stay::Destination {
-                self.report_arrival(message, first_op, unit);
-            }
             self.watch_claims(message, first_op, stay, unit);
         }
 

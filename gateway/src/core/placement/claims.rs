@@ -11,6 +11,7 @@ use store::Commit;
 use super::Placement;
 use super::peer_claims::is_order;
 use super::redirect::check_redirect;
+use super::transit::{confirm_transit, report_repeat};
 use crate::core::exit_state::{ANY_GROUP, ClaimChange, Ending, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -203,11 +204,16 @@ impl Placement {
             }
             Stay::Destination => {}
         }
-        if risks == Risks::default() {
+        let may_be_resend = stay == Stay::Transit && unit.stores.watched.has_any_in_transit();
+        if risks == Risks::default() && !may_be_resend {
             return;
         }
 
         let trail = trail_of(message, None);
+        // A resend must be withdrawn if the message that it repeats turns out to have arrived.
+        if risks == Risks::default() && !unit.stores.watched.has_key_in_transit(&trail) {
+            return;
+        }
         if stay == Stay::Transit || risks.awaits_transmission {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
         }
@@ -221,6 +227,7 @@ impl Placement {
             self.change_claims(&trail, ClaimChange::Parked, unit);
         }
         unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
+        unit.stores.watched.make_get_durable(record, &mut unit.stores.queue_manager);
     }
 
     /// Applies the outcomes of the watched messages. Call it before each batch is submitted, and regularly with `checks_parked`.
@@ -252,7 +259,12 @@ impl Placement {
             match ending {
                 Ending::Known(change) => self.change_claims(&trail, change, &mut unit),
                 Ending::Unconfirmed => self.give_up_transit(&trail, &mut unit),
-                Ending::Confirmed(msg_id) => self.confirm_transit(&trail, msg_id, &mut unit),
+                Ending::Confirmed(msg_id) => confirm_transit(trail, msg_id, &mut unit),
+                Ending::Repeated(msg_id) => report_repeat(&trail, msg_id, &mut unit),
+                Ending::Queued(entry) => {
+                    self.change_claims(&trail, ClaimChange::Unparked, &mut unit);
+                    self.acknowledge_as_queued(entry, &mut unit.record);
+                }
             }
         }
         unit.commit(self);

@@ -188,7 +188,11 @@ impl Placement {
     }
 
     /// Puts a peer's duplicate to the queue that keeps those, at the queue manager that it came from.
-    fn keep_duplicate_order(&self, mut message: DeviceMessage, unit: &mut Unit<'_>) -> Result<(), Reason> {
+    pub(super) fn keep_duplicate_order(
+        &self,
+        mut message: DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) -> Result<(), Reason> {
         let Some(queue) = kept_on(&trail_of(&message, None)) else { return Ok(()) };
         let trail = Trail::for_kept(&mut message.descriptor);
         set_trail(&mut message, Some(&trail));

@@ -1,17 +1,60 @@
-//! Settles the keys of a message that can expire or be lost on its way to another gateway or queue manager. Its sender frees them
-//! without waiting for an answer, so the news of its arrival must restore them.
+//! Settles the keys of a message that expires on its way to another gateway or queue manager. Its sender frees them without
+//! waiting for a response. If the message has arrived after all, it gets them back, and any resend is withdrawn.
 
 use mq_wire::MsgId;
-use mqe::DeviceMessage;
-use mqe_exits::{Stage, Trail};
+use mqe::outbox::OutboxEntry;
+use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Trail;
+use qmgr::ChannelInstanceId;
+use store::Id;
 
 use super::Placement;
-use crate::core::exit_state::{ClaimChange, first_written};
+use crate::core::exit_state::ClaimChange;
 use crate::core::incidents::IncidentKind;
-use crate::core::undelivered::trail::trail_of;
+use crate::core::turn::Turn;
+use crate::core::undelivered::trail::set_trail;
 use crate::core::unit::Unit;
+use crate::core::unit::stores::Stores;
 
 impl Placement {
+    /// Discards an outbox entry that is withdrawn. A device that waits for it learns that its put was accepted.
+    pub(crate) fn discard_withdrawn_entry(
+        &mut self,
+        outbox: &str,
+        id: Id,
+        entry: OutboxEntry,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        let mut unit = Unit::begin(stores, turn);
+        self.discard_entry(outbox, id, entry, &mut unit);
+        unit.commit(self);
+    }
+
+    /// Discards a withdrawn message that a sender channel has locked.
+    pub(crate) fn discard_withdrawn_transmission(
+        &mut self,
+        run: ChannelInstanceId,
+        id: Id,
+        message: DeviceMessage,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        let mut unit = Unit::begin(stores, turn);
+        if unit.stores.queue_manager.channel_delete_message(run, id, &mut unit.record) {
+            self.discard_resend(id, message, &mut unit);
+        }
+        unit.commit(self);
+        stores.queue_manager.channel_skip_message(run, id, &mut turn.batch);
+    }
+
+    pub(super) fn discard_entry(&mut self, outbox: &str, id: Id, entry: OutboxEntry, unit: &mut Unit<'_>) {
+        if unit.stores.outbox.remove(outbox, id, &mut unit.record) {
+            unit.stores.complete_puts(&[id], None, &mut unit.record, unit.turn);
+            self.discard_resend(id, entry.message, unit);
+        }
+    }
+
     /// Frees the keys of a message whose receiver has not answered in time.
     pub(super) fn give_up_transit(&self, trail: &Trail, unit: &mut Unit<'_>) {
         if self.is_remote_member() {
@@ -22,46 +65,59 @@ impl Placement {
         }
     }
 
-    /// Tells the hub that a routed message is in its device's queue. It was written since the batch had `first_op` operations.
-    pub(super) fn report_arrival(&self, message: &DeviceMessage, first_op: usize, unit: &mut Unit<'_>) {
-        if self.sharding.is_none() || message.annotation().is_none() {
-            return;
-        }
-        let Some((_, is_persistent)) = first_written(&unit.turn.batch.ops()[first_op..]) else { return };
-        let trail = trail_of(message, None);
-        if trail.claims.is_empty()
-            || trail.stage == Stage::Copy
-            || is_persistent && message.expiry_ms.is_none()
-        {
-            return;
-        }
-        if self.is_remote_member() {
-            Self::share_arrival(trail, message.descriptor.msg_id, unit);
-        } else {
-            self.confirm_transit(&trail, message.descriptor.msg_id, unit);
-        }
-    }
+    /// Counts and traces a withdrawn resend, and keeps it if its exit's section does.
+    fn discard_resend(&mut self, record: Id, mut message: DeviceMessage, unit: &mut Unit<'_>) {
+        let Some(trail) = unit.stores.watched.withdrawn(record).cloned() else { return };
+        let msg_id = message.descriptor.msg_id;
+        let sender = trail.sender().and_then(|name| DeviceName::new(name).ok());
+        let why = match unit.stores.exit_state.other_owners(&trail, unit.turn.now.wall_ms).first() {
+            Some(first) => unit.discard(first),
+            None => "an earlier message with its key has arrived".to_owned(),
+        };
+        unit.stores.area.note_discarded_by_exit(sender.as_ref(), &msg_id, &why);
 
-    /// Gives a message that has arrived its keys back. If a resend has taken one, that is too late.
-    pub(super) fn confirm_transit(&self, trail: &Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
-        unit.stores.watched.end_transit(trail, &mut unit.record);
-        let now_ms = unit.turn.now.wall_ms;
-        let mut trail = trail.clone();
-        trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
-
-        let state = &mut unit.stores.exit_state;
-        if !state.has_lost_key(&trail, now_ms) {
-            state.reclaim(&trail, msg_id, unit.id, now_ms);
-        } else if let Some(resend) = state.find_duplicate(&trail, Some(unit.id), now_ms) {
-            let first = trail
-                .sender()
-                .map_or_else(|| format!("message {msg_id}"), |it| format!("a put of device {it}"));
-            let description = format!(
-                "{first} with key {} may have arrived twice, because it was sent again while the outcome of its transfer was \
-                 unknown; check its recipient",
-                resend.key().escape_debug()
-            );
+        set_trail(&mut message, Some(&trail));
+        let kept = match sender {
+            Some(device) => self.keep_duplicate_put(device, &message, &trail, unit),
+            None => self.keep_duplicate_order(message, unit),
+        };
+        if let Err(reason) = kept {
+            let description =
+                format!("{} is a duplicate, and could not be kept: {reason}", name(&trail, msg_id));
             unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
         }
     }
+}
+
+/// Gives a message that has arrived its keys back, and withdraws the resends that have taken them.
+pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
+    let now_ms = unit.turn.now.wall_ms;
+    trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
+
+    let Stores { exit_state, watched, area, .. } = &mut *unit.stores;
+    let mut is_too_late = false;
+    for resend in exit_state.other_owners(&trail, now_ms) {
+        is_too_late |= !resend.claim().is_some_and(|claim| watched.withdraw(&claim, area, &mut unit.record));
+    }
+    if !is_too_late {
+        exit_state.reclaim(&trail, msg_id, unit.id, now_ms);
+    } else if exit_state.find_duplicate(&trail, Some(unit.id), now_ms).is_some() {
+        report_repeat(&trail, msg_id, unit);
+    }
+}
+
+/// Reports two messages with one key that have taken different routes.
+pub(super) fn report_repeat(trail: &Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
+    let Some(claim) = trail.claims.first() else { return };
+    let description = format!(
+        "{} and another message with key {} have both arrived, because one was sent to another destination while the outcome of \
+         the first transfer was unknown; check their recipients",
+        name(trail, msg_id),
+        claim.key.escape_debug()
+    );
+    unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
+}
+
+fn name(trail: &Trail, msg_id: MsgId) -> String {
+    trail.sender().map_or_else(|| format!("message {msg_id}"), |device| format!("a put of device {device}"))
 }

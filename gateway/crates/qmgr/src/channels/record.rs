@@ -7,13 +7,13 @@
 //!
 //! Integers are little-endian. `S` is the sending end. The partner is blank until one has connected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{Chars, LastBatch, Luwid, QMgrName, QName};
 use mqsc::Name;
-use store::Id;
+use store::{Id, Recovered};
 
 use super::{ChannelEnd, Channels};
 use crate::error::RecordError;
@@ -164,6 +164,17 @@ impl IdleState {
     pub(crate) fn retry_deadline(&self) -> Option<Instant> {
         if let Self::Retrying { at, .. } = self { Some(*at) } else { None }
     }
+}
+
+/// Returns the stored messages that a channel's partner may have committed.
+#[doc(hidden)]
+pub fn messages_in_doubt(recovered: &Recovered) -> BTreeSet<Id> {
+    let records = recovered
+        .keyed
+        .iter()
+        .filter(|(key, value)| key.starts_with(SYNC_PREFIX) && value.first() == Some(&VERSION));
+    let batches = records.filter_map(|(_, value)| SyncState::decode(value, LockOwner(0))?.in_doubt);
+    batches.flat_map(|batch| batch.ids).collect()
 }
 
 pub(crate) fn state_key(channel: Name) -> Vec<u8> {

@@ -173,6 +173,24 @@ impl QueueManager {
         Some(outcome)
     }
 
+    /// Returns the messages of the current batch.
+    #[doc(hidden)]
+    pub fn channel_batch(&self, run: ChannelInstanceId) -> &[Id] {
+        self.channels.instances.get(&run).map_or(&[], |instance| &instance.in_flight.ids)
+    }
+
+    /// Deletes a locked message that has not been sent. Call [`Self::channel_skip_message`] after the commit. Returns `false` if
+    /// the instance has ended.
+    #[doc(hidden)]
+    pub fn channel_delete_message(&mut self, run: ChannelInstanceId, id: Id, commit: &mut Commit) -> bool {
+        let Some(end) = self.channels.instances.get(&run).map(|instance| instance.channel_end()) else {
+            return false;
+        };
+        let lock_owner = self.channels.sync_state(end).lock_owner;
+        self.take_locked(lock_owner, &[id], commit);
+        true
+    }
+
     /// Removes a message from the current batch. If it is still on its queue because it is unreadable, it
     /// stays locked until the queue manager restarts.
     pub fn channel_skip_message(&mut self, run: ChannelInstanceId, id: Id, batch: &mut Batch) {

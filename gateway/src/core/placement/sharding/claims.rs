@@ -12,7 +12,7 @@ use twox_hash::XxHash64;
 
 use super::Sharding;
 use super::member::{lane_of, send_to_hub};
-use super::note::{Routed, Subject, Upstream};
+use super::note::{Routed, Upstream};
 use super::route::to_entry;
 use super::topology::{Member, MemberName, StoreTag, Topology};
 use crate::core::exit_state::{ClaimChange, Risks};
@@ -72,12 +72,6 @@ impl Placement {
         }
     }
 
-    /// Tells the hub that a message with keys is in its device's queue.
-    pub(in crate::core::placement) fn share_arrival(trail: Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
-        let note = Upstream::Arrived { trail: Box::new(trail), subject: Subject(msg_id) };
-        send_to_hub(lane_of(None), &empty_entry(), &note, unit);
-    }
-
     /// Returns the trail of a member's put. One that a restore has brought back gets the number of the new store, because the hub
     /// may have applied it under the old one.
     pub(super) fn trail_of_put(&self, put: &DeviceMessage, sender: MemberName) -> Trail {
@@ -115,8 +109,8 @@ impl Placement {
         set_trail(put, Some(&trail));
     }
 
-    /// Puts a member's put that only the hub has found to be a duplicate to the queue that keeps those, if there is one.
-    pub(super) fn keep_duplicate_put(
+    /// Sends a put that was found to be a duplicate after its exits to the queue that keeps those, if there is one.
+    pub(in crate::core::placement) fn keep_duplicate_put(
         &mut self,
         device: DeviceName,
         message: &DeviceMessage,
@@ -128,6 +122,9 @@ impl Placement {
         let trail = Trail::for_kept(&mut message.descriptor);
         set_trail(&mut message, Some(&trail));
         let body = DevicePutBody { queue, q_mgr: QMgrName::BLANK, token: None, may_emit: None, message };
+        if self.is_remote_member() {
+            return self.send_put(device, Rights::Device, &body, unit).map(drop);
+        }
         self.forward_device_message(device, Rights::Device, &body, false, &mut MsgId::default(), unit)
             .map(drop)
     }

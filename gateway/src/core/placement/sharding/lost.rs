@@ -36,7 +36,6 @@ impl Placement {
                 | Upstream::Part(_)
                 | Upstream::LetterRecords
                 | Upstream::Claims { .. }
-                | Upstream::Arrived { .. }
                 | Upstream::Vacated { .. }
                 | Upstream::Announced { .. } => false,
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),

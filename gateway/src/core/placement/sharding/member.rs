@@ -16,7 +16,7 @@ use super::Sharding;
 use super::claims::ends_term;
 use super::note::{Part, Routed, Stub, Upstream};
 use super::original::{Original, to_trailer};
-use super::queues::{AppliedEntries, HUB_QUEUE, Refused};
+use super::queues::{AppliedEntries, HUB_QUEUE, NOT_QUEUED, Refused};
 use super::resize::ShardingError;
 use super::route::to_entry;
 use super::topology::{Phase, Topology};
@@ -137,17 +137,23 @@ impl Placement {
         while let Some((transfer, note)) =
             transfers.front().and_then(|transfer| Some((transfer, notes.get(&transfer.key.id)?)))
         {
-            match self.apply_entry(transfer, note, &mut unit) {
-                Ok(disposition) => {
-                    result.count(disposition);
-                    unit.stores.trace_undelivered(transfer, disposition);
-                }
+            let first_op = unit.turn.batch.ops().len();
+            let disposition = match self.apply_entry(transfer, note, &mut unit) {
+                Ok(disposition) => disposition,
                 Err(refusal) => {
                     result.refused.push(refusal.for_message(transfer.key));
                     break;
                 }
+            };
+            result.count(disposition);
+            unit.stores.trace_undelivered(transfer, disposition);
+
+            let id = transfer.key.id;
+            if disposition == Disposition::Parked {
+                unit.stores.watched.set_routed_entry(id, first_op, unit.id, &mut unit.turn.batch);
             }
-            applied.push((transfer.key.id, None));
+            let is_queued = disposition == Disposition::Moved && !is_expired_or_elsewhere(transfer, &unit);
+            applied.push((id, (!is_queued).then_some(NOT_QUEUED)));
             transfers.pop_front();
         }
         if let Some(sharding) = &mut self.sharding {
@@ -461,6 +467,15 @@ pub(crate) fn whereabouts_of(device: &DeviceName, stores: &Stores) -> Whereabout
         None if stores.area.owns(device) => Whereabouts::Unknown,
         None => Whereabouts::Elsewhere,
     }
+}
+
+/// Returns whether a message for a device has come too late, or to a member that does not own its slot.
+fn is_expired_or_elsewhere(transfer: &Transfer, unit: &Unit<'_>) -> bool {
+    let (Delivery::Device { device, message } | Delivery::Overflow { device, message }) = &transfer.delivery
+    else {
+        return false;
+    };
+    message.expiry_ms.is_some_and(|at| at <= unit.turn.now.wall_ms) || !unit.stores.area.owns(device)
 }
 
 fn apply_cancellation(

@@ -118,8 +118,6 @@ pub(crate) enum Upstream {
     LetterRecords,
     /// The outcome of a message that owns keys.
     Claims { trail: Box<Trail>, change: ClaimChange },
-    /// The arrival of a message whose keys the hub frees if it expires or is lost before that is known.
-    Arrived { trail: Box<Trail>, subject: Subject },
     /// A parked message that an operator has given to the entry's device. The entry's queue manager is its old address.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.

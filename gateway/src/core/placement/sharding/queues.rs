@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 use mq_wire::Reason;
+use mqe::outbox::OutboxEntry;
 use serde::{Deserialize, Serialize};
-use store::{Commit, Id, Recovered};
+use store::{Commit, Id, Record, Recovered};
 use tokio::sync::oneshot;
 
 use super::note::{Routed, Upstream, parse_note};
@@ -14,6 +15,7 @@ use super::topology::{MemberName, Phase, StoreTag};
 use crate::core::placement::Placement;
 use crate::core::presence::Presence;
 use crate::core::turn::{NextBatch, Turn};
+use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
 const APPLIED: &[u8] = b"gHa";
@@ -21,6 +23,8 @@ const APPLIED: &[u8] = b"gHa";
 pub(in crate::core) const HUB_QUEUE: &str = "(hub)";
 /// The maximum number and total size of the entries in a batch.
 const BATCH_MAX: (usize, u64) = (1_000, 4 << 20);
+/// The reason with which a member acknowledges a message that it has not stored in its device's queue.
+pub(super) const NOT_QUEUED: i32 = -1;
 
 /// An outbox that another member pulls from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +53,7 @@ pub(super) enum LaneContent {
     FreedKeys = 3,
 }
 
-/// An entry that its receiver has applied, with the reason if that was to refuse it to its waiting device.
+/// An entry that its receiver has applied, with the reason if that was to refuse it to its waiting device, or [`NOT_QUEUED`].
 pub(crate) type Refused = (u64, Option<i32>);
 
 /// A request for the next entries of a queue.
@@ -92,7 +96,7 @@ impl Pull {
     pub(crate) fn omits(&self, note: &[u8]) -> bool {
         !self.knows_claims
             && (parse_note(note).is_ok_and(|note: Routed| note.is_optional())
-                || matches!(parse_note(note), Ok(Upstream::Claims { .. } | Upstream::Arrived { .. })))
+                || matches!(parse_note(note), Ok(Upstream::Claims { .. })))
     }
 
     pub(crate) fn senders_store(&self) -> StoreTag {
@@ -154,10 +158,14 @@ impl AppliedEntries {
         }
         let applied = self.0.entry(Self::key(sender)).or_default();
         // A pull names the entries in this order.
-        if applied.starts_with(deleted) {
+        if applied.iter().take(deleted.len()).map(|(id, _)| id).eq(deleted.iter().map(|(id, _)| id)) {
             applied.drain(..deleted.len());
         }
         applied.extend(new);
+        Self::save(sender, applied, commit);
+    }
+
+    fn save(sender: Option<MemberName>, applied: &[Refused], commit: &mut Commit) {
         let mut value = Vec::with_capacity(12 * applied.len());
         for (id, reason) in applied {
             value.put_u64(*id);
@@ -192,6 +200,43 @@ impl Placement {
         })
     }
 
+    /// Corrects the acknowledgement of the hub's entry for a parked message, which has reached its device's queue since.
+    pub(in crate::core::placement) fn acknowledge_as_queued(&mut self, entry: u64, commit: &mut Commit) {
+        if let Some(sharding) = &mut self.sharding
+            && let Some(applied) = sharding.applied.0.get_mut(&AppliedEntries::key(None))
+            && let Some((_, reason)) = applied.iter_mut().find(|(id, _)| *id == entry)
+        {
+            *reason = None;
+            AppliedEntries::save(None, applied, commit);
+        }
+    }
+
+    /// Discards a withdrawn entry of a queue, and stops waiting for its receipt.
+    pub(crate) fn discard_withdrawn_record(
+        &mut self,
+        queue: Queue,
+        id: Id,
+        record: Record,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) -> anyhow::Result<()> {
+        let mut entry = OutboxEntry::from_record(&record.envelope, record.body)?;
+        let mut receipt = None;
+        if let Queue::To(member) = queue {
+            let mut note: Routed = parse_note(OutboxEntry::split_note(&record.envelope).0)?;
+            note.take_original(&mut entry)?;
+            receipt = note.stub().map(|stub| (member, stub));
+        }
+
+        let mut unit = Unit::begin(stores, turn);
+        if let (Some(sharding), Some((member, stub))) = (&mut self.sharding, receipt) {
+            sharding.merges.add_receipt(member, stub, false, None, &mut unit.record);
+        }
+        self.discard_entry(&queue.name(), id, entry, &mut unit);
+        unit.commit(self);
+        Ok(())
+    }
+
     /// Deletes the entries that `receiver` has applied, and selects its next ones.
     pub(crate) fn serve_pull(
         &mut self,
@@ -222,8 +267,8 @@ impl Placement {
 
         let name = queue.name();
         let now = turn.mqe_now();
-        // Version 0.1.14 reports no arrival, so an entry counts as arrived if it was last sent before its expiry.
-        if !pull.knows_claims {
+        // A hub that knows claims decides on a put itself.
+        if queue != Queue::ToHub || !pull.knows_claims {
             let accepted = pull.applied.iter().filter(|(_, refusal)| refusal.is_none());
             stores.watched.note_confirmed(accepted.map(|(id, _)| Id::from_u64(*id)));
         }
@@ -247,7 +292,12 @@ impl Placement {
                 || lane.content == LaneContent::Cancellations && cancellations_overtake;
             queue == Queue::ToHub || (!is_held && (!pull.wants_only_cancellations || may_overtake))
         };
-        let entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected);
+        let mut entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected);
+        // By the receiver's clock, the message that a resend repeats may not have expired.
+        if let Some(resend) = stores.watched.first_resend(entries.iter().map(|(id, _)| *id), now.wall_ms) {
+            entries.truncate(resend);
+        }
+        // Version 0.1.14 gives no reason, so an entry counts as arrived if it was last sent before its expiry.
         if !pull.knows_claims {
             entries.iter().for_each(|(id, _)| stores.watched.note_if_sent_too_late(*id, now.wall_ms));
         }

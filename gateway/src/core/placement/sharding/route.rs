@@ -16,6 +16,7 @@ use super::queues::{Lane, LaneContent, Queue};
 use super::releases::ticket_for;
 use super::topology::{Destination, MemberName, Phase};
 use crate::core::placement::Placement;
+use crate::core::placement::claims::Stay;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
@@ -194,7 +195,11 @@ impl Placement {
         // A parked message is older than those in the held lane.
         let is_ahead = is_parked && topology.step.as_ref().is_some_and(|step| step.phase == Phase::Moving);
         let note = if is_parked { Routed::Parked } else { Routed::Plain.with_original(original) };
+        let first_op = unit.turn.batch.ops().len();
         self.add_routed((member, is_held && !is_ahead), entry, &note, unit);
+        if !is_parked {
+            self.watch_claims(&entry.message, first_op, Stay::Transit, unit);
+        }
     }
 
     pub(super) fn route_with_ticket(

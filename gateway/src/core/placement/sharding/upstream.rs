@@ -320,10 +320,6 @@ impl Placement {
                 unit.stage_state(None);
                 Ok(())
             }
-            Upstream::Arrived { trail, subject } => {
-                self.confirm_transit(trail, subject.0, unit);
-                Ok(())
-            }
             Upstream::Event => self.put_members_event(q_mgr, message, unit),
             Upstream::Report { feedback } => {
                 let kind = report_kind(Feedback(*feedback));

@@ -35,10 +35,7 @@ impl<'a> Model<'a> {
             let Some(first) = self.other_put_with_key(second).filter(|it| it.number < second.number) else {
                 continue;
             };
-            // A put at QoS 0 is not persistent, so a restart that cannot tell whether it has arrived frees its key.
-            let has_lasting_key =
-                |put| self.count(put, &Event::Retrieved) > 0 && self.count(put, &Event::SentAtQos0) == 0;
-            if has_lasting_key(first) && has_lasting_key(second) {
+            if [first, second].iter().all(|put| self.count(put, &Event::Retrieved) > 0) {
                 let text = "both puts with one key have arrived".to_owned();
                 self.violations.push(Violation { messages: vec![first.number, second.number], text });
             }

@@ -1,9 +1,12 @@
-//! A message that has arrived keeps its key, although it expires before its sender learns of that.
+//! A message that has arrived is not repeated, although it expires before its sender learns of that.
 
+use integration_tests::fault_proxy::HeldSegment;
 use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::remote;
 
 use super::*;
+
+const KEEP: &str = "keep_discarded = 'DEV.QUEUE.3'\n";
 
 fn contains(frame: &[u8], text: &str) -> bool {
     frame.windows(text.len()).any(|window| window == text.as_bytes())
@@ -11,12 +14,12 @@ fn contains(frame: &[u8], text: &str) -> bool {
 
 /// Selects the frames that tell the sender of an entry about its outcome.
 fn is_confirmation(frame: &[u8]) -> bool {
-    contains(frame, "\"applied\":[[") || contains(frame, "\"arrived\"")
+    contains(frame, "\"applied\":[[")
 }
 
 /// Starts a hub and a member whose links pass through a proxy, and returns them with a device of the member.
-fn start_with_proxy() -> (Shards, String) {
-    let config = [REWRITE, DEDUPLICATE].concat();
+fn start_with_proxy(settings: &str) -> (Shards, String) {
+    let config = [settings, REWRITE, DEDUPLICATE, KEEP].concat();
     let layout = Layout { members: 1, config: &config, has_link_proxy: true, ..Layout::default() };
     let shards = Shards::start(GATEWAY, layout);
     shards.add(1);
@@ -39,36 +42,101 @@ fn post_expiring(gateway: &Service, device: &str, order: &str) {
     assert_eq!(http::call(gateway, &request, &headers, order).status, 201);
 }
 
+/// Asserts that the next messages on a queue end with these texts.
+#[track_caller]
+fn expect_puts(queue_manager: &Service, queue: &str, expected: &[&str]) {
+    wait_for_depth(queue_manager, queue, expected.len() as u64);
+    let messages = app(queue_manager).drain(queue);
+    assert_eq!(messages.len(), expected.len());
+    for (message, text) in messages.iter().zip(expected) {
+        assert!(message.data.ends_with(text.as_bytes()), "{:?} is not {text}", message.data);
+    }
+}
+
+/// Asserts that one resend was discarded and kept, without a problem.
+#[track_caller]
+fn assert_discarded_once(gateway: &Service, keeper: &Service) {
+    wait_for_depth(keeper, "DEV.QUEUE.3", 1);
+    assert_eq!(gateway.status()["exits"][1]["discarded"], 1);
+    wait::until("a healthy status", TIMEOUT, || gateway.problems().is_empty().then_some(()));
+}
+
 #[test]
-fn order_that_a_member_has_stored_gets_its_key_back() {
-    for is_resent_early in [false, true] {
-        let (shards, device) = start_with_proxy();
-        let [hub, member] = [&shards[0], &shards[1]];
-        let resend = || put(hub, &format!("ORDERS%{device}"), "again", "--property order=1");
+fn order_that_a_member_has_stored_arrives_once() {
+    for (is_resent_early, options) in
+        [(false, ""), (true, ""), (true, "--property mqe_summary=true --reply-to DEV.QUEUE.2")]
+    {
+        let (mut shards, device) = start_with_proxy("");
+        let address = format!("ORDERS%{device}");
+        let resend = |hub: &Service| put(hub, &address, "again", &format!("--property order=1 {options}"));
         shards.links.refuse(is_confirmation);
-        put_expiring_order(hub, &device);
-        assert_eq!(pull(member, &device, 1), ["first"]);
-        wait_for_keys(hub, &[]);
+        put_expiring_order(&shards[0], &device);
+        assert_eq!(pull(&shards[1], &device, 1), ["first"]);
+        wait_for_keys(&shards[0], &[]);
         if is_resent_early {
-            resend();
-            wait_for_keys(hub, &["m:1"]);
+            resend(&shards[0]);
+            wait_for_keys(&shards[0], &["m:1"]);
+            shards[0].kill();
+            shards[0].restart();
         }
 
         shards.links.refuse(|_| false);
-        if is_resent_early {
-            hub.wait_until_problem("may have arrived twice");
-        } else {
+        let [hub, member] = [&shards[0], &shards[1]];
+        if !is_resent_early {
             wait_for_keys(hub, &["m:1"]);
-            resend();
-            put(hub, &format!("ORDERS%{device}"), "end", "");
-            assert_eq!(pull(member, &device, 1), ["end"]);
+            resend(hub);
         }
+        put(hub, &address, "end", "");
+        assert_eq!(pull(member, &device, 1), ["end"]);
+        assert_discarded_once(hub, hub);
     }
 }
 
 #[test]
+fn resend_arrives_only_if_the_first_order_has_left_the_park_area() {
+    for is_added_in_time in [false, true] {
+        let (shards, device) = start_with_proxy(LISTED);
+        let [hub, member] = [&shards[0], &shards[1]];
+        let add = || succeeds(member, &format!("devices add {device}"), "");
+        succeeds(hub, &format!("devices remove {device} --yes"), "");
+        shards.links.refuse(|frame| is_confirmation(frame) || contains(frame, "\"change\""));
+        put_expiring_order(hub, &device);
+        wait::until("the parked order", TIMEOUT, || shards.links.has_refused().then_some(()));
+        if is_added_in_time {
+            add();
+            assert_eq!(pull(member, &device, 1), ["first"]);
+        }
+        wait_for_keys(hub, &[]);
+        put(hub, &format!("ORDERS%{device}"), "again", "--property order=1");
+        put(hub, &format!("ORDERS%{device}"), "end", "");
+        hub.wait_until_transferred();
+        if !is_added_in_time {
+            add();
+        }
+
+        shards.links.refuse(|_| false);
+        assert_eq!(pull(member, &device, 1), [if is_added_in_time { "end" } else { "again" }]);
+    }
+}
+
+#[test]
+fn resend_that_has_reached_another_member_is_reported() {
+    let (shards, device) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let other = device_of(&shards, 0);
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(hub, &device);
+    assert_eq!(pull(member, &device, 1), ["first"]);
+    wait_for_keys(hub, &[]);
+    put(hub, &format!("ORDERS%{other}"), "again", "--property order=1");
+    assert_eq!(pull(hub, &other, 1), ["again"]);
+    shards.links.refuse(|_| false);
+    hub.wait_until_problem("key m:1 have both arrived");
+}
+
+#[test]
 fn put_that_the_hub_has_applied_keeps_its_key_there() {
-    let (shards, device) = start_with_proxy();
+    let (shards, device) = start_with_proxy("");
     let [hub, member] = [&shards[0], &shards[1]];
     shards.links.refuse(is_confirmation);
     post_expiring(member, &device, "1");
@@ -81,27 +149,102 @@ fn put_that_the_hub_has_applied_keeps_its_key_there() {
         assert_eq!(post_order(member, &device, "DEV.QUEUE.2", order), 201);
     }
     assert_eq!(post_order(member, &device, "DEV.QUEUE.3", "end"), 201);
-    wait_for_depth(hub, "DEV.QUEUE.3", 1);
+    wait_for_depth(hub, "DEV.QUEUE.3", 2);
     assert_eq!(hub.depth("DEV.QUEUE.2"), 1);
     assert_eq!(hub.status()["exits"][1]["discarded"], 1);
 }
 
 #[test]
-fn put_that_a_remote_queue_manager_has_committed_gets_its_key_back() {
-    let mut hq = remote::queue_manager(GATEWAY);
-    hq.restart();
-    let link = FaultProxy::start(hq.mq()).unwrap();
-    let config = [REWRITE, DEDUPLICATE].concat();
-    let mut gateway = remote::gateway_at(GATEWAY, link.address(), "", &config).with_protocols();
-    gateway.restart();
-    assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.2", "start"), 201);
-    wait_for_depth(&hq, "DEV.QUEUE.2", 1);
-    wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+fn put_that_a_remote_queue_manager_may_have_committed_arrives_once() {
+    for is_committed in [true, false] {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        let link = FaultProxy::start(hq.mq()).unwrap();
+        let config = [REWRITE, DEDUPLICATE, KEEP].concat();
+        let mut gateway = remote::gateway_at(GATEWAY, link.address(), "", &config).with_protocols();
+        gateway.restart();
+        assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.2", "start"), 201);
+        wait_for_depth(&hq, "DEV.QUEUE.2", 1);
+        wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
 
-    link.arm(Fault::HoldCommit(1), None);
-    post_expiring(&gateway, "DEV1", "1");
-    let commit = link.wait_for_held(TIMEOUT);
-    wait_for_keys(&gateway, &["d:start"]);
-    commit.release();
-    wait_for_keys(&gateway, &["d:1", "d:start"]);
+        link.arm(Fault::HoldCommit(1), None);
+        post_expiring(&gateway, "DEV1", "1");
+        let commit = link.wait_for_held(TIMEOUT);
+        wait_for_keys(&gateway, &["d:start"]);
+        for order in ["1", "end"] {
+            assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.2", order), 201);
+        }
+        if is_committed {
+            commit.forward_after_disconnect();
+        } else {
+            drop(commit);
+        }
+
+        let expected: &[&str] = if is_committed { &["start", "end"] } else { &["start", "1", "end"] };
+        expect_puts(&hq, "DEV.QUEUE.2", expected);
+        wait_for_keys(&gateway, &["d:1", "d:end", "d:start"]);
+        if is_committed {
+            assert_discarded_once(&gateway, &hq);
+        }
+    }
+}
+
+/// Starts a gateway whose queue DEV.QUEUE.1 is at another queue manager, behind a channel through a proxy.
+fn start_with_channel(attributes: &str) -> (QueueManagerPair, FaultProxy) {
+    let gateway = start(&[REWRITE, DEDUPLICATE, KEEP]);
+    let mut pair = QueueManagerPair { one: gateway, two: linked::queue_manager(GATEWAY, "FAR") };
+    pair.two.restart();
+    let link = FaultProxy::start(pair.two.mq()).unwrap();
+    QueueManagerPair::CHANNEL.define(&pair.one, pair.one.mq(), &pair.two, link.address(), attributes);
+    pair.one.mqsc("DELETE QLOCAL(DEV.QUEUE.1)");
+    pair.one.mqsc("DEFINE QREMOTE(DEV.QUEUE.1) RNAME(DEV.QUEUE.1) RQMNAME(FAR)");
+    QueueManagerPair::CHANNEL.start(&pair.one, &pair.two);
+    QueueManagerPair::CHANNEL.wait_until(&pair.one, "RUNNING");
+    (pair, link)
+}
+
+/// Makes a put, and holds the confirmation of its batch.
+fn hold_confirmation(link: &FaultProxy, put: impl FnOnce()) -> HeldSegment {
+    link.arm(Fault::HoldFromServer(1), None);
+    put();
+    link.wait_for_held(TIMEOUT)
+}
+
+/// Repeats the put with the key 1, and asserts that it does not arrive once the link has broken.
+#[track_caller]
+fn assert_resend_is_discarded(pair: &QueueManagerPair, confirmation: HeldSegment) {
+    for order in ["1", "end"] {
+        assert_eq!(post_order(&pair.one, "DEV1", "DEV.QUEUE.1", order), 201);
+    }
+    drop(confirmation);
+    expect_puts(&pair.two, "DEV.QUEUE.1", &["end"]);
+    assert_discarded_once(&pair.one, &pair.one);
+}
+
+#[test]
+fn put_that_a_channel_has_in_doubt_arrives_once() {
+    let (pair, link) = start_with_channel("");
+    let confirmation = hold_confirmation(&link, || post_expiring(&pair.one, "DEV1", "1"));
+    expect_puts(&pair.two, "DEV.QUEUE.1", &["1"]);
+    wait_for_keys(&pair.one, &[]);
+    assert_resend_is_discarded(&pair, confirmation);
+}
+
+#[test]
+fn non_persistent_put_that_a_channel_has_in_doubt_keeps_its_key_through_a_restart() {
+    let (mut pair, link) = start_with_channel("");
+    let confirmation = hold_confirmation(&link, || publish_at_qos_0(&pair.one, "DEV1", "1"));
+    expect_puts(&pair.two, "DEV.QUEUE.1", &["1"]);
+    pair.one.kill();
+    pair.one.restart();
+    assert_resend_is_discarded(&pair, confirmation);
+}
+
+#[test]
+fn resend_does_not_join_the_batch_in_which_its_first_put_has_expired() {
+    let (pair, _link) = start_with_channel("BATCHINT(600000)");
+    post_expiring(&pair.one, "DEV1", "1");
+    wait_for_keys(&pair.one, &[]);
+    assert_eq!(post_order(&pair.one, "DEV1", "DEV.QUEUE.1", "1"), 201);
+    assert_discarded_once(&pair.one, &pair.one);
 }

@@ -1,0 +1,112 @@
+//! The watches of the messages in an outbox, on a transmission queue or in a queue between hub and member.
+
+use std::collections::BTreeSet;
+
+use mqe::area::Area;
+use mqe_exits::{Claim, Trail};
+use store::{Commit, Id, Op};
+
+use super::{Watched, WatchedMessages, deletions};
+
+impl WatchedMessages {
+    /// Returns the trail of a put that is on a transmission queue.
+    pub(in crate::core) fn in_transmission(&self, record: Id) -> Option<&Trail> {
+        let message = self.messages.get(&record)?;
+        message.risks.awaits_transmission.then_some(&message.trail)
+    }
+
+    /// Notes that a record leaves its transmission queue without reaching its destination.
+    pub(in crate::core) fn note_unsent(&mut self, record: Id) {
+        if self.in_transmission(record).is_some() {
+            self.lost.push(record);
+        }
+    }
+
+    /// Does that for each record that these operations delete.
+    pub(in crate::core) fn note_all_unsent(&mut self, ops: &[Op]) {
+        for record in deletions(ops) {
+            self.note_unsent(record);
+        }
+    }
+
+    /// Notes that a remote queue manager has committed these records.
+    pub(in crate::core) fn note_confirmed(&mut self, records: impl Iterator<Item = Id>) {
+        self.confirmed.extend(records.filter(|record| self.messages.contains_key(record)));
+    }
+
+    /// Does that for each record that these operations delete.
+    pub(in crate::core) fn note_all_confirmed(&mut self, ops: &[Op]) {
+        self.note_confirmed(deletions(ops));
+    }
+
+    /// Notes that a record in transit can no longer arrive, if it has expired.
+    pub(in crate::core) fn note_if_sent_too_late(&mut self, record: Id, now_ms: u64) {
+        if self.is_overdue(record, now_ms) {
+            self.lost.push(record);
+        }
+    }
+
+    /// Stops watching a message in transit, because its receiver has answered.
+    pub(in crate::core) fn end_transit(&mut self, trail: &Trail, commit: &mut Commit) {
+        for id in trail.claims.first().map(|claim| self.with_claim(claim)).unwrap_or_default() {
+            if self.transit(id).is_some() {
+                self.remove(id, commit);
+            }
+        }
+    }
+
+    /// Returns whether a message has expired in transit. Its receiver may have it all the same.
+    pub(in crate::core) fn is_overdue(&self, record: Id, now_ms: u64) -> bool {
+        self.transit(record).is_some_and(|message| message.risks.has_expired(now_ms))
+    }
+
+    pub(in crate::core) fn has_any_in_transit(&self) -> bool {
+        !self.in_transit.is_empty()
+    }
+
+    /// Returns whether a message in transit has had one of a trail's keys.
+    pub(in crate::core) fn has_key_in_transit(&self, trail: &Trail) -> bool {
+        trail.claims.iter().map(Claim::state_key).any(|key| {
+            let mut later = self.in_transit.range((key.clone(), Id::from_u64(0))..);
+            later.next().is_some_and(|(other, _)| *other == key)
+        })
+    }
+
+    /// Returns the position of the first record that can still arrive, and has the key of an earlier one in the list.
+    pub(in crate::core) fn first_resend(
+        &self,
+        mut records: impl Iterator<Item = Id>,
+        now_ms: u64,
+    ) -> Option<usize> {
+        let mut keys = BTreeSet::new();
+        records.position(|record| {
+            let Some(Watched { trail, risks, .. }) = self.transit(record) else { return false };
+            let mut is_resend = false;
+            for claim in &trail.claims {
+                is_resend |= !keys.insert((&claim.exit, &claim.key));
+            }
+            is_resend && !risks.has_expired(now_ms)
+        })
+    }
+
+    /// Withdraws the message with a claim, if it is in transit or scheduled. Returns `false` if it is neither.
+    pub(in crate::core) fn withdraw(&mut self, claim: &Claim, area: &Area, commit: &mut Commit) -> bool {
+        let is_scheduled = |record| area.kept_message(record).is_some_and(|kept| kept.due_ms.is_some());
+        let mut records = self.with_claim(claim);
+        records.retain(|record| self.transit(*record).is_some() || is_scheduled(*record));
+        for record in &records {
+            self.mark_superseded(*record, commit);
+        }
+        !records.is_empty()
+    }
+
+    /// Returns the trail of a message in transit that must be discarded instead of being sent.
+    pub(in crate::core) fn withdrawn(&self, record: Id) -> Option<&Trail> {
+        let message = self.transit(record)?;
+        message.risks.is_superseded.then_some(&message.trail)
+    }
+
+    pub(super) fn transit(&self, record: Id) -> Option<&Watched> {
+        self.messages.get(&record).filter(|message| message.risks.in_transit.is_some())
+    }
+}
