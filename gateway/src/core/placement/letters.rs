@@ -5,6 +5,7 @@ use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
 use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
 
 use super::Placement;
@@ -224,8 +225,10 @@ impl Placement {
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
         let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
+        let needs_exits = is_unchecked_put(&letter);
         // Nothing checks the keys of a device's put later, unless it returns to this gateway.
-        let has_last_check = !self.addressing.names.contains(&q_mgr) && !self.is_device(q_mgr, unit.stores);
+        let has_last_check =
+            !needs_exits && !self.addressing.names.contains(&q_mgr) && !self.is_device(q_mgr, unit.stores);
         let mut trail = letter.trail().filter(|_| has_last_check).cloned().unwrap_or_default();
         // Its member has freed the keys, and does not learn of this put.
         trail.claims.iter_mut().for_each(|claim| claim.checked_by = None);
@@ -237,7 +240,7 @@ impl Placement {
 
         let first_op = unit.turn.batch.ops().len();
         let is_local = q_mgr == unit.stores.queue_manager.name();
-        let is_for_application = is_local || self.source_for(&q_mgr, unit.stores).is_some();
+        let is_for_application = !needs_exits && (is_local || self.source_for(&q_mgr, unit.stores).is_some());
         let (md, body) = letter.with_gateway_header((!is_for_application).then_some(&unit.stores.seal));
         share_data(&md, &body, &mut unit.turn.batch);
         let source = self
@@ -251,7 +254,7 @@ impl Placement {
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));
 
         let stay = if source.is_some() { Stay::Transit } else { Stay::Put(QueueAddress { queue, q_mgr }) };
-        let outcome = if let Some(source) = source {
+        let outcome = if !needs_exits && let Some(source) = source {
             let mut message =
                 DeviceMessage::from_mq(queue, origin, &md, body, wall_ms).with_file(message.file.clone());
             set_trail(&mut message, letter.trail());
@@ -284,7 +287,9 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
         let DeadLetter { queue, q_mgr, .. } = *letter;
-        if self.is_device(q_mgr, unit.stores) && self.should_divert(queue, q_mgr, unit.stores) {
+        if is_unchecked_put(letter)
+            || self.is_device(q_mgr, unit.stores) && self.should_divert(queue, q_mgr, unit.stores)
+        {
             unit.stores.divert_to_redrive_queue(unit.turn);
         }
         let identity = gateway_put_identity(Rights::Admin);
@@ -371,4 +376,8 @@ impl Placement {
         unit.report(reporter, &report);
         Ok(())
     }
+}
+
+fn is_unchecked_put(letter: &DeadLetter) -> bool {
+    letter.trail().is_some_and(|trail| trail.stage == Stage::UncheckedPut)
 }

@@ -165,10 +165,11 @@ fn put_that_a_member_refused_goes_to_the_default_source() {
     wait_for_letters(&shards, 2);
     succeeds(hub, "dead-letters list --causes", "DEV.QUEUE.1 at HQ");
 
+    // The exit refuses it again.
     succeeds(hub, "park release GATE1", "");
-    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 1), ["parked"]);
+    wait_for_letters(&shards, 3);
     succeeds(hub, "dead-letters retry --all --yes --skip-exits", "");
-    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 2), ["before", "after"]);
+    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 3), ["before", "after", "parked"]);
     assert_eq!(hub.depth("DEV.QUEUE.1"), 0);
 }
 
