@@ -13,6 +13,8 @@ use crate::tests::simulation::workload::{ExitAction, Message, Route};
 pub(super) const COPY_OVERHEAD_BYTES: u64 = 700;
 /// The bytes that the crowd's backlog needs, at most.
 pub(super) const BACKLOG_BYTES_MAX: u64 = 250_000;
+/// What it needs besides if an exit writes state, because each of its up to 760 copies then records that.
+pub(super) const BACKLOG_RECORD_BYTES_MAX: u64 = 760 * 170;
 
 impl Model<'_> {
     /// Checks that a message that was refused instead of being split has an outcome of its own.

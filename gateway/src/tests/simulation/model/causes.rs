@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Model;
-use super::blocked::{BACKLOG_BYTES_MAX, COPY_OVERHEAD_BYTES};
+use super::blocked::{BACKLOG_BYTES_MAX, BACKLOG_RECORD_BYTES_MAX, COPY_OVERHEAD_BYTES};
 use super::timeline::{Period, SYNC_TIME_MAX};
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Entry, Event, Location};
@@ -153,7 +153,8 @@ impl Model<'_> {
         let copies =
             |other: &Message| other.recipients().len() as u64 + u64::from(other.recipients().len() != 1);
         let bytes = |other: &Message| copies(other) * copy_bytes_max(other);
-        let backlog = if self.scenario.has(Backlog) { BACKLOG_BYTES_MAX } else { 0 };
+        let records = if self.scenario.has(ExitState) { BACKLOG_RECORD_BYTES_MAX } else { 0 };
+        let backlog = if self.scenario.has(Backlog) { BACKLOG_BYTES_MAX + records } else { 0 };
         let period = Period { start: self.timeline(message).in_store.start, ..self.admission(message) };
         let (messages_max, bytes_max) = self.scenario.lowest_total_limits();
         self.scenario.has(GatewayLimit)
