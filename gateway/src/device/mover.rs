@@ -265,14 +265,13 @@ async fn send_request_batches(
             });
             (device, request)
         }));
-        if !requests.is_empty() {
+        let has_sent_parts =
+            is_for_peer && send_scheduled_parts(core, peer.name, &mut link, &mut pipe).await?;
+        // The response to an empty batch shows that the peer has stored those.
+        if !requests.is_empty() || has_sent_parts {
             let leaving = requests.iter().filter(|(_, request)| matches!(request, Request::End(_, Some(_))));
             let leaving = leaving.map(|(device, _)| device.to_string()).collect();
             send_keys(core, leaving, is_for_peer, &mut link, &mut pipe).await?;
-            if is_for_peer {
-                let devices = requests.iter().map(|(device, _)| *device).collect();
-                send_scheduled_parts(core, devices, &mut link, &mut pipe).await?;
-            }
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
             let responses = peer::decode_responses(&response)?;
@@ -326,19 +325,20 @@ async fn send_keys(
     Ok(())
 }
 
-/// Sends the changes to the parts of message groups that are scheduled here for these devices.
+/// Sends the changes to the parts of message groups that are scheduled here for a peer's devices. Returns whether it has sent any.
 async fn send_scheduled_parts(
     core: &CoreHandle,
-    devices: Vec<DeviceName>,
+    peer: QMgrName,
     link: &mut Link,
     pipe: &mut Pipe,
-) -> anyhow::Result<()> {
-    let (notes, position) = core.update(move |core, _| core.stores.take_unsent_parts(&devices)).await?;
+) -> anyhow::Result<bool> {
+    let (notes, position) = core.update(move |core, _| core.stores.take_unsent_parts(&peer)).await?;
     if notes.is_empty() || !link.holds_scheduled {
-        return Ok(());
+        return Ok(false);
     }
     core.wait_durable(Some(position)).await.ok().context("the journal failed")?;
-    link.send(pipe, &[KEYS_FRAME, &notes.encode()].concat()).await
+    link.send(pipe, &[KEYS_FRAME, &notes.encode()].concat()).await?;
+    Ok(true)
 }
 
 /// Reads the messages of a batch of requests, so do not call it on a runtime thread.

@@ -97,11 +97,15 @@ impl Devices {
             PeerCommand::Responses { peer, responses, holds_scheduled } => {
                 placement.departures.set_link_error(peer, None);
                 for (device, answer) in responses {
-                    if answer == Response::Ended && placement.has_whole_fleet() {
+                    let has_left = answer == Response::Ended && placement.has_whole_fleet();
+                    if has_left {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
                     }
                     placement.departures.on_response(&device, holds_scheduled);
                     stores.area.peer_answered(now, peer, &device, answer, &mut turn.batch);
+                    if has_left {
+                        stores.note_move_of_parts(&device, turn);
+                    }
                 }
             }
             PeerCommand::ExportKeys { mut keys, leaving, responder } => {
@@ -161,7 +165,9 @@ impl Devices {
         storage: &Storage,
         stores: &Stores,
     ) {
-        let has_work = |peer: &QMgrName, _: &mut _| stores.area.peer_due(*peer).is_some_and(|at| at <= now);
+        let has_work = |peer: &QMgrName, _: &mut _| {
+            stores.area.peer_due(*peer).is_some_and(|at| at <= now) || stores.has_unsent_parts(peer)
+        };
         self.links.idle.extract_if(.., has_work).for_each(|(_, answer)| reply(answer, ()));
         for ready in self.links.ready.drain(..) {
             match ready {

@@ -20,6 +20,8 @@ pub(in crate::core) enum NoteTable {
     EndMarks,
     /// When each scheduled part of a message group is due. A moving device takes along a copy of all.
     ScheduledParts,
+    /// The peer of each moved device that has such notes, which must learn of their changes also after the device's removal.
+    PeersOfScheduled,
     /// For each exit, the scope to which its keys from 0.1.14 belong.
     OldScopes,
     /// The term of a member's claimed keys.
@@ -62,6 +64,7 @@ impl NoteTable {
             Self::Parts,
             Self::EndMarks,
             Self::ScheduledParts,
+            Self::PeersOfScheduled,
             Self::OldScopes,
             Self::Term,
             Self::Incidents,
@@ -76,6 +79,7 @@ impl NoteTable {
             Self::Parts => "(parts)",
             Self::EndMarks => "(end marks)",
             Self::ScheduledParts => "(scheduled parts)",
+            Self::PeersOfScheduled => "(peers of scheduled parts)",
             Self::OldScopes => StateKey::OLD_SCOPES,
             Self::Term => "(term)",
             Self::Incidents => "(incidents)",

@@ -1,10 +1,10 @@
 //! Remembers the parts of message groups that wait for their time, because a device does not lack those. A part stays behind
 //! when its device moves, so the peer is told of each change to its note.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mq_wire::MsgId;
+use mq_wire::{MsgId, QMgrName};
 use mqe::area::{CopyState, Role};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::part::Position;
 use super::{DAY_S, STEP_RECORDS, YEAR_S};
 use crate::core::exit_state::{DeviceKey, MovingKeys, Note, NoteTable};
-use crate::core::placement::departures::is_away;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -39,6 +38,8 @@ pub(super) struct ScheduleCheck {
     cursor: Vec<u8>,
     /// The notes about moved devices that have been sent to their peers since the start or the last failure of a link.
     sent: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The devices with other notes, by their peers.
+    unsent: BTreeMap<QMgrName, BTreeSet<DeviceName>>,
 }
 
 impl ScheduledPart {
@@ -90,7 +91,7 @@ impl Stores {
     pub(in crate::core) fn check_scheduled_parts(
         &mut self,
         has_peers: bool,
-        turn: &Turn,
+        turn: &mut Turn,
     ) -> Vec<ScheduledPart> {
         let check = &mut self.partial_groups.schedule;
         let start = std::mem::take(&mut check.cursor);
@@ -103,25 +104,40 @@ impl Stores {
         let mut changes = Vec::new();
         for note in notes {
             let device = DeviceKey::parse(&note.key).and_then(|key| DeviceName::new(key.device).ok());
-            let moving = device.and_then(|device| self.area.device(&device)?.moving);
-            let role = moving.filter(|_| has_peers).map(|moving| moving.role).unwrap_or_default();
-            if let Some(change) = self.early_end(&note.key, &note.value, role, turn.now.wall_ms) {
+            let device = device.filter(|_| has_peers);
+            let peer = device.and_then(|device| self.remember_peer(&device, turn));
+            let is_moving =
+                device.and_then(|it| self.area.device(&it)?.moving).is_some_and(|it| it.role != Role::Home);
+            if let Some(change) =
+                self.early_end(&note.key, &note.value, is_moving || peer.is_some(), turn.now.wall_ms)
+            {
                 changes.push(change);
-            } else if let (Role::Away, Some(device)) = (role, device)
+            } else if let Some((peer, device)) = peer.zip(device)
                 && self.partial_groups.schedule.sent.get(&note.key) != Some(&note.value)
             {
-                self.area.ask_peer(turn.mqe_now(), &device);
+                self.partial_groups.schedule.unsent.entry(peer).or_default().insert(device);
             }
         }
         changes
     }
 
-    /// Returns the notes about these moved devices that their peer may lack. Each is returned once.
-    pub(crate) fn take_unsent_parts(&mut self, devices: &[DeviceName]) -> MovingKeys {
-        let sent = &mut self.partial_groups.schedule.sent;
+    /// Remembers the peer of a device that has just moved, if it has notes.
+    pub(in crate::core) fn note_move_of_parts(&mut self, device: &DeviceName, turn: &mut Turn) {
+        if !self.exit_state.notes_about(NoteTable::ScheduledParts, device, |_, _| true).is_empty() {
+            self.remember_peer(device, turn);
+        }
+    }
+
+    pub(in crate::core) fn has_unsent_parts(&self, peer: &QMgrName) -> bool {
+        self.partial_groups.schedule.unsent.contains_key(peer)
+    }
+
+    /// Returns the notes that a peer may lack. Each is returned once.
+    pub(crate) fn take_unsent_parts(&mut self, peer: &QMgrName) -> MovingKeys {
+        let ScheduleCheck { sent, unsent, .. } = &mut self.partial_groups.schedule;
         let mut notes = MovingKeys::default();
-        for device in devices.iter().filter(|device| is_away(device, &self.area)) {
-            notes.extend(self.exit_state.notes_about(NoteTable::ScheduledParts, device, |key, value| {
+        for device in unsent.remove(peer).unwrap_or_default() {
+            notes.extend(self.exit_state.notes_about(NoteTable::ScheduledParts, &device, |key, value| {
                 sent.insert(key.to_vec(), value.to_vec()).is_none_or(|earlier| earlier != value)
             }));
         }
@@ -133,8 +149,24 @@ impl Stores {
         self.partial_groups.schedule.sent.clear();
     }
 
-    /// Returns the change to a note, if this store has held its part and no longer does. `role` is that of its device.
-    fn early_end(&self, key: &[u8], value: &[u8], role: Role, now_ms: u64) -> Option<ScheduledPart> {
+    /// Returns the peer to which a device has moved, even if the device has been removed here since.
+    fn remember_peer(&mut self, device: &DeviceName, turn: &mut Turn) -> Option<QMgrName> {
+        let table = NoteTable::PeersOfScheduled;
+        let stored = self.exit_state.note(table, device.trimmed());
+        let stored = stored.and_then(|name| QMgrName::new(str::from_utf8(&name).ok()?).ok());
+        let Some(view) = self.area.device(device) else { return stored };
+        let peer = view.moving.filter(|moving| moving.role == Role::Away).map(|moving| moving.peer);
+        if peer != stored {
+            let value = peer.as_ref().map_or(&[][..], |peer| peer.trimmed());
+            let ttl_s = if peer.is_some() { 2 * YEAR_S } else { 0 };
+            let note = Note { table, key: device.trimmed(), value, ttl_s };
+            self.exit_state.commit_note(&note, turn.now.wall_ms, &mut turn.batch);
+        }
+        peer
+    }
+
+    /// Returns the change to a note, if this store has held its part and no longer does.
+    fn early_end(&self, key: &[u8], value: &[u8], concerns_peer: bool, now_ms: u64) -> Option<ScheduledPart> {
         let (due_ms, held) = decode(value)?;
         // A peer has no record of a part that has stayed behind.
         let view = self.area.delivery(held?).ok()?;
@@ -143,12 +175,10 @@ impl Stores {
         }
         let is_forwarded = !view.is_cancelled && view.counts[CopyState::Moved] > 0;
         let is_on_its_way = view.counts[CopyState::Waiting] + view.counts[CopyState::InDoubt] > 0;
-        let due_ms = match role {
-            Role::Home => None,
-            _ if is_on_its_way => return None,
-            _ if is_forwarded => None,
-            _ => Some(0),
-        };
+        if concerns_peer && is_on_its_way {
+            return None;
+        }
+        let due_ms = (concerns_peer && !is_forwarded).then_some(0);
         Some(ScheduledPart { key: key.to_vec(), due_ms })
     }
 }
