@@ -225,14 +225,21 @@ impl ExitState {
         now_ms: u64,
     ) -> usize {
         let key = claim.private_key();
-        let stored = self.latest(&key, Some(unit), now_ms);
-        let earlier = stored.and_then(|count| str::from_utf8(&count).ok()?.parse().ok());
+        let earlier = self.stored_open_slots(claim, Some(unit), now_ms);
         let open = change(earlier.unwrap_or(SLOTS));
         let count = (open != 0 && open != SLOTS).then(|| open.to_string().into());
         if earlier.is_some() || count.is_some() {
             self.stage_value(key, count, claim.ttl_s, unit, now_ms);
         }
         open
+    }
+
+    pub(in crate::core) fn open_slots(&self, claim: &Claim, now_ms: u64) -> usize {
+        self.stored_open_slots(claim, None, now_ms).unwrap_or(SLOTS)
+    }
+
+    fn stored_open_slots(&self, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> Option<usize> {
+        str::from_utf8(&self.latest(&claim.private_key(), unit, now_ms)?).ok()?.parse().ok()
     }
 
     pub(in crate::core) fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {

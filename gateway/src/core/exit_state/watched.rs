@@ -48,7 +48,7 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_held: bool,
     /// Whether the hub holds it until `expiry_ms`, and this member only watches for its device.
     pub(in crate::core) is_at_hub: bool,
-    /// The number of slots for which it is copied, if it is for a group.
+    /// The number of slots for which it is copied or in transit, if it is for a group.
     pub(in crate::core) group_slots: Option<usize>,
 }
 
@@ -85,6 +85,8 @@ pub(in crate::core) struct WatchedMessages {
     by_claim: BTreeSet<(StateKey, Id)>,
     /// The keys of the messages in transit.
     in_transit: BTreeSet<(StateKey, Id)>,
+    /// The entries for groups that have expired in transit, while their messages have their keys.
+    overdue_for_groups: BTreeSet<Id>,
     /// The messages whose keys others have taken, until their return has begun.
     superseded: BTreeSet<Id>,
     /// The number of devices when the parked messages were last checked.
@@ -254,6 +256,9 @@ impl WatchedMessages {
         let mut lost = std::mem::take(&mut self.lost);
         for (_, id) in self.expiring.extract_if(..=(now_ms, Id::from_u64(u64::MAX)), |_| true) {
             match self.messages.get(&id).filter(|message| message.risks.in_transit.is_some()) {
+                Some(message) if message.risks.group_slots.is_some() => {
+                    _ = self.overdue_for_groups.insert(id)
+                }
                 // It stays watched for its receiver's answer.
                 Some(message) => changes.push((message.trail.clone(), Ending::Unconfirmed)),
                 None => lost.push(id),
@@ -263,8 +268,10 @@ impl WatchedMessages {
         for (id, is_lost) in ended {
             let parked_for = self.parked_for(id);
             let Some(message) = self.remove(id, commit) else { continue };
-            if is_lost && message.risks.in_transit.is_some() {
-                changes.push((message.trail, Ending::Unconfirmed));
+            if message.risks.in_transit.is_some() {
+                if is_lost && message.risks.group_slots.is_none() {
+                    changes.push((message.trail, Ending::Unconfirmed));
+                }
                 continue;
             }
             let moving_device = message.risks.moving_device.as_deref();
@@ -384,6 +391,7 @@ impl WatchedMessages {
     fn remove(&mut self, record: Id, commit: &mut Commit) -> Option<Watched> {
         let message = self.messages.remove(&record)?;
         commit.remove(key_of(record));
+        self.overdue_for_groups.remove(&record);
         if !self.by_claim.is_empty() {
             for claim in &message.trail.claims {
                 self.by_claim.remove(&(claim.private_key(), record));

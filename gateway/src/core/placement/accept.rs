@@ -133,7 +133,7 @@ impl Placement {
             }
             _ if self.sharding.is_some() => {
                 let report = self.route(to, message, before_exits, sender, unit)?;
-                // Another member may already have the message of a group.
+                // The entries of a group's message are watched one by one.
                 if !to.is_class() {
                     self.watch_claims(message, first_op, Stay::Transit, unit);
                 }

@@ -4,7 +4,7 @@ use mq_wire::MsgId;
 use mqe::area::{EnqueueError, Release};
 use mqe::slots::SLOTS;
 use mqe::{DeviceMessage, DeviceName};
-use mqe_exits::{Stage, Trail};
+use mqe_exits::{Claim, Stage, Trail};
 use qmgr::RouteOutcome;
 use store::Commit;
 
@@ -30,6 +30,10 @@ pub(in crate::core) enum Stay {
     Destination,
     /// An outbox, or a member's queue at the hub.
     Transit,
+    /// A member's queue at the hub, for a group's devices in this number of slots.
+    GroupTransit {
+        slots: usize,
+    },
     /// The queue to which the embedded queue manager resolves this address.
     Put(QueueAddress),
     /// The queue of a device that is between two gateways, or has moved to a peer.
@@ -65,9 +69,6 @@ impl Placement {
     pub(in crate::core) fn change_claims(&self, trail: &Trail, change: ClaimChange, unit: &mut Unit<'_>) {
         if trail.claims.is_empty() {
             return;
-        }
-        if change == ClaimChange::Parked {
-            unit.stores.watched.end_transit(trail, &mut unit.record);
         }
         // The keys of a member's copy are those of the whole message, which other members may have.
         let change = match change {
@@ -122,7 +123,9 @@ impl Placement {
         slots: usize,
         unit: &mut Unit<'_>,
     ) {
-        if first_written(&unit.turn.batch.ops()[first_op..]).is_some() {
+        // The copies of an expired message are made only for their reports.
+        let is_live = message.expiry_ms.is_none_or(|at| at > unit.turn.now.wall_ms);
+        if is_live && first_written(&unit.turn.batch.ops()[first_op..]).is_some() {
             self.watch_claims(message, first_op, Stay::Group { slots }, unit);
         } else if slots > 0 {
             self.change_claims(&trail_of(message, None), ClaimChange::Missed { slots }, unit);
@@ -193,7 +196,7 @@ impl Placement {
                 risks.expiry_ms = message.expiry_ms;
             }
             Stay::Group { slots } => risks.group_slots = Some(slots),
-            Stay::Transit => risks.expiry_ms = message.expiry_ms,
+            Stay::Transit | Stay::GroupTransit { .. } => risks.expiry_ms = message.expiry_ms,
             Stay::Put(QueueAddress { queue, q_mgr }) => {
                 if let RouteOutcome::Remote { .. } =
                     unit.stores.queue_manager.explain_route(queue, q_mgr).outcome
@@ -204,7 +207,8 @@ impl Placement {
             }
             Stay::Destination => {}
         }
-        let may_be_resend = stay == Stay::Transit && unit.stores.watched.has_any_in_transit();
+        let is_in_outbox = matches!(stay, Stay::Transit | Stay::GroupTransit { .. });
+        let may_be_resend = is_in_outbox && unit.stores.watched.has_any_in_transit();
         if risks == Risks::default() && !may_be_resend {
             return;
         }
@@ -214,7 +218,10 @@ impl Placement {
         if risks == Risks::default() && !unit.stores.watched.has_key_in_transit(&trail) {
             return;
         }
-        if stay == Stay::Transit || risks.awaits_transmission {
+        if let Stay::GroupTransit { slots } = stay {
+            risks.group_slots = Some(slots);
+        }
+        if is_in_outbox || risks.awaits_transmission {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
         }
         if trail.claims.is_empty()
@@ -230,10 +237,10 @@ impl Placement {
         unit.stores.watched.make_get_durable(record, &mut unit.stores.queue_manager);
     }
 
-    /// Applies the outcomes of the watched messages. Call it before each batch is submitted, and regularly with `checks_parked`.
+    /// Applies the outcomes of the watched messages. Call it before each batch is submitted, and regularly with `is_regular_check`.
     pub(in crate::core) fn settle_claims(
         &mut self,
-        checks_parked: bool,
+        is_regular_check: bool,
         stores: &mut Stores,
         turn: &mut Turn,
     ) {
@@ -248,7 +255,11 @@ impl Placement {
 
         let mut commit = Commit::default();
         let mut changes = stores.watched.take_ended(&turn.batch, &stores.area, turn.now.wall_ms, &mut commit);
-        changes.extend(stores.watched.take_unparked(&stores.area, checks_parked));
+        changes.extend(stores.watched.take_unparked(&stores.area, is_regular_check));
+        if is_regular_check {
+            let open_slots = |claim: &Claim| stores.exit_state.open_slots(claim, turn.now.wall_ms);
+            changes.extend(stores.watched.take_unconfirmed_for_groups(open_slots));
+        }
         if changes.is_empty() {
             return turn.batch.commit(commit);
         }

@@ -1,12 +1,12 @@
 //! The watches of the messages in an outbox, on a transmission queue or in a queue between hub and member.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mqe::area::Area;
 use mqe_exits::{Claim, Trail};
 use store::{Commit, Id, Op};
 
-use super::{Watched, WatchedMessages, deletions};
+use super::{Ending, Watched, WatchedMessages, deletions, first_written};
 
 impl WatchedMessages {
     /// Returns the trail of a put that is on a transmission queue.
@@ -58,6 +58,39 @@ impl WatchedMessages {
     /// Returns whether a message has expired in transit. Its receiver may have it all the same.
     pub(in crate::core) fn is_overdue(&self, record: Id, now_ms: u64) -> bool {
         self.transit(record).is_some_and(|message| message.risks.has_expired(now_ms))
+    }
+
+    /// Returns the messages to groups that no member has, unless one of those has it whose entries have expired in transit.
+    /// `open_slots` returns the number of slots that are not known to have missed a message.
+    pub(in crate::core) fn take_unconfirmed_for_groups(
+        &mut self,
+        open_slots: impl Fn(&Claim) -> usize,
+    ) -> Vec<(Trail, Ending)> {
+        let mut by_message = BTreeMap::<_, Vec<Id>>::new();
+        for record in &self.overdue_for_groups {
+            if let Some(claim) = self.messages[record].trail.claims.first() {
+                by_message.entry(claim.private_key()).or_default().push(*record);
+            }
+        }
+
+        let mut unconfirmed = Vec::new();
+        for records in by_message.into_values() {
+            let slots: usize =
+                records.iter().filter_map(|record| self.messages[record].risks.group_slots).sum();
+            let trail = &self.messages[&records[0]].trail;
+            if open_slots(&trail.claims[0]) <= slots {
+                unconfirmed.push((trail.clone(), Ending::Unconfirmed));
+                for record in &records {
+                    self.overdue_for_groups.remove(record);
+                }
+            }
+        }
+        unconfirmed
+    }
+
+    /// Returns whether the first record that these operations write is watched.
+    pub(in crate::core) fn has_first_written(&self, ops: &[Op]) -> bool {
+        first_written(ops).is_some_and(|(record, _)| self.messages.contains_key(&record))
     }
 
     pub(in crate::core) fn has_any_in_transit(&self) -> bool {

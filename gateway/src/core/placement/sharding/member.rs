@@ -152,7 +152,7 @@ impl Placement {
             if disposition == Disposition::Parked {
                 unit.stores.watched.set_routed_entry(id, first_op, unit.id, &mut unit.turn.batch);
             }
-            let is_queued = disposition == Disposition::Moved && !is_expired_or_elsewhere(transfer, &unit);
+            let is_queued = disposition == Disposition::Moved && !has_missed(transfer, first_op, &unit);
             applied.push((id, (!is_queued).then_some(NOT_QUEUED)));
             transfers.pop_front();
         }
@@ -469,12 +469,15 @@ pub(crate) fn whereabouts_of(device: &DeviceName, stores: &Stores) -> Whereabout
     }
 }
 
-/// Returns whether a message for a device has come too late, or to a member that does not own its slot.
-fn is_expired_or_elsewhere(transfer: &Transfer, unit: &Unit<'_>) -> bool {
+/// Returns whether a message that was applied since the batch had `first_op` operations has come too late, or has no recipient here.
+fn has_missed(transfer: &Transfer, first_op: usize, unit: &Unit<'_>) -> bool {
     let (Delivery::Device { device, message } | Delivery::Overflow { device, message }) = &transfer.delivery
     else {
         return false;
     };
+    if device.is_class() {
+        return !unit.stores.watched.has_first_written(&unit.turn.batch.ops()[first_op..]);
+    }
     message.expiry_ms.is_some_and(|at| at <= unit.turn.now.wall_ms) || !unit.stores.area.owns(device)
 }
 

@@ -12,6 +12,7 @@ use super::original::Original;
 use super::to_json;
 use super::topology::slot_set;
 use crate::core::exit_state::ClaimChange;
+use crate::core::placement::claims::may_miss_everyone;
 use crate::core::unit::parts::ScheduledPart;
 use crate::schema::{CopyReport, DeliveryReport};
 
@@ -160,6 +161,16 @@ impl Routed {
                 | Self::ScheduledPart(_)
                 | Self::TakenClaims { .. }
         )
+    }
+
+    /// Returns the number of slots for which its member reports that no device has got its group's message, if that happens.
+    pub(super) fn slots_that_may_miss(&self) -> Option<usize> {
+        match self {
+            Self::Group { scope, .. } => Some(scope.len()),
+            Self::Release { scope, release, .. } if may_miss_everyone(release) => Some(scope.len()),
+            Self::Changed { note, .. } => note.slots_that_may_miss(),
+            _ => None,
+        }
     }
 
     pub(super) fn stub(&self) -> Option<Stub> {

@@ -214,7 +214,11 @@ impl Placement {
         let number = sharding.merges.next_number(&unit.turn.batch);
         for (index, (destination, note)) in entries.into_iter().enumerate() {
             let note = note(Stub { subject: Subject(msg_id), ticket: number, index });
+            let first_op = unit.turn.batch.ops().len();
             let id = self.add_routed(destination, entry, &note, unit);
+            if let Some(slots) = note.slots_that_may_miss() {
+                self.watch_claims(&entry.message, first_op, Stay::GroupTransit { slots }, unit);
+            }
             ticket.awaited.push(id.map(|id| (destination.0, id.as_u64())));
         }
         if let Some(sharding) = &mut self.sharding {

@@ -120,6 +120,36 @@ fn resend_arrives_only_if_the_first_order_has_left_the_park_area() {
 }
 
 #[test]
+fn order_for_a_group_arrives_once_whether_or_not_the_first_has_reached_its_member() {
+    for (has_arrived, is_resent_early) in [(true, true), (false, true), (false, false)] {
+        let (shards, device) = start_with_proxy("");
+        let [hub, member] = [&shards[0], &shards[1]];
+        let resend = || put(hub, "ORDERS%/north", "again", "--property order=1");
+        succeeds(hub, &format!("groups add north {device}"), "");
+        shards.links.refuse(if has_arrived { is_confirmation } else { |frame| contains(frame, "first") });
+        put_expiring_order(hub, "/north");
+        if has_arrived {
+            assert_eq!(pull(member, &device, 1), ["first"]);
+        }
+        hub.wait_until_transferred();
+        wait_until_free(hub, "m:1");
+        if is_resent_early {
+            resend();
+            hub.wait_until_transferred();
+        }
+
+        shards.links.refuse(|_| false);
+        put(hub, "ORDERS%/north", "end", "");
+        let expected: &[&str] = if !has_arrived && is_resent_early { &["again", "end"] } else { &["end"] };
+        assert_eq!(pull(member, &device, expected.len()), expected);
+        if !is_resent_early {
+            resend();
+            assert_eq!(pull(member, &device, 1), ["again"]);
+        }
+    }
+}
+
+#[test]
 fn resend_that_has_reached_another_member_is_reported() {
     let (shards, device) = start_with_proxy("");
     let [hub, member] = [&shards[0], &shards[1]];
