@@ -1,7 +1,7 @@
 //! Takes reports, dead letters and retries to the queue manager that their message came from.
 
 use bytes::Bytes;
-use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
+use mq_wire::{Feedback, Mqmd, QMgrName, QName, Reason, ReportOptions};
 use mqe::area::Intake;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
@@ -225,6 +225,14 @@ impl Placement {
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
         let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
+        if message.via_queue.is_blank() && letter.trail().is_some_and(|trail| trail.sender().is_some()) {
+            // The put has no destination, so an operator must give it one.
+            letter.queue = QName::BLANK;
+            letter.q_mgr = message.via_qmgr;
+            letter.reason = Reason::UNKNOWN_OBJECT_NAME;
+            return self.put_dead_letter(letter, None, unit);
+        }
+
         let needs_exits = is_unchecked_put(&letter);
         // Nothing checks the keys of a device's put later, unless it returns to this gateway.
         let has_last_check =
