@@ -182,8 +182,8 @@ impl Groups {
                     continue;
                 }
                 self.early.reserve_bytes += if is_low_on_disk { step.batch.bytes() - before } else { 0 };
-                // A release has marks of its own.
-                if step.messages.tracking().selection(original).is_none() {
+                // A dropped copy makes its version owed again, but this original must not repeat it.
+                if !step.messages.reports().is_kept(original) {
                     self.early.set_served(original, number, step.tx);
                 }
             }
