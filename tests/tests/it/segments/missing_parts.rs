@@ -309,7 +309,7 @@ fn peer_learns_of_each_change_to_a_scheduled_member_that_stays_behind() {
     wait_for_only_report(new, "DEV_2 may have only a part");
 
     peers.gateways[1].kill();
-    succeeds(&peers.gateways[0], "devices remove DEV_1 --mode purge --yes", "");
+    succeeds(&peers.gateways[0], "devices remove DEV_1 --mode purge --yes && gw devices add DEV_1", "");
     peers.gateways[0].kill();
     for gateway in &mut peers.gateways {
         gateway.restart();

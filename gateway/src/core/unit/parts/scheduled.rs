@@ -149,13 +149,13 @@ impl Stores {
         self.partial_groups.schedule.sent.clear();
     }
 
-    /// Returns the peer to which a device has moved, even if the device has been removed here since.
+    /// Returns the peer to which a device has moved, even if the device has been removed or replaced here since.
     fn remember_peer(&mut self, device: &DeviceName, turn: &mut Turn) -> Option<QMgrName> {
         let table = NoteTable::PeersOfScheduled;
         let stored = self.exit_state.note(table, device.trimmed());
         let stored = stored.and_then(|name| QMgrName::new(str::from_utf8(&name).ok()?).ok());
-        let Some(view) = self.area.device(device) else { return stored };
-        let peer = view.moving.filter(|moving| moving.role == Role::Away).map(|moving| moving.peer);
+        let Some(moving) = self.area.device(device).and_then(|view| view.moving) else { return stored };
+        let peer = (moving.role == Role::Away).then_some(moving.peer);
         if peer != stored {
             let value = peer.as_ref().map_or(&[][..], |peer| peer.trimmed());
             let ttl_s = if peer.is_some() { 2 * YEAR_S } else { 0 };
