@@ -30,6 +30,7 @@ use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::{DeadLetter, dead_letter, share_data};
+use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
@@ -297,6 +298,7 @@ impl Placement {
             }
             (Delivery::Park { device, message, reason, detail }, _) if self.is_gateway_name(device) => {
                 let message = DeviceMessage { origin_qmgr: *origin, ..DeviceMessage::clone(message) };
+                self.free_claims(Some(&trail_of(&message, None)), unit);
                 let note = Upstream::Park { reason: reason.0, detail: detail.clone() };
                 send_to_hub(lane_of(None), &to_entry(None, &message), &note, unit);
                 (Disposition::Parked, record_refused(CopyState::DeadLettered, unit))

@@ -114,6 +114,18 @@ fn put_that_a_restored_hub_has_lost_can_be_sent_again() {
 }
 
 #[test]
+fn order_that_a_member_refuses_frees_its_key_although_the_park_area_is_full() {
+    let (shards, device) = hub_and_member("[gateway]\nundelivered = 'park-all'\n[park]\nmessages_max = 1\n");
+    let hub = &shards[0];
+    succeeds(hub, &format!("devices disable {device} --intake refuse"), "");
+    for order in ["parked", "dead"] {
+        put(hub, &format!("ORDERS%{device}"), order, &format!("--property order={order}"));
+    }
+    wait_for_depth(hub, DEAD_LETTERS, 1);
+    wait_for_keys(hub, &[]);
+}
+
+#[test]
 fn released_put_is_checked_and_takes_its_key() {
     let (shards, device) = hub_and_member("");
     let [hub, member] = [&shards[0], &shards[1]];
