@@ -159,7 +159,7 @@ fn complete_entries(
     turn: &mut Turn,
 ) {
     if stores.outbox.complete_batch(source, number, ids, commit) {
-        stores.watched.note_confirmed(ids.iter().copied());
+        stores.watched.note_confirmed(ids.iter().copied(), false);
         stores.complete_puts(ids, None, commit, turn);
     }
 }

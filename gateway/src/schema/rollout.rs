@@ -64,6 +64,9 @@ pub(crate) struct WaveReport {
     /// Those among the last two that were sent again after a failure.
     #[serde(default)]
     pub(crate) retrying: u64,
+    /// Whether it was for all devices of a store, and `deduplicate` has left out some that have had the message.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_omitted: bool,
 }
 
 impl ResultsReport {
@@ -127,10 +130,10 @@ impl WaveReport {
     pub(super) fn all(rollout: Option<&Rollout>, counts: &[WaveCounts]) -> Vec<Self> {
         let waves = rollout.map_or(&[][..], Rollout::waves);
         let report = |index: usize| {
-            let WaveCounts { copies, succeeded, failed, unanswered, waiting, retrying, .. } =
+            let WaveCounts { copies, succeeded, failed, unanswered, waiting, retrying, has_omitted, .. } =
                 counts.get(index).copied().unwrap_or_default();
             let name = waves.get(index).map(ToString::to_string).unwrap_or_default();
-            Self { name, copies, succeeded, failed, awaited: unanswered, waiting, retrying }
+            Self { name, copies, succeeded, failed, awaited: unanswered, waiting, retrying, has_omitted }
         };
         (0..waves.len().max(counts.len())).map(report).collect()
     }
@@ -139,6 +142,7 @@ impl WaveReport {
         let mut counts =
             WaveCounts::from_array([self.copies, self.succeeded, self.failed, self.awaited, self.waiting]);
         counts.retrying = self.retrying;
+        counts.has_omitted = self.has_omitted;
         counts
     }
 
@@ -152,5 +156,6 @@ impl WaveReport {
         self.awaited += other.awaited;
         self.waiting += other.waiting;
         self.retrying += other.retrying;
+        self.has_omitted |= other.has_omitted;
     }
 }

@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mq_wire::MsgId;
 use mqe::DeviceName;
 use mqe::area::Area;
 use mqe_exits::{Claim, ClaimValue, StateKey, Trail};
-use store::UnitId;
+use store::{Commit, UnitId};
 
 use super::moving::MovingKeys;
-use super::{Duplicate, ExitState, SharedState, StateUse, WatchedMessages, Write};
+use super::{Duplicate, ExitState, SharedState, StateUse, WatchedMessages, Write, Writes};
 
 /// Stands for the recipient in the key of a message to any group.
 pub(in crate::core) const ANY_GROUP: &str = "/";
@@ -57,6 +58,27 @@ impl ExitState {
         rest
     }
 
+    /// Gives each device that has a copy of a group's message its own keys, because the hub has freed the message's.
+    pub(in crate::core) fn keep_for_recipients(
+        &mut self,
+        claims: &[Claim],
+        msg_id: MsgId,
+        area: &Area,
+        now_ms: u64,
+        commit: &mut Commit,
+    ) {
+        let mut writes = Writes::new();
+        for device in area.certain_recipients(msg_id, |_| true) {
+            for claim in claims {
+                let mut value = claim.value(msg_id, None).for_device(device.as_str());
+                value.checked_by = Some(ClaimValue::PEER);
+                let write = Write::lasting(Some(value.encode()), claim.remaining_s(now_ms), now_ms);
+                writes.insert(claim.key_for_recipient(ClaimValue::digest_of(device.as_str())), write);
+            }
+        }
+        self.apply(&writes, commit, now_ms);
+    }
+
     /// Keeps the keys of a peer's orders that an accepted message takes, for the devices of those orders. That of a watched order could
     /// no longer be freed.
     pub(in crate::core) fn set_aside_peers_keys(
@@ -78,7 +100,7 @@ impl ExitState {
         }
     }
 
-    /// Finds the message with the same key that a member of a group has had at a peer.
+    /// Finds the message with the same key that a member of a group has had at a peer, or without its hub learning of that.
     pub(in crate::core) fn find_earlier_copy(
         &self,
         trail: &Trail,

@@ -58,8 +58,13 @@ pub(in crate::core) enum Ending {
     Known(ClaimChange),
     /// It has expired or been lost in transit, unless its receiver has it already.
     Unconfirmed,
-    /// Its receiver has it after all.
-    Confirmed(MsgId),
+    /// It is for a group, and has expired in transit to all members that may have it.
+    UnconfirmedForGroup(MsgId),
+    /// Its receiver has it after all. If `checks_copies`, that leaves out the copies of a group's resend that would repeat it.
+    Confirmed {
+        msg_id: MsgId,
+        checks_copies: bool,
+    },
     /// Its receiver has it, although it is superseded.
     Repeated(MsgId),
     /// It was parked when this member applied the hub's entry with this id, and is in its device's queue now.
@@ -93,8 +98,8 @@ pub(in crate::core) struct WatchedMessages {
     devices_checked: usize,
     /// The messages that a restart or the current batch has deleted on their way.
     lost: Vec<Id>,
-    /// The messages that a queue manager has confirmed in the current batch.
-    confirmed: Vec<Id>,
+    /// The messages that have been confirmed in the current batch, and whether their receiver knows claims.
+    confirmed: Vec<(Id, bool)>,
 }
 
 impl WatchedMessages {
@@ -243,13 +248,14 @@ impl WatchedMessages {
                 self.remove(record.id, &mut Commit::default());
             }
         }
-        for id in std::mem::take(&mut self.confirmed) {
+        for (id, knows_claims) in std::mem::take(&mut self.confirmed) {
             let Some(Watched { trail, risks, .. }) = self.remove(id, commit) else { continue };
-            let Some(msg_id) = risks.in_transit.as_deref().and_then(MsgId::from_hex) else { continue };
+            let Some(msg_id) = risks.msg_id_in_transit() else { continue };
             if risks.is_superseded {
                 changes.push((trail, Ending::Repeated(msg_id)));
             } else if risks.has_expired(now_ms) {
-                changes.push((trail, Ending::Confirmed(msg_id)));
+                let checks_copies = knows_claims && risks.group_slots.is_some();
+                changes.push((trail, Ending::Confirmed { msg_id, checks_copies }));
             }
         }
 
@@ -413,6 +419,10 @@ impl WatchedMessages {
 impl Risks {
     fn has_expired(&self, now_ms: u64) -> bool {
         self.expiry_ms.is_some_and(|at| at <= now_ms)
+    }
+
+    fn msg_id_in_transit(&self) -> Option<MsgId> {
+        MsgId::from_hex(self.in_transit.as_ref()?)
     }
 
     fn ending(&self, change: ClaimChange) -> Ending {

@@ -289,20 +289,25 @@ impl Placement {
             return self.route_release(to, message, before_exits, release, sender, unit);
         }
         let first_op = unit.turn.batch.ops().len();
-        let trail = trail_of(message, None);
-        let now = unit.turn.mqe_now();
-        let Stores { area, exit_state, .. } = &mut *unit.stores;
-        area.accept_release_for(
-            now,
-            (to, SlotSet::ALL),
-            (message, &release),
-            &|member| exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none(),
-            unit.id,
-            &mut unit.turn.batch,
-        )?;
+        store_release(to, SlotSet::ALL, message, &release, unit)?;
         if may_miss_everyone(&release) {
             self.watch_copying(message, first_op, SLOTS, unit);
         }
         Ok(())
     }
+}
+
+/// Stores a release for the devices in `scope` that have not had its message. Returns whether there are any.
+pub(super) fn store_release(
+    to: DeviceName,
+    scope: SlotSet,
+    message: &DeviceMessage,
+    release: &Release,
+    unit: &mut Unit<'_>,
+) -> Result<bool, EnqueueError> {
+    let trail = trail_of(message, None);
+    let now = unit.turn.mqe_now();
+    let Stores { area, exit_state, .. } = &mut *unit.stores;
+    let needs = |member: &DeviceName| exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none();
+    area.accept_release_for(now, (to, scope), (message, release), &needs, unit.id, &mut unit.turn.batch)
 }

@@ -207,8 +207,7 @@ impl Placement {
             }
             Stay::Destination => {}
         }
-        let is_in_outbox = matches!(stay, Stay::Transit | Stay::GroupTransit { .. });
-        let may_be_resend = is_in_outbox && unit.stores.watched.has_any_in_transit();
+        let may_be_resend = stay == Stay::Transit && unit.stores.watched.has_any_in_transit();
         if risks == Risks::default() && !may_be_resend {
             return;
         }
@@ -221,7 +220,7 @@ impl Placement {
         if let Stay::GroupTransit { slots } = stay {
             risks.group_slots = Some(slots);
         }
-        if is_in_outbox || risks.awaits_transmission {
+        if matches!(stay, Stay::Transit | Stay::GroupTransit { .. }) || risks.awaits_transmission {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
         }
         if trail.claims.is_empty()
@@ -270,7 +269,10 @@ impl Placement {
             match ending {
                 Ending::Known(change) => self.change_claims(&trail, change, &mut unit),
                 Ending::Unconfirmed => self.give_up_transit(&trail, &mut unit),
-                Ending::Confirmed(msg_id) => confirm_transit(trail, msg_id, &mut unit),
+                Ending::UnconfirmedForGroup(msg_id) => self.leave_keys_to_members(trail, msg_id, &mut unit),
+                Ending::Confirmed { msg_id, checks_copies } => {
+                    confirm_transit(trail, msg_id, checks_copies, &mut unit)
+                }
                 Ending::Repeated(msg_id) => report_repeat(&trail, msg_id, &mut unit),
                 Ending::Queued(entry) => {
                     self.change_claims(&trail, ClaimChange::Unparked, &mut unit);

@@ -89,8 +89,9 @@ impl Placement {
     }
 }
 
-/// Gives a message that has arrived its keys back, and withdraws the resends that have taken them.
-pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
+/// Gives a message that has arrived its keys back, and withdraws the resends that have taken them. With `checks_copies`, a resend
+/// that stays reaches no device twice.
+pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, checks_copies: bool, unit: &mut Unit<'_>) {
     let now_ms = unit.turn.now.wall_ms;
     trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
 
@@ -101,17 +102,17 @@ pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, unit: &mut Unit<'
     }
     if !is_too_late {
         exit_state.reclaim(&trail, msg_id, unit.id, now_ms);
-    } else if exit_state.find_duplicate(&trail, Some(unit.id), now_ms).is_some() {
+    } else if !checks_copies && exit_state.find_duplicate(&trail, Some(unit.id), now_ms).is_some() {
         report_repeat(&trail, msg_id, unit);
     }
 }
 
-/// Reports two messages with one key that have taken different routes.
+/// Reports a resend that could not be withdrawn.
 pub(super) fn report_repeat(trail: &Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
     let Some(claim) = trail.claims.first() else { return };
     let description = format!(
-        "{} and another message with key {} have both arrived, because one was sent to another destination while the outcome of \
-         the first transfer was unknown; check their recipients",
+        "{} and another message with key {} may both arrive, because the second was sent while the outcome of the first \
+         transfer was unknown; check their recipients",
         name(trail, msg_id),
         claim.key.escape_debug()
     );

@@ -29,14 +29,15 @@ impl WatchedMessages {
         }
     }
 
-    /// Notes that a remote queue manager has committed these records.
-    pub(in crate::core) fn note_confirmed(&mut self, records: impl Iterator<Item = Id>) {
-        self.confirmed.extend(records.filter(|record| self.messages.contains_key(record)));
+    /// Notes that a remote queue manager or another gateway has stored these records.
+    pub(in crate::core) fn note_confirmed(&mut self, records: impl Iterator<Item = Id>, knows_claims: bool) {
+        let watched = records.filter(|record| self.messages.contains_key(record));
+        self.confirmed.extend(watched.map(|record| (record, knows_claims)));
     }
 
     /// Does that for each record that these operations delete.
     pub(in crate::core) fn note_all_confirmed(&mut self, ops: &[Op]) {
-        self.note_confirmed(deletions(ops));
+        self.note_confirmed(deletions(ops), false);
     }
 
     /// Notes that a record in transit can no longer arrive, if it has expired.
@@ -77,9 +78,11 @@ impl WatchedMessages {
         for records in by_message.into_values() {
             let slots: usize =
                 records.iter().filter_map(|record| self.messages[record].risks.group_slots).sum();
-            let trail = &self.messages[&records[0]].trail;
-            if open_slots(&trail.claims[0]) <= slots {
-                unconfirmed.push((trail.clone(), Ending::Unconfirmed));
+            let Watched { trail, risks, .. } = &self.messages[&records[0]];
+            if open_slots(&trail.claims[0]) <= slots
+                && let Some(msg_id) = risks.msg_id_in_transit()
+            {
+                unconfirmed.push((trail.clone(), Ending::UnconfirmedForGroup(msg_id)));
                 for record in &records {
                     self.overdue_for_groups.remove(record);
                 }
@@ -122,11 +125,12 @@ impl WatchedMessages {
         })
     }
 
-    /// Withdraws the message with a claim, if it is in transit or scheduled. Returns `false` if it is neither.
+    /// Withdraws the message with a claim, if it is in transit or scheduled, and is not for a group. Returns whether it is.
     pub(in crate::core) fn withdraw(&mut self, claim: &Claim, area: &Area, commit: &mut Commit) -> bool {
-        let is_scheduled = |record| area.kept_message(record).is_some_and(|kept| kept.due_ms.is_some());
+        let is_scheduled = |record| area.kept_message(record).is_some_and(|kept| !kept.address.is_class());
+        let is_in_transit = |record| self.transit(record).is_some_and(|it| it.risks.group_slots.is_none());
         let mut records = self.with_claim(claim);
-        records.retain(|record| self.transit(*record).is_some() || is_scheduled(*record));
+        records.retain(|record| is_in_transit(*record) || is_scheduled(*record));
         for record in &records {
             self.mark_superseded(*record, commit);
         }

@@ -12,7 +12,7 @@ use twox_hash::XxHash64;
 
 use super::Sharding;
 use super::member::{lane_of, send_to_hub};
-use super::note::{Routed, Upstream};
+use super::note::{Routed, Subject, Upstream};
 use super::route::to_entry;
 use super::topology::{Member, MemberName, StoreTag, Topology};
 use crate::core::exit_state::{ClaimChange, Risks};
@@ -69,6 +69,21 @@ impl Placement {
         {
             let note = Routed::FreeClaims { claims: trail.claims.clone() };
             self.add_routed((member.name, false), &empty_entry(), &note, unit);
+        }
+    }
+
+    /// Frees the keys of a group's message whose members have not responded. Ahead of any resend, they keep the keys for the
+    /// devices that have the message.
+    pub(in crate::core::placement) fn leave_keys_to_members(
+        &self,
+        trail: Trail,
+        msg_id: MsgId,
+        unit: &mut Unit<'_>,
+    ) {
+        self.free_claims(Some(&trail), unit);
+        let note = Routed::KeepForRecipients { claims: trail.claims, subject: Subject(msg_id) };
+        for member in self.topology().serving() {
+            self.add_routed((member, false), &empty_entry(), &note, unit);
         }
     }
 

@@ -26,6 +26,7 @@ use crate::core::placement::Placement;
 use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
 use crate::refusal::RefusedBy;
 
+use crate::core::placement::accept::store_release;
 use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
@@ -233,13 +234,7 @@ impl Placement {
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
                 unit.turn.batch.deduplicate(message.payload.clone());
-                let stored = unit.stores.area.accept_release(
-                    unit.turn.mqe_now(),
-                    (*device, *scope),
-                    (message, release),
-                    unit.id,
-                    &mut unit.turn.batch,
-                );
+                let stored = store_release(*device, *scope, message, release, unit);
                 let is_stored = stored.map_err(refusal)?;
                 if may_miss_everyone(release) {
                     self.watch_copying(message, first_op, scope.len(), unit);
@@ -253,6 +248,17 @@ impl Placement {
             }
             (_, Routed::FreeClaims { claims }) => {
                 unit.change_claims(claims, ClaimChange::Undelivered);
+                return Ok(Disposition::Moved);
+            }
+            (_, Routed::KeepForRecipients { claims, subject }) => {
+                let Stores { exit_state, area, .. } = &mut *unit.stores;
+                exit_state.keep_for_recipients(
+                    claims,
+                    subject.0,
+                    area,
+                    unit.turn.now.wall_ms,
+                    &mut unit.record,
+                );
                 return Ok(Disposition::Moved);
             }
             (_, Routed::Duplicate { device, subject, why }) => {

@@ -52,6 +52,8 @@ pub(crate) enum Routed {
     LetterRecords,
     /// The keys of a put that has not reached its queue.
     FreeClaims { claims: Vec<Claim> },
+    /// The keys of a group's message that the hub has freed without knowing whether any device has it.
+    KeepForRecipients { claims: Vec<Claim>, subject: Subject },
     /// A put that only the hub has found to be a duplicate, for its device's history.
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
@@ -156,6 +158,7 @@ impl Routed {
         matches!(
             self,
             Self::FreeClaims { .. }
+                | Self::KeepForRecipients { .. }
                 | Self::Duplicate { .. }
                 | Self::Scheduled { .. }
                 | Self::ScheduledPart(_)
@@ -185,6 +188,7 @@ impl Routed {
             | Self::Parked
             | Self::LetterRecords
             | Self::FreeClaims { .. }
+            | Self::KeepForRecipients { .. }
             | Self::Duplicate { .. }
             | Self::Scheduled { .. }
             | Self::ScheduledPart(_)

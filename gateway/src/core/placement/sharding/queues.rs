@@ -270,7 +270,7 @@ impl Placement {
         // A hub that knows claims decides on a put itself.
         if queue != Queue::ToHub || !pull.knows_claims {
             let accepted = pull.applied.iter().filter(|(_, refusal)| refusal.is_none());
-            stores.watched.note_confirmed(accepted.map(|(id, _)| Id::from_u64(*id)));
+            stores.watched.note_confirmed(accepted.map(|(id, _)| Id::from_u64(*id)), pull.knows_claims);
         }
         delete_applied(&name, &pull.applied, stores, turn);
         pull.deferred.iter().for_each(|id| _ = stores.outbox.hold(now, &name, Id::from_u64(*id)));

@@ -121,10 +121,14 @@ fn resend_arrives_only_if_the_first_order_has_left_the_park_area() {
 
 #[test]
 fn order_for_a_group_arrives_once_whether_or_not_the_first_has_reached_its_member() {
-    for (has_arrived, is_resent_early) in [(true, true), (false, true), (false, false)] {
+    let retained = "--property mqe_retain=true --property mqe_replace=list";
+    let waves = "--property mqe_waves=50%,100%";
+    for (has_arrived, is_resent_early, options) in
+        [(true, true, ""), (true, true, retained), (true, true, waves), (false, true, ""), (false, false, "")]
+    {
         let (shards, device) = start_with_proxy("");
         let [hub, member] = [&shards[0], &shards[1]];
-        let resend = || put(hub, "ORDERS%/north", "again", "--property order=1");
+        let resend = || put(hub, "ORDERS%/north", "again", &format!("--property order=1 {options}"));
         succeeds(hub, &format!("groups add north {device}"), "");
         shards.links.refuse(if has_arrived { is_confirmation } else { |frame| contains(frame, "first") });
         put_expiring_order(hub, "/north");
@@ -146,7 +150,32 @@ fn order_for_a_group_arrives_once_whether_or_not_the_first_has_reached_its_membe
             resend();
             assert_eq!(pull(member, &device, 1), ["again"]);
         }
+        wait::until("the end of any rollout", TIMEOUT, || {
+            let listed = run_tool(hub, &["deliveries", "list"]);
+            listed.lines().skip(1).all(|delivery| delivery.contains("finished")).then_some(())
+        });
     }
+}
+
+#[test]
+fn resend_to_a_group_reaches_the_device_that_has_joined_since_the_first() {
+    let (shards, device) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let joiner = device_of(&shards, 0);
+    succeeds(hub, &format!("groups add north {device}"), "");
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(hub, "/north");
+    assert_eq!(pull(member, &device, 1), ["first"]);
+    wait_until_free(hub, "m:1");
+    succeeds(hub, &format!("groups add north {joiner}"), "");
+    let soon = "--property mqe_not_before=$(($(date +%s) + 3))000";
+    put(hub, "ORDERS%/north", "again", &format!("--property order=1 --property mqe_waves=100% {soon}"));
+
+    shards.links.refuse(|_| false);
+    assert_eq!(pull(hub, &joiner, 1), ["again"]);
+    put(hub, "ORDERS%/north", "end", "");
+    assert_eq!(pull(member, &device, 1), ["end"]);
+    assert_eq!(hub.depth(DEAD_LETTERS), 0);
 }
 
 #[test]
@@ -161,7 +190,7 @@ fn resend_that_has_reached_another_member_is_reported() {
     put(hub, &format!("ORDERS%{other}"), "again", "--property order=1");
     assert_eq!(pull(hub, &other, 1), ["again"]);
     shards.links.refuse(|_| false);
-    hub.wait_until_problem("key m:1 have both arrived");
+    hub.wait_until_problem("key m:1 may both arrive");
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub struct WaveCounts {
     pub waiting: u64,
     /// Those among the last two that were sent again after a failure.
     pub retrying: u64,
+    /// Whether a store has offered it to all its members, and left out any that have had the message.
+    pub has_omitted: bool,
 }
 
 /// The state of a rollout.
@@ -202,7 +204,7 @@ impl fmt::Display for Wave {
 impl WaveCounts {
     /// Returns the counts in the order of the first five fields.
     pub fn from_array([copies, succeeded, failed, unanswered, waiting]: [u64; 5]) -> Self {
-        Self { copies, succeeded, failed, unanswered, waiting, retrying: 0 }
+        Self { copies, succeeded, failed, unanswered, waiting, ..Self::default() }
     }
 }
 
@@ -345,7 +347,9 @@ impl Rollout {
         let is_covered =
             copies == 0 && wave > 1 && matches!(self.waves()[usize::from(wave) - 1], Wave::Percent(_));
         // In the end only the devices that have had the message count, so that offline ones cannot hold the rollout up.
-        if is_covered || is_enough_of(copies) || (is_over && is_enough_of(reached)) {
+        let is_needless =
+            counts.iter().all(|wave| wave.copies == 0) && counts.iter().any(|wave| wave.has_omitted);
+        if is_covered || is_needless || is_enough_of(copies) || (is_over && is_enough_of(reached)) {
             self.progress.passed = wave;
             self.progress.wave_sizes = counts.iter().map(|counts| counts.copies).collect();
         } else if copies == 0 {
@@ -353,11 +357,6 @@ impl Rollout {
         } else if is_over {
             self.set_pause(Pause::TooFewSucceeded { wave, succeeded, copies });
         }
-    }
-
-    /// Lets the latest wave pass without being judged, because no device needs the message.
-    pub(crate) fn pass_wave(&mut self) {
-        self.progress.passed = self.progress.released;
     }
 
     pub(crate) fn check_request(&self, request: RolloutRequest) -> Result<(), TrackingError> {

@@ -301,6 +301,8 @@ impl CopyStep<'_> {
                 );
                 if decision == CopyDecision::Skip {
                     self.messages.skip_copy(member.number, self.original, Outcome::Cancelled, self.tx);
+                } else {
+                    self.messages.note_omitted(self.original);
                 }
                 Ok(())
             }

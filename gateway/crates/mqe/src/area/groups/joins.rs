@@ -80,7 +80,7 @@ impl Groups {
     }
 
     /// Returns whether a group has members, and a condition holds for each.
-    pub(crate) fn all_members(
+    fn all_members(
         &self,
         address: &DeviceName,
         registry: &Registry,

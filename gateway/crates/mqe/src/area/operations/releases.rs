@@ -11,9 +11,9 @@ use crate::area::common::{
     WaveCounts,
 };
 use crate::area::messages::{
-    CopyRef, CopyState, DeliveryView, KeptMessage, KeptStats, Mark, Route, Selection, Transaction, Treatment,
+    CopyRef, DeliveryView, KeptMessage, KeptStats, Route, Selection, Transaction, Treatment,
 };
-use crate::area::registry::{Kind, Recipient};
+use crate::area::registry::Kind;
 use crate::result::DeviceResult;
 use crate::slots::SlotSet;
 use crate::{DeviceMessage, DeviceName, Now, digest};
@@ -249,21 +249,8 @@ impl Area {
     /// Judges a rollout by the counts of its waves in all stores.
     #[doc(hidden)]
     pub fn review_rollout(&mut self, id: Id, counts: &[WaveCounts], batch: &mut Batch) {
-        let is_needless = counts.iter().all(|wave| wave.copies == 0) && self.has_omitted_all(id);
-        self.messages.review_rollout(id, counts, is_needless);
+        self.messages.review_rollout(id, counts);
         self.messages.commit(Transaction::default(), batch);
-    }
-
-    /// Returns whether every member has had its turn in a rollout, and none has needed a copy.
-    fn has_omitted_all(&self, id: Id) -> bool {
-        let Some(KeptMessage { msg_id, address, version: Some(version), .. }) = self.kept_message(id) else {
-            return false;
-        };
-        let has_had_turn =
-            |device: &Recipient| self.messages.tracking().mark(version, device.number) == Mark::Served;
-        let withdrawn = [CopyState::Cancelled, CopyState::Replaced, CopyState::Moved];
-        self.delivery(msg_id).is_ok_and(|view| withdrawn.iter().all(|state| view.counts[*state] == 0))
-            && self.groups.all_members(&address, &self.registry, has_had_turn)
     }
 
     /// Iterates over the versions whose rollouts continue, wherever their messages are held.

@@ -36,6 +36,9 @@ pub(super) struct Extras {
     /// Whether its cancelled copies were withdrawn by a halt, and so still belong to their wave.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_halted: bool,
+    /// Whether it is a wave for all members here, of which one has had the message already.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_omitted: bool,
     /// For a scheduled message that has returned with its device: its first id here, which orders it among those with its time.
     /// A held copy has that of its group's message.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -303,19 +303,13 @@ impl Messages {
         unchecked.clone_from(current);
     }
 
-    pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts], is_needless: bool) {
+    pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts]) {
         // It is judged again if it becomes current again.
         if self.tracking.head_with_id(id).is_some_and(|head| head.is_previous) {
             return;
         }
         let minimum = self.tracking.rules.as_ref().map(|rules| rules.wave_minimum).unwrap_or_default();
-        self.tracking.change_rollout(id, |rollout| {
-            if is_needless {
-                rollout.pass_wave();
-            } else {
-                rollout.review(counts, minimum, self.now.wall_ms);
-            }
-        });
+        self.tracking.change_rollout(id, |rollout| rollout.review(counts, minimum, self.now.wall_ms));
     }
 
     pub(crate) fn apply_request(&mut self, msg_id: MsgId, request: RolloutRequest) {

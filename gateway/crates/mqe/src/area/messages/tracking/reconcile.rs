@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use store::Id;
 
 use super::Tracking;
+use super::extras::Selection;
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record};
 use super::replace::Slot;
 use super::versions::{Head, Mark};
@@ -157,6 +158,13 @@ impl Messages {
             self.tracking.repeated.entry(version).or_default().insert(number, copy);
         }
         self.tracking.versions.set_mark(version, number, Mark::Served);
+    }
+
+    /// Records that a member has had a wave's message already.
+    pub(crate) fn note_omitted(&mut self, original: Id) {
+        if let Some((_, Selection::All)) = self.tracking.selection(original) {
+            self.tracking.records.change_extras(original, |extras| extras.has_omitted = true);
+        }
     }
 
     /// Returns the place of the next copy of a group's original.

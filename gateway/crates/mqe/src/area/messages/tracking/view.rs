@@ -316,6 +316,7 @@ impl DeliveryView {
             if !is_restored {
                 sum.failed += refused + if extras.continues_retry { dropped } else { 0 };
             }
+            sum.has_omitted |= extras.has_omitted;
             sum.unanswered += results.awaited;
             sum.waiting += waiting;
             // A result can overtake its confirmation.
