@@ -83,6 +83,9 @@ pub struct Trail {
     /// Whether it is a segment that may belong to either of two messages, and so must never be joined.
     #[serde(skip_serializing_if = "is_default")]
     pub is_stray_segment: bool,
+    /// Whether it is for a group, and has taken a key whose earlier message may have reached some devices.
+    #[serde(skip_serializing_if = "is_default")]
+    pub may_repeat: bool,
     /// The keys that it owns.
     #[serde(skip_serializing_if = "is_default")]
     pub claims: Vec<Claim>,

@@ -141,11 +141,10 @@ impl Copies {
         let mut problem = None;
         let mut duplicates = Vec::new();
         // The later copies of a current message are for devices that have joined, or for which an operator has asked.
-        let is_requested = stores.area.is_only_kept(id);
+        let may_repeat = !stores.area.is_only_kept(id) && placement.may_repeat_copies(&trail);
         let now_ms = turn.now.wall_ms;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
-            if !is_requested
-                && let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms)
+            if may_repeat && let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms)
             {
                 duplicates.push(duplicate);
                 return CopyDecision::Omit;
@@ -302,6 +301,7 @@ fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
     trail.copy_changed_by = changed_by.to_vec();
     trail.address = None;
     trail.due_ms = None;
+    trail.may_repeat = false;
     trail.stage = Stage::Copy;
     set_trail(message, trail.is_changed().then_some(&trail));
 }

@@ -58,17 +58,17 @@ impl ExitState {
         rest
     }
 
-    /// Gives each device that has a copy of a group's message its own keys, because the hub has freed the message's.
+    /// Gives each recipient of a group's message its own keys, because the hub has freed the message's.
     pub(in crate::core) fn keep_for_recipients(
         &mut self,
         claims: &[Claim],
         msg_id: MsgId,
-        area: &Area,
+        recipients: &[DeviceName],
         now_ms: u64,
         commit: &mut Commit,
     ) {
         let mut writes = Writes::new();
-        for device in area.certain_recipients(msg_id, |_| true) {
+        for device in recipients {
             for claim in claims {
                 let mut value = claim.value(msg_id, None).for_device(device.as_str());
                 value.checked_by = Some(ClaimValue::PEER);

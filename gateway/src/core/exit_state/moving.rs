@@ -20,13 +20,15 @@ use crate::clock;
 
 /// The number of keys that one step of the search reads, while exits wait for the state.
 const STEP_KEYS: usize = 10_000;
+/// Starts the keys that count for one device alone.
+const RECIPIENT_KEY_PREFIX: &[u8] = b"#";
 
 #[derive(Debug, Default)]
 pub(crate) struct MovingKeys(pub(super) Writes);
 
 impl MovingKeys {
-    /// Searches all keys, so do not call it on a runtime thread. Returns parts of bounded size. A member needs only the notes,
-    /// because its hub has the keys.
+    /// Searches all keys, so do not call it on a runtime thread. Returns parts of bounded size. A member needs only the notes, and
+    /// the keys that count for one device alone, because its hub has the others.
     pub(crate) fn find(devices: &BTreeSet<String>, is_for_peer: bool, state: &SharedState) -> Vec<Self> {
         let recipients = devices.iter().map(String::as_str).chain([ANY_GROUP]);
         let digests = BTreeSet::from_iter(recipients.map(ClaimValue::digest_of));
@@ -47,15 +49,22 @@ impl MovingKeys {
             } else if *exit == *NoteTable::ScheduledParts.name() {
                 // A group's message does not follow a device to a peer.
                 if is_for_peer { &is_note } else { &|_| true }
-            } else if is_for_peer {
-                &is_claim
-            } else {
+            } else if NoteTable::is_name(&exit) {
                 continue;
+            } else {
+                &is_claim
             };
-            let mut start = Some(Vec::new());
+            let needs_all = is_for_peer || NoteTable::is_name(&exit);
+            let prefix = if needs_all { &[] } else { RECIPIENT_KEY_PREFIX };
+            let mut start = Some(prefix.to_vec());
             while let Some(from) = start {
                 let mut part = parts.pop_if(|last| last.0.len() < STEP_KEYS).unwrap_or_default();
-                start = part.add_step(&exit, from, is_moving, state);
+                start = part.add_step(
+                    &exit,
+                    KeyRange { start: from, prefix: prefix.to_vec(), is_exact: false },
+                    is_moving,
+                    state,
+                );
                 parts.push(part);
             }
         }
@@ -93,11 +102,10 @@ impl MovingKeys {
     fn add_step(
         &mut self,
         exit: &Arc<str>,
-        start: Vec<u8>,
+        range: KeyRange,
         is_moving: &dyn Fn(&Entry<'_>) -> bool,
         state: &SharedState,
     ) -> Option<Vec<u8>> {
-        let range = KeyRange { start, ..KeyRange::default() };
         let mut next = Vec::new();
         let visited =
             state.tables().get(exit)?.pages().list(&range, STEP_KEYS, clock::now().wall_ms, |entry| {

@@ -59,7 +59,10 @@ pub(in crate::core) enum Ending {
     /// It has expired or been lost in transit, unless its receiver has it already.
     Unconfirmed,
     /// It is for a group, and has expired in transit to all members that may have it.
-    UnconfirmedForGroup(MsgId),
+    UnconfirmedForGroup {
+        msg_id: MsgId,
+        expiry_ms: u64,
+    },
     /// Its receiver has it after all. If `checks_copies`, that leaves out the copies of a group's resend that would repeat it.
     Confirmed {
         msg_id: MsgId,

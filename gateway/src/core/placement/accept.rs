@@ -8,6 +8,7 @@ use qmgr::ReportKind;
 use super::Placement;
 use super::sharding::route::check_route;
 use super::sharding::{Routed, Sender, to_trailer};
+use super::transit::mark_if_resent_to_group;
 use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -88,6 +89,8 @@ impl Placement {
         sender: Sender,
         unit: &mut Unit<'_>,
     ) -> Result<Option<RequestedReport>, EnqueueError> {
+        let marked = mark_if_resent_to_group(to, message, unit.stores);
+        let message = marked.as_ref().unwrap_or(message);
         let now = unit.turn.mqe_now();
         let treatment = unit.stores.area.treatment(now, to, message)?;
         if let Some(sharding) = self.sharding.as_ref().filter(|_| treatment != Treatment::Ordinary) {
@@ -289,25 +292,29 @@ impl Placement {
             return self.route_release(to, message, before_exits, release, sender, unit);
         }
         let first_op = unit.turn.batch.ops().len();
-        store_release(to, SlotSet::ALL, message, &release, unit)?;
+        self.store_release(to, SlotSet::ALL, message, &release, unit)?;
         if may_miss_everyone(&release) {
             self.watch_copying(message, first_op, SLOTS, unit);
         }
         Ok(())
     }
-}
 
-/// Stores a release for the devices in `scope` that have not had its message. Returns whether there are any.
-pub(super) fn store_release(
-    to: DeviceName,
-    scope: SlotSet,
-    message: &DeviceMessage,
-    release: &Release,
-    unit: &mut Unit<'_>,
-) -> Result<bool, EnqueueError> {
-    let trail = trail_of(message, None);
-    let now = unit.turn.mqe_now();
-    let Stores { area, exit_state, .. } = &mut *unit.stores;
-    let needs = |member: &DeviceName| exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none();
-    area.accept_release_for(now, (to, scope), (message, release), &needs, unit.id, &mut unit.turn.batch)
+    /// Stores a release for the devices in `scope` that have not had its message. Returns whether there are any.
+    pub(super) fn store_release(
+        &self,
+        to: DeviceName,
+        scope: SlotSet,
+        message: &DeviceMessage,
+        release: &Release,
+        unit: &mut Unit<'_>,
+    ) -> Result<bool, EnqueueError> {
+        let trail = trail_of(message, None);
+        let now = unit.turn.mqe_now();
+        let Stores { area, exit_state, .. } = &mut *unit.stores;
+        let may_repeat = self.may_repeat_copies(&trail);
+        let needs = |member: &DeviceName| {
+            !may_repeat || exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none()
+        };
+        area.accept_release_for(now, (to, scope), (message, release), &needs, unit.id, &mut unit.turn.batch)
+    }
 }

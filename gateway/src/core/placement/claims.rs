@@ -269,7 +269,9 @@ impl Placement {
             match ending {
                 Ending::Known(change) => self.change_claims(&trail, change, &mut unit),
                 Ending::Unconfirmed => self.give_up_transit(&trail, &mut unit),
-                Ending::UnconfirmedForGroup(msg_id) => self.leave_keys_to_members(trail, msg_id, &mut unit),
+                Ending::UnconfirmedForGroup { msg_id, expiry_ms } => {
+                    self.leave_keys_to_members(trail, msg_id, expiry_ms, &mut unit);
+                }
                 Ending::Confirmed { msg_id, checks_copies } => {
                     confirm_transit(trail, msg_id, checks_copies, &mut unit)
                 }

@@ -230,7 +230,9 @@ impl Placement {
             letter.queue = QName::BLANK;
             letter.q_mgr = message.via_qmgr;
             letter.reason = Reason::UNKNOWN_OBJECT_NAME;
-            return self.put_dead_letter(letter, None, unit);
+            let why =
+                "it was refused and kept without a destination, and then parked; redirect it to a queue";
+            return self.put_dead_letter(letter.explained(Some(why.to_owned())), None, unit);
         }
 
         let needs_exits = is_unchecked_put(&letter);

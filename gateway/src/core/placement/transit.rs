@@ -12,7 +12,7 @@ use super::Placement;
 use crate::core::exit_state::ClaimChange;
 use crate::core::incidents::IncidentKind;
 use crate::core::turn::Turn;
-use crate::core::undelivered::trail::set_trail;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -46,6 +46,12 @@ impl Placement {
         }
         unit.commit(self);
         stores.queue_manager.channel_skip_message(run, id, &mut turn.batch);
+    }
+
+    /// Returns whether the keys that devices have for themselves apply to a group's message. In a sharded gateway, they do not
+    /// apply to one that is sent after its key has been removed at the hub.
+    pub(in crate::core) fn may_repeat_copies(&self, trail: &Trail) -> bool {
+        self.has_whole_fleet() || trail.may_repeat
     }
 
     pub(super) fn discard_entry(&mut self, outbox: &str, id: Id, entry: OutboxEntry, unit: &mut Unit<'_>) {
@@ -89,6 +95,26 @@ impl Placement {
     }
 }
 
+/// Returns a group's message with a mark, if it has taken the key of one whose members have not responded.
+pub(super) fn mark_if_resent_to_group(
+    to: DeviceName,
+    message: &DeviceMessage,
+    stores: &Stores,
+) -> Option<DeviceMessage> {
+    if !to.is_class() || !stores.watched.has_any_in_transit() {
+        return None;
+    }
+    let mut trail = trail_of(message, None);
+    if !stores.watched.has_key_in_transit(&trail) {
+        return None;
+    }
+
+    trail.may_repeat = true;
+    let mut marked = message.clone();
+    set_trail(&mut marked, Some(&trail));
+    Some(marked)
+}
+
 /// Gives a message that has arrived its keys back, and withdraws the resends that have taken them. With `checks_copies`, a resend
 /// that stays reaches no device twice.
 pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, checks_copies: bool, unit: &mut Unit<'_>) {
@@ -100,9 +126,9 @@ pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, checks_copies: bo
     for resend in exit_state.other_owners(&trail, now_ms) {
         is_too_late |= !resend.claim().is_some_and(|claim| watched.withdraw(&claim, area, &mut unit.record));
     }
-    if !is_too_late {
+    if !is_too_late || checks_copies {
         exit_state.reclaim(&trail, msg_id, unit.id, now_ms);
-    } else if !checks_copies && exit_state.find_duplicate(&trail, Some(unit.id), now_ms).is_some() {
+    } else if exit_state.find_duplicate(&trail, Some(unit.id), now_ms).is_some() {
         report_repeat(&trail, msg_id, unit);
     }
 }

@@ -81,8 +81,9 @@ impl WatchedMessages {
             let Watched { trail, risks, .. } = &self.messages[&records[0]];
             if open_slots(&trail.claims[0]) <= slots
                 && let Some(msg_id) = risks.msg_id_in_transit()
+                && let Some(expiry_ms) = risks.expiry_ms
             {
-                unconfirmed.push((trail.clone(), Ending::UnconfirmedForGroup(msg_id)));
+                unconfirmed.push((trail.clone(), Ending::UnconfirmedForGroup { msg_id, expiry_ms }));
                 for record in &records {
                     self.overdue_for_groups.remove(record);
                 }

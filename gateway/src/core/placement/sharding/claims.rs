@@ -1,7 +1,10 @@
 //! Passes changes to claimed keys between the gateways. The hub has all keys, and a member also those of its devices' puts.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use mq_wire::{MsgId, QMgrName, Reason};
+use mqe::area::{CopyRef, CopyState, CopyView};
 use mqe::outbox::OutboxEntry;
 use mqe::slots::Slot;
 use mqe::{DeviceMessage, DeviceName};
@@ -78,10 +81,11 @@ impl Placement {
         &self,
         trail: Trail,
         msg_id: MsgId,
+        expiry_ms: u64,
         unit: &mut Unit<'_>,
     ) {
         self.free_claims(Some(&trail), unit);
-        let note = Routed::KeepForRecipients { claims: trail.claims, subject: Subject(msg_id) };
+        let note = Routed::KeepForRecipients { claims: trail.claims, subject: Subject(msg_id), expiry_ms };
         for member in self.topology().serving() {
             self.add_routed((member, false), &empty_entry(), &note, unit);
         }
@@ -194,6 +198,21 @@ impl Placement {
             self.add_routed((member, false), &empty_entry(), note, unit);
         }
     }
+}
+
+/// Keeps the keys of a group's message for the devices here that have had it, or still can.
+pub(super) fn keep_for_recipients(claims: &[Claim], msg_id: MsgId, expiry_ms: u64, unit: &mut Unit<'_>) {
+    let now_ms = unit.turn.now.wall_ms;
+    let Stores { exit_state, area, .. } = &mut *unit.stores;
+    // An expired copy counts as waiting until it is swept.
+    let is_missed = |copy: &CopyView| match copy.state {
+        CopyState::Waiting => expiry_ms <= now_ms,
+        state => state == CopyState::DeadLettered,
+    };
+    let missed = area.copies(msg_id, CopyRef::MIN).filter(is_missed);
+    let missed = BTreeSet::from_iter(missed.filter_map(|copy| area.name_of(copy.number)));
+    let recipients = area.certain_recipients(msg_id, |device| !missed.contains(device));
+    exit_state.keep_for_recipients(claims, msg_id, &recipients, now_ms, &mut unit.record);
 }
 
 /// Returns whether a member may miss, or have missed, that the hub frees keys. Its own must then give way to the hub's.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use store::{Commit, Id, UnitId};
 
 use super::Sharding;
-use super::claims::ends_term;
+use super::claims::{ends_term, keep_for_recipients};
 use super::note::{Part, Routed, Stub, Upstream};
 use super::original::{Original, to_trailer};
 use super::queues::{AppliedEntries, HUB_QUEUE, NOT_QUEUED, Refused};
@@ -26,7 +26,6 @@ use crate::core::placement::Placement;
 use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
 use crate::refusal::RefusedBy;
 
-use crate::core::placement::accept::store_release;
 use crate::core::placement::claims::{Stay, may_miss_everyone};
 use crate::core::presence::Presence;
 use crate::core::turn::Turn;
@@ -234,7 +233,7 @@ impl Placement {
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
                 unit.turn.batch.deduplicate(message.payload.clone());
-                let stored = store_release(*device, *scope, message, release, unit);
+                let stored = self.store_release(*device, *scope, message, release, unit);
                 let is_stored = stored.map_err(refusal)?;
                 if may_miss_everyone(release) {
                     self.watch_copying(message, first_op, scope.len(), unit);
@@ -250,15 +249,8 @@ impl Placement {
                 unit.change_claims(claims, ClaimChange::Undelivered);
                 return Ok(Disposition::Moved);
             }
-            (_, Routed::KeepForRecipients { claims, subject }) => {
-                let Stores { exit_state, area, .. } = &mut *unit.stores;
-                exit_state.keep_for_recipients(
-                    claims,
-                    subject.0,
-                    area,
-                    unit.turn.now.wall_ms,
-                    &mut unit.record,
-                );
+            (_, Routed::KeepForRecipients { claims, subject, expiry_ms }) => {
+                keep_for_recipients(claims, subject.0, *expiry_ms, unit);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::Duplicate { device, subject, why }) => {

@@ -53,7 +53,7 @@ pub(crate) enum Routed {
     /// The keys of a put that has not reached its queue.
     FreeClaims { claims: Vec<Claim> },
     /// The keys of a group's message that the hub has freed without knowing whether any device has it.
-    KeepForRecipients { claims: Vec<Claim>, subject: Subject },
+    KeepForRecipients { claims: Vec<Claim>, subject: Subject, expiry_ms: u64 },
     /// A put that only the hub has found to be a duplicate, for its device's history.
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.

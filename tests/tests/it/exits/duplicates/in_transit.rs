@@ -158,23 +158,32 @@ fn order_for_a_group_arrives_once_whether_or_not_the_first_has_reached_its_membe
 }
 
 #[test]
-fn resend_to_a_group_reaches_the_device_that_has_joined_since_the_first() {
-    let (shards, device) = start_with_proxy("");
+fn resend_to_a_group_reaches_only_the_device_that_has_missed_the_first() {
+    let (shards, reader) = start_with_proxy("");
     let [hub, member] = [&shards[0], &shards[1]];
-    let joiner = device_of(&shards, 0);
-    succeeds(hub, &format!("groups add north {device}"), "");
+    let mut others = (1..100).map(|number| format!("OFFLINE{number}"));
+    let offline = others.find(|name| {
+        succeeds(hub, &format!("devices add {name}"), "");
+        shards.owner(name) == 1
+    });
+    let offline = offline.unwrap();
+    succeeds(hub, &format!("groups add north {reader} {offline}"), "");
     shards.links.refuse(is_confirmation);
     put_expiring_order(hub, "/north");
-    assert_eq!(pull(member, &device, 1), ["first"]);
+    assert_eq!(pull(member, &reader, 1), ["first"]);
     wait_until_free(hub, "m:1");
-    succeeds(hub, &format!("groups add north {joiner}"), "");
-    let soon = "--property mqe_not_before=$(($(date +%s) + 3))000";
+    let soon = "--property mqe_not_before=$(($(date +%s) + 6))000";
     put(hub, "ORDERS%/north", "again", &format!("--property order=1 --property mqe_waves=100% {soon}"));
 
     shards.links.refuse(|_| false);
-    assert_eq!(pull(hub, &joiner, 1), ["again"]);
-    put(hub, "ORDERS%/north", "end", "");
-    assert_eq!(pull(member, &device, 1), ["end"]);
+    wait::until("the member's own key", TIMEOUT, || (!keys(member, "deduplicate").is_empty()).then_some(()));
+    shards.members("drain M1").assert_success();
+    assert_eq!(pull(hub, &offline, 1), ["again"]);
+    put(hub, "ORDERS%/north", "late", "--property order=1");
+    hub.wait_until_transferred();
+    succeeds(hub, "exits state clear deduplicate m:1 --yes", "");
+    put(hub, "ORDERS%/north", "on purpose", "--property order=1");
+    assert_eq!(pull(hub, &reader, 1), ["on purpose"]);
     assert_eq!(hub.depth(DEAD_LETTERS), 0);
 }
 

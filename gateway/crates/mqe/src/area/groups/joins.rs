@@ -42,13 +42,12 @@ impl Groups {
         registry: &Registry,
         messages: &Messages,
     ) -> Option<Selection> {
+        // If none needs it, all have their turn at once, so that the rollout can complete. Another store's members may still
+        // depend on a wave that names a group.
+        let is_needless = || self.all_members(address, registry, |device| !needs(&device.name));
         let percent = match release.audience {
-            // All have their turn at once, so that the rollout can complete.
-            Audience::Group(_) | Audience::Percent(1..)
-                if self.all_members(address, registry, |device| !needs(&device.name)) =>
-            {
-                return Some(Selection::All);
-            }
+            Audience::Percent(1..) if is_needless() => return Some(Selection::All),
+            Audience::Group(_) if !messages.is_sharded() && is_needless() => return Some(Selection::All),
             Audience::All | Audience::Percent(100) => return Some(Selection::All),
             Audience::Group(group) => return Some(Selection::Group(group)),
             Audience::Failed => return Some(Selection::Failed),
