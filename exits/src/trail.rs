@@ -83,9 +83,10 @@ pub struct Trail {
     /// Whether it is a segment that may belong to either of two messages, and so must never be joined.
     #[serde(skip_serializing_if = "is_default")]
     pub is_stray_segment: bool,
-    /// Whether it is for a group, and has taken a key whose earlier message may have reached some devices.
+    /// If it is for a group, and has taken the key of messages that may have reached some devices: the earliest
+    /// [`Claim::until_s`] among those.
     #[serde(skip_serializing_if = "is_default")]
-    pub may_repeat: bool,
+    pub repeats_until_s: Option<u64>,
     /// The keys that it owns.
     #[serde(skip_serializing_if = "is_default")]
     pub claims: Vec<Claim>,

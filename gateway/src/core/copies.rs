@@ -301,7 +301,7 @@ fn mark_as_copy(message: &mut DeviceMessage, changed_by: &[String]) {
     trail.copy_changed_by = changed_by.to_vec();
     trail.address = None;
     trail.due_ms = None;
-    trail.may_repeat = false;
+    trail.repeats_until_s = None;
     trail.stage = Stage::Copy;
     set_trail(message, trail.is_changed().then_some(&trail));
 }

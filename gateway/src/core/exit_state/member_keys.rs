@@ -72,7 +72,7 @@ impl ExitState {
             for claim in claims {
                 let mut value = claim.value(msg_id, None).for_device(device.as_str());
                 value.checked_by = Some(ClaimValue::PEER);
-                let write = Write::lasting(Some(value.encode()), claim.remaining_s(now_ms), now_ms);
+                let write = Write { value: value.encode(), expires_s: to_expiry(claim.until_s) };
                 writes.insert(claim.key_for_recipient(ClaimValue::digest_of(device.as_str())), write);
             }
         }
@@ -107,7 +107,15 @@ impl ExitState {
         member: &DeviceName,
         now_ms: u64,
     ) -> Option<Duplicate> {
-        trail.claims.iter().find_map(|claim| self.shared.find_set_aside(claim, member.as_str(), now_ms))
+        let earlier = trail
+            .claims
+            .iter()
+            .find_map(|claim| self.shared.find_set_aside(claim, member.as_str(), now_ms))?;
+        // A key that ends sooner is left from a message whose own key an operator has removed.
+        let is_stale = trail
+            .repeats_until_s
+            .is_some_and(|until_s| self.shared.expiry_of(&earlier.key) < to_expiry(until_s));
+        (!is_stale).then_some(earlier)
     }
 }
 
@@ -119,6 +127,10 @@ impl SharedState {
         let value = ClaimValue::decode(&stored).filter(|value| claim.is_repeat_of(value))?;
         Some(Duplicate::new(key, stored, &value))
     }
+}
+
+fn to_expiry(until_s: u64) -> u32 {
+    until_s.try_into().unwrap_or(u32::MAX)
 }
 
 pub(super) fn is_for_group(stored: &[u8]) -> bool {

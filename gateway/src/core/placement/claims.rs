@@ -214,7 +214,7 @@ impl Placement {
 
         let trail = trail_of(message, None);
         // A resend must be withdrawn if the message that it repeats turns out to have arrived.
-        if risks == Risks::default() && !unit.stores.watched.has_key_in_transit(&trail) {
+        if risks == Risks::default() && unit.stores.watched.claim_in_transit(&trail).is_none() {
             return;
         }
         if let Stay::GroupTransit { slots } = stay {

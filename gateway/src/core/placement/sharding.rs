@@ -83,6 +83,8 @@ pub(crate) struct Sharding {
 
     /// Whether this member has inhibited puts to its own transmission queue since it started.
     refuses_applications: bool,
+    /// The members whose last pull since the start was that of version 0.1.14.
+    without_claims: BTreeSet<MemberName>,
 }
 
 impl Sharding {
@@ -130,6 +132,7 @@ impl Sharding {
             sent_marks: BTreeSet::new(),
 
             refuses_applications: false,
+            without_claims: BTreeSet::new(),
         };
 
         let mut commit = Commit::default();

@@ -51,7 +51,7 @@ impl Placement {
     /// Returns whether the keys that devices have for themselves apply to a group's message. In a sharded gateway, they do not
     /// apply to one that is sent after its key has been removed at the hub.
     pub(in crate::core) fn may_repeat_copies(&self, trail: &Trail) -> bool {
-        self.has_whole_fleet() || trail.may_repeat
+        self.has_whole_fleet() || trail.repeats_until_s.is_some()
     }
 
     pub(super) fn discard_entry(&mut self, outbox: &str, id: Id, entry: OutboxEntry, unit: &mut Unit<'_>) {
@@ -105,11 +105,7 @@ pub(super) fn mark_if_resent_to_group(
         return None;
     }
     let mut trail = trail_of(message, None);
-    if !stores.watched.has_key_in_transit(&trail) {
-        return None;
-    }
-
-    trail.may_repeat = true;
+    trail.repeats_until_s = Some(stores.watched.claim_in_transit(&trail)?.until_s);
     let mut marked = message.clone();
     set_trail(&mut marked, Some(&trail));
     Some(marked)

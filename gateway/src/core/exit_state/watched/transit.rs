@@ -101,11 +101,12 @@ impl WatchedMessages {
         !self.in_transit.is_empty()
     }
 
-    /// Returns whether a message in transit has had one of a trail's keys.
-    pub(in crate::core) fn has_key_in_transit(&self, trail: &Trail) -> bool {
-        trail.claims.iter().map(Claim::state_key).any(|key| {
+    /// Returns the first claim of one of a trail's keys by a message that is still in transit.
+    pub(in crate::core) fn claim_in_transit(&self, trail: &Trail) -> Option<&Claim> {
+        trail.claims.iter().map(Claim::state_key).find_map(|key| {
             let mut later = self.in_transit.range((key.clone(), Id::from_u64(0))..);
-            later.next().is_some_and(|(other, _)| *other == key)
+            let (_, record) = later.next().filter(|(other, _)| *other == key)?;
+            self.messages.get(record)?.trail.claims.iter().find(|claim| claim.state_key() == key)
         })
     }
 

@@ -76,7 +76,7 @@ impl Placement {
     }
 
     /// Frees the keys of a group's message whose members have not responded. Ahead of any resend, they keep the keys for the
-    /// devices that have the message.
+    /// devices that have the message. Version 0.1.14 cannot, so with such a member the keys stay.
     pub(in crate::core::placement) fn leave_keys_to_members(
         &self,
         trail: Trail,
@@ -84,9 +84,14 @@ impl Placement {
         expiry_ms: u64,
         unit: &mut Unit<'_>,
     ) {
+        let Some(Sharding { topology, without_claims, .. }) = &self.sharding else { return };
+        if topology.serving().any(|member| without_claims.contains(&member)) {
+            return;
+        }
+
         self.free_claims(Some(&trail), unit);
         let note = Routed::KeepForRecipients { claims: trail.claims, subject: Subject(msg_id), expiry_ms };
-        for member in self.topology().serving() {
+        for member in topology.serving() {
             self.add_routed((member, false), &empty_entry(), &note, unit);
         }
     }

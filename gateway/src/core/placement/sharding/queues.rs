@@ -252,6 +252,14 @@ impl Placement {
             self.note_owner(receiver, presence, stores, turn);
         }
 
+        if let Some(sharding) = &mut self.sharding {
+            if pull.knows_claims {
+                sharding.without_claims.remove(&receiver);
+            } else {
+                sharding.without_claims.insert(receiver);
+            }
+        }
+
         let sharding = self.accepted_sharding()?;
         let topology = self.topology();
         let member = topology.member(receiver).ok_or(ShardingError::NotAdded(receiver))?;

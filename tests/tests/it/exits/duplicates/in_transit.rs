@@ -188,6 +188,29 @@ fn resend_to_a_group_reaches_only_the_device_that_has_missed_the_first() {
 }
 
 #[test]
+fn members_key_for_a_removed_order_does_not_apply_to_a_later_one() {
+    let (shards, device) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    succeeds(hub, &format!("groups add north {device}"), "");
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(hub, "/north");
+    assert_eq!(pull(member, &device, 1), ["first"]);
+    wait_until_free(hub, "m:1");
+    shards.links.refuse(|_| false);
+    wait::until("the key", TIMEOUT, || keys(hub, "deduplicate").contains(&"m:1".to_owned()).then_some(()));
+    succeeds(hub, "exits state clear deduplicate m:1 --yes", "");
+
+    shards.links.refuse(|frame| contains(frame, "first"));
+    put_expiring_order(hub, "/north");
+    hub.wait_until_transferred();
+    wait_until_free(hub, "m:1");
+    put(hub, "ORDERS%/north", "again", "--property order=1");
+    hub.wait_until_transferred();
+    shards.links.refuse(|_| false);
+    assert_eq!(pull(member, &device, 1), ["again"]);
+}
+
+#[test]
 fn resend_that_has_reached_another_member_is_reported() {
     let (shards, device) = start_with_proxy("");
     let [hub, member] = [&shards[0], &shards[1]];
