@@ -237,8 +237,10 @@ impl Placement {
 
         let needs_exits = is_unchecked_put(&letter);
         // Nothing checks the keys of a device's put later, unless it returns to this gateway.
-        let has_last_check =
-            !needs_exits && !self.addressing.names.contains(&q_mgr) && !self.is_device(q_mgr, unit.stores);
+        let has_last_check = !needs_exits
+            && !self.addressing.names.contains(&q_mgr)
+            && !self.is_device(q_mgr, unit.stores)
+            && !self.may_be_members_device(&letter, unit);
         let mut trail = letter.trail().filter(|_| has_last_check).cloned().unwrap_or_default();
         // Its member has freed the keys, and does not learn of this put.
         trail.claims.iter_mut().for_each(|claim| claim.checked_by = None);
@@ -290,6 +292,13 @@ impl Placement {
         self.put_dead_letter(letter, None, unit)
     }
 
+    /// Returns whether only a member can resolve the address of a message from MQ, as after a redirect.
+    fn may_be_members_device(&self, letter: &DeadLetter, unit: &Unit<'_>) -> bool {
+        self.sharding.is_some()
+            && letter.trail().is_none_or(|trail| trail.sender().is_none())
+            && self.unrouted_name(letter.queue, letter.q_mgr, unit.stores).is_some()
+    }
+
     fn put_again_locally(
         &self,
         letter: &DeadLetter,
@@ -298,6 +307,7 @@ impl Placement {
     ) -> Result<(), Reason> {
         let DeadLetter { queue, q_mgr, .. } = *letter;
         if is_unchecked_put(letter)
+            || self.may_be_members_device(letter, unit)
             || self.is_device(q_mgr, unit.stores) && self.should_divert(queue, q_mgr, unit.stores)
         {
             unit.stores.divert_to_redrive_queue(unit.turn);
