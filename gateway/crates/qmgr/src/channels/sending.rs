@@ -183,9 +183,8 @@ impl QueueManager {
     /// the instance has ended.
     #[doc(hidden)]
     pub fn channel_delete_message(&mut self, run: ChannelInstanceId, id: Id, commit: &mut Commit) -> bool {
-        let Some(end) = self.channels.instances.get(&run).map(|instance| instance.channel_end()) else {
-            return false;
-        };
+        let Some(instance) = self.channels.instances.get(&run) else { return false };
+        let end = instance.channel_end();
         let lock_owner = self.channels.sync_state(end).lock_owner;
         self.take_locked(lock_owner, &[id], commit);
         true
