@@ -264,7 +264,7 @@ fn all_seeds_satisfy_model() {
 /// resend that waits for its device to return, a backlog that returns to a peer, a redirect behind an overdue message, one with a
 /// summary at a hub, a message that expires just after a hub has passed it to its own store, a misspelt address that an exit
 /// corrects, a current version that is displaced, one that its device defers until the age limit, a backlog whose records fill the
-/// gateway, the release of a parked put that no exit has passed, a version that displaces itself while it is being copied,
+/// gateway, the release of a parked put that no exit has passed, versions that are displaced while they are being copied,
 /// and the release of a letter that was redirected to a member's device.
 #[suite::long]
 #[test]
@@ -272,7 +272,7 @@ fn seeds_with_rare_cases_satisfy_model() {
     for seed in [
         27, 30, 126, 158, 187, 203, 258, 261, 342, 345, 366, 417, 747, 844, 946, 1370, 1496, 1576, 1587,
         2221, 2301, 2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844, 80102, 90118, 101_328,
-        101_845, 110_931, 121_181,
+        101_845, 110_931, 120_398, 121_181,
     ] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();

@@ -218,7 +218,6 @@ impl Messages {
     pub(crate) fn is_worth_copying(&self, id: Id, device: &Recipient) -> bool {
         let kept = self.tracking.records.get(id).and_then(Record::kept);
         kept.is_some_and(|kept| kept.expiry_ms.is_none_or(|at_ms| at_ms > self.now.wall_ms))
-            && self.reports.is_kept(id)
             && self.obsolete_outcome(device, id).is_none()
     }
 
