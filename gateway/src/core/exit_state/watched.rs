@@ -266,7 +266,7 @@ impl WatchedMessages {
         for (_, id) in self.expiring.extract_if(..=(now_ms, Id::from_u64(u64::MAX)), |_| true) {
             match self.messages.get(&id).filter(|message| message.risks.in_transit.is_some()) {
                 Some(message) if message.risks.group_slots.is_some() => {
-                    _ = self.overdue_for_groups.insert(id)
+                    _ = self.overdue_for_groups.insert(id);
                 }
                 // It stays watched for its receiver's answer.
                 Some(message) => changes.push((message.trail.clone(), Ending::Unconfirmed)),

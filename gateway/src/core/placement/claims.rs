@@ -273,7 +273,7 @@ impl Placement {
                     self.leave_keys_to_members(trail, msg_id, expiry_ms, &mut unit);
                 }
                 Ending::Confirmed { msg_id, checks_copies } => {
-                    confirm_transit(trail, msg_id, checks_copies, &mut unit)
+                    confirm_transit(trail, msg_id, checks_copies, &mut unit);
                 }
                 Ending::Repeated(msg_id) => report_repeat(&trail, msg_id, &mut unit),
                 Ending::Queued(entry) => {
