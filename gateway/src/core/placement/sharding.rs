@@ -7,6 +7,7 @@
 //! | `gHn` | this member's name |
 //! | `gHt` | the topology, as JSON |
 //! | `gHa` queue | the entries of that queue that were applied last, each with any reason for its refusal |
+//! | `gHo` member | empty: its last pull was that of version 0.1.14 |
 //! | `gHk` number | a ticket, as JSON |
 //! | `gHs` MsgId, and that of a cancellation | the parts of a summary so far: JSON, a newline and the envelope to reply to |
 
@@ -36,7 +37,7 @@ use mqe::outbox::{Outbox, TargetSettings, device_lane};
 use store::{Batch, Commit, Recovered};
 
 use self::merge::Merges;
-use self::queues::AppliedEntries;
+use self::queues::{AppliedEntries, OldMembers};
 use super::Placement;
 use super::sources::without_alias;
 use crate::core::presence::{Presence, SlotState};
@@ -83,8 +84,7 @@ pub(crate) struct Sharding {
 
     /// Whether this member has inhibited puts to its own transmission queue since it started.
     refuses_applications: bool,
-    /// The members whose last pull since the start was that of version 0.1.14.
-    without_claims: BTreeSet<MemberName>,
+    old_members: OldMembers,
 }
 
 impl Sharding {
@@ -132,7 +132,7 @@ impl Sharding {
             sent_marks: BTreeSet::new(),
 
             refuses_applications: false,
-            without_claims: BTreeSet::new(),
+            old_members: OldMembers::recover(recovered),
         };
 
         let mut commit = Commit::default();

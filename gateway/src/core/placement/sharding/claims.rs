@@ -84,8 +84,8 @@ impl Placement {
         expiry_ms: u64,
         unit: &mut Unit<'_>,
     ) {
-        let Some(Sharding { topology, without_claims, .. }) = &self.sharding else { return };
-        if topology.serving().any(|member| without_claims.contains(&member)) {
+        let Some(Sharding { topology, old_members, .. }) = &self.sharding else { return };
+        if topology.serving().any(|member| old_members.contains(member)) {
             return;
         }
 

@@ -1,12 +1,12 @@
 //! Both ends of the queues between the hub and its members (sharding.md#queues).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut};
 use mq_wire::Reason;
 use mqe::outbox::OutboxEntry;
 use serde::{Deserialize, Serialize};
-use store::{Commit, Id, Record, Recovered};
+use store::{Batch, Commit, Id, KeyedChange, Record, Recovered};
 use tokio::sync::oneshot;
 
 use super::note::{Routed, Upstream, parse_note};
@@ -19,6 +19,7 @@ use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
 const APPLIED: &[u8] = b"gHa";
+const OLD_MEMBER: &[u8] = b"gHo";
 /// The name of the outbox of [`Queue::ToHub`].
 pub(in crate::core) const HUB_QUEUE: &str = "(hub)";
 /// The maximum number and total size of the entries in a batch.
@@ -90,6 +91,33 @@ pub(crate) struct PullOutcome {
 /// For each queue that this member pulls from, the applied entries that their sender may still have.
 #[derive(Debug, Default)]
 pub(super) struct AppliedEntries(BTreeMap<Vec<u8>, Vec<Refused>>);
+
+/// The stored keys of the members that do not know claims. A hub needs this while they are down, also after its own restart.
+#[derive(Debug, Default)]
+pub(super) struct OldMembers(BTreeSet<Vec<u8>>);
+
+impl OldMembers {
+    pub(super) fn recover(recovered: &Recovered) -> Self {
+        let keys = recovered.keyed.iter().map(|(key, _)| key);
+        Self(keys.filter(|key| key.starts_with(OLD_MEMBER)).cloned().collect())
+    }
+
+    pub(super) fn contains(&self, member: MemberName) -> bool {
+        self.0.contains(&Self::key(member))
+    }
+
+    fn set(&mut self, member: MemberName, is_old: bool, batch: &mut Batch) {
+        let key = Self::key(member);
+        let has_changed = if is_old { self.0.insert(key.clone()) } else { self.0.remove(&key) };
+        if has_changed {
+            batch.keyed(None, KeyedChange { key, value: is_old.then(Default::default) });
+        }
+    }
+
+    fn key(member: MemberName) -> Vec<u8> {
+        [OLD_MEMBER, member.0.trimmed()].concat()
+    }
+}
 
 impl Pull {
     /// Returns whether an entry with this note must be deleted instead of being sent.
@@ -252,12 +280,8 @@ impl Placement {
             self.note_owner(receiver, presence, stores, turn);
         }
 
-        if let Some(sharding) = &mut self.sharding {
-            if pull.knows_claims {
-                sharding.without_claims.remove(&receiver);
-            } else {
-                sharding.without_claims.insert(receiver);
-            }
+        if let Some(sharding) = self.sharding.as_mut().filter(|_| queue != Queue::ToHub) {
+            sharding.old_members.set(receiver, !pull.knows_claims, &mut turn.batch);
         }
 
         let sharding = self.accepted_sharding()?;
