@@ -13,7 +13,7 @@ use crate::tests::simulation::workload::{ExitAction, Message, Route};
 pub(super) const COPY_OVERHEAD_BYTES: u64 = 700;
 /// The bytes that the crowd's backlog needs, at most.
 pub(super) const BACKLOG_BYTES_MAX: u64 = 250_000;
-/// What it needs besides if an exit writes state, because each of its up to 760 copies then records that.
+/// The additional bytes that the backlog needs if an exit writes state. Each of its up to 760 copies then carries a trail.
 pub(super) const BACKLOG_RECORD_BYTES_MAX: u64 = 760 * 170;
 
 impl Model<'_> {
