@@ -321,6 +321,12 @@ impl Chain {
         verdict.ok_or_else(|| ExitError::failed("the exit chain did not respond"))
     }
 
+    /// Stops reporting that a device's puts wait for an exit, because the one that did has had another outcome.
+    #[doc(hidden)]
+    pub fn end_wait_of(&self, device: &str) {
+        lock(&self.retries).clear(&crate::Origin::new(device, Direction::FromDevice));
+    }
+
     /// Returns statistics since the chain was started or last reloaded.
     pub fn status(&self) -> ChainStatus {
         self.stages().status()

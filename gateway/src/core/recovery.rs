@@ -421,7 +421,7 @@ impl Core {
             ),
             reports: PendingReports::new(context.jobs(&sender, Lane::Completion, Command::pending_report)),
             devices: Devices::new(
-                state.blocked_puts,
+                state.blocked_puts.with_chain(context.exits.clone()),
                 context.jobs(&sender, Lane::Control, |check| {
                     Command::Device(DeviceCommand::PasswordChecked(check))
                 }),

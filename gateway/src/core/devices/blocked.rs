@@ -12,6 +12,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::sync::Weak;
 
 use mq_wire::Reason;
 use mqe::DeviceName;
@@ -19,6 +20,7 @@ use mqe_exits::STOPPED_BY_MSG_EXIT;
 use store::{Batch, Commit, Recovered};
 
 use super::Devices;
+use crate::core::SharedChain;
 use crate::core::messages::DevicePutOptions;
 use crate::core::turn::Turn;
 use crate::core::unit::stores::Stores;
@@ -72,6 +74,7 @@ pub(in crate::core) struct BlockedPuts {
     /// The puts that were set aside, with the explanations for their dead letters.
     set_aside: BTreeMap<PutId, String>,
     next_sweep_ms: u64,
+    chain: SharedChain,
 }
 
 impl BlockedPuts {
@@ -81,6 +84,10 @@ impl BlockedPuts {
             Some((id, String::from_utf8_lossy(value).into_owned()))
         });
         Self { set_aside: set_aside.collect(), ..Self::default() }
+    }
+
+    pub(in crate::core) fn with_chain(self, chain: Option<SharedChain>) -> Self {
+        Self { chain: chain.unwrap_or_default(), ..self }
     }
 
     /// Returns the puts that their devices have recently tried, and have not given up.
@@ -173,6 +180,7 @@ impl BlockedPuts {
             let mut commit = Commit::default();
             commit.remove(id.key());
             batch.commit(commit);
+            self.end_wait_for_exit(id.device);
         }
     }
 
@@ -182,6 +190,13 @@ impl BlockedPuts {
         let set_aside = self.set_aside.range(PutId::all_of(device)).map(|(id, _)| *id);
         for id in Vec::from_iter(waiting.chain(set_aside)) {
             self.finish(id, batch);
+        }
+        self.end_wait_for_exit(device);
+    }
+
+    fn end_wait_for_exit(&self, device: DeviceName) {
+        if let Some(chain) = self.chain.get().and_then(Weak::upgrade) {
+            chain.end_wait_of(device.as_str());
         }
     }
 }

@@ -104,6 +104,17 @@ fn put_becomes_a_letter_when_its_device_repeats_it() {
 }
 
 #[test]
+fn put_that_has_become_a_letter_no_longer_counts_as_waiting() {
+    let gateway = start(&[BY_FILE]);
+    instruct(&gateway, "DEV1", "retry");
+    let post = || http::call(&gateway, &format!("{POST}/DEV.QUEUE.1"), &[], "poison").status;
+    assert_eq!(post(), 503);
+    succeeds(&gateway, &format!("messages set-aside {}", wait_for_blocking(&gateway, "device")), "");
+    assert_eq!(post(), 201);
+    assert_eq!(gateway.status()["exits"][0]["waiting_devices"], 0);
+}
+
+#[test]
 fn waiting_publication_is_acknowledged_as_a_letter() {
     let gateway = start(&[]);
     gateway.mqsc("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
