@@ -73,14 +73,27 @@ impl Messages {
     /// Summarizes the messages that are parked for a name, if there are any.
     pub(crate) fn parked_view(&self, owner: &Recipient) -> Option<ParkedView> {
         let mailbox = &self.mailboxes[owner.number];
-        let oldest_ms =
-            *self.parked.since_ms.range(owner.number.messages()).map(|(_, since_ms)| since_ms).min()?;
+        // Nothing expires while the sweep is paused.
+        let expired = mailbox.queue.expired(self.now.wall_ms).filter(|_| self.expiry.paused_until.is_none());
+        let expired = BTreeMap::from_iter(expired.map(|entry| (entry.id, entry)));
+        let parked = self.parked.since_ms.range(owner.number.messages());
+        let live = parked.filter(|((_, id), _)| !expired.contains_key(id));
+        let oldest_ms = *live.map(|(_, since_ms)| since_ms).min()?;
         Some(ParkedView {
             device: owner.name,
-            messages: mailbox.queue.len(),
-            bytes: mailbox.bytes,
+            messages: mailbox.queue.len() - expired.len(),
+            bytes: mailbox.bytes - Usage::of_entries(expired.into_values()).bytes,
             oldest_ms,
         })
+    }
+
+    /// Ends the expired messages of a name ahead of the sweep, so that an operator's action does not count them.
+    pub(crate) fn sweep_parked(&mut self, owner: &Recipient, batch: &mut Batch) {
+        if self.expiry.paused_until.is_none() {
+            let mut tx = Transaction::default();
+            self.expire_messages(owner, usize::MAX, self.now, &mut tx);
+            self.commit(tx, batch);
+        }
     }
 
     /// Releases the parked messages of a name to the recipient that it has become.

@@ -72,8 +72,10 @@ impl Area {
     /// Adds a device at an operator's request, and releases its parked messages for delivery. Returns their
     /// number.
     pub fn park_release(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u64, OnboardError> {
+        let number = self.parked_number(device)?;
+        self.messages.sweep_parked(&self.registry[number], batch);
         // The record of a purged name remains until the next sweep, so treat an empty one as unknown.
-        match self.messages.mailbox(self.parked_number(device)?).queue.len() {
+        match self.messages.mailbox(number).queue.len() {
             0 => Err(OnboardError::Unknown { device: *device }),
             messages => self.add_device(*device, batch).map(|()| messages as u64),
         }
@@ -211,6 +213,7 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<u64, OnboardError> {
         let owner = &self.registry[self.parked_number(name)?];
+        self.messages.sweep_parked(owner, batch);
         let mut tx = Transaction::default();
         let removed = self.messages.finish_first(owner, PARKED_STEP_MAX, outcome, &mut tx);
         self.messages.commit(tx, batch);
