@@ -349,6 +349,8 @@ impl Claim {
 impl ClaimValue {
     /// Stands for any peer in [`Self::checked_by`].
     pub const PEER: u32 = 0;
+    /// Stands for a hub there, in the key that a device has for itself because the hub had freed the message's.
+    pub const HUB: u32 = u32::MAX;
 
     /// Returns whether the key counts in a term. One that was claimed before the first does in all, because the hub may lack it.
     pub fn counts_in(&self, term: u8) -> bool {

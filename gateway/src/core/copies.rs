@@ -141,7 +141,7 @@ impl Copies {
         let mut problem = None;
         let mut duplicates = Vec::new();
         // The later copies of a current message are for devices that have joined, or for which an operator has asked.
-        let may_repeat = !stores.area.is_only_kept(id) && placement.may_repeat_copies(&trail);
+        let may_repeat = !stores.area.is_only_kept(id);
         let now_ms = turn.now.wall_ms;
         let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
             if may_repeat && let Some(duplicate) = stores.exit_state.find_earlier_copy(&trail, member, now_ms)

@@ -45,7 +45,7 @@ pub(crate) use self::moving::MovingKeys;
 pub(super) use self::notes::{DeviceKey, Note, NoteTable};
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;
-pub(super) use self::watched::{Ending, Risks, WatchedMessages, first_written};
+pub(super) use self::watched::{Confirmation, Ending, Risks, WatchedMessages, first_written};
 
 const LOG_PREFIX: &[u8] = b"gX";
 const HELD_PREFIX: &[u8] = b"gY";

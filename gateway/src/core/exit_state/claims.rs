@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use mq_wire::MsgId;
 use mqe::slots::SLOTS;
-use mqe_exits::{Claim, ClaimState, ClaimValue, KeyOwner, StateKey, StateReader, Trail};
+use mqe_exits::{Claim, ClaimState, ClaimValue, KeyOwner, Stage, StateKey, StateReader, Trail};
 use serde::{Deserialize, Serialize};
 use store::{Batch, UnitId};
 
 use super::{ExitState, Note, NoteTable, StateUse, Write};
 
 const TERM_KEY: &[u8] = b"current";
+/// The value of the private key of a group's resend, once the message that it repeats has taken the key back.
+const SHARED: &[u8] = b"shared";
 
 /// The outcome of a message that owns keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +88,8 @@ impl ExitState {
             let (key, stored) = self.locate(claim, unit, now_ms);
             let stored = stored?;
             // A restored member gives its puts the ids of earlier ones, so only its number tells whether a key is theirs.
-            if claim.checked_by.is_none() && claim.own_value(&stored).is_some() {
+            let is_own = claim.checked_by.is_none() && claim.own_value(&stored).is_some();
+            if is_own || self.shares_key(trail, claim, unit, now_ms) {
                 return None;
             }
             let owner = claim.owner_in(&stored, trail.sender().map(str::as_bytes))?;
@@ -165,10 +168,26 @@ impl ExitState {
     /// Gives a message that has passed the exits earlier its keys, unless it has them here.
     pub(in crate::core) fn reclaim(&mut self, trail: &Trail, msg_id: MsgId, unit: UnitId, now_ms: u64) {
         for claim in &trail.claims {
-            if self.own_value(claim, unit, now_ms).is_none_or(|own| own.state != ClaimState::Held) {
+            if self.own_value(claim, unit, now_ms).is_none_or(|own| own.state != ClaimState::Held)
+                && !self.shares_key(trail, claim, Some(unit), now_ms)
+            {
                 self.stage_claim(claim, Some(claim.value(msg_id, trail.sender())), unit, now_ms);
             }
         }
+    }
+
+    /// Lets the refused copies of a group's resend be retried after it has lost its key. They are for devices that missed the first.
+    pub(in crate::core) fn share_key_with(&mut self, resend: &Duplicate, unit: UnitId) {
+        if let Some(claim) = resend.claim() {
+            let write =
+                Write { value: Bytes::from_static(SHARED), expires_s: self.expiry_of(&resend.key, unit) };
+            self.stage_write(claim.private_key(), write, unit);
+        }
+    }
+
+    fn shares_key(&self, trail: &Trail, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> bool {
+        (trail.is_retried_copy || trail.stage == Stage::Copy)
+            && self.latest(&claim.private_key(), unit, now_ms).is_some_and(|value| value == SHARED)
     }
 
     /// Applies a change to a key, unless another message has taken it.

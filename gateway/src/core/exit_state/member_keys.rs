@@ -10,7 +10,7 @@ use mq_wire::MsgId;
 use mqe::DeviceName;
 use mqe::area::Area;
 use mqe_exits::{Claim, ClaimValue, StateKey, Trail};
-use store::{Commit, UnitId};
+use store::UnitId;
 
 use super::moving::MovingKeys;
 use super::{Duplicate, ExitState, SharedState, StateUse, WatchedMessages, Write, Writes};
@@ -58,35 +58,15 @@ impl ExitState {
         rest
     }
 
-    /// Gives each recipient of a group's message its own keys, because the hub has freed the message's.
-    pub(in crate::core) fn keep_for_recipients(
-        &mut self,
-        claims: &[Claim],
-        msg_id: MsgId,
-        recipients: &[DeviceName],
-        now_ms: u64,
-        commit: &mut Commit,
-    ) {
-        let mut writes = Writes::new();
-        for device in recipients {
-            for claim in claims {
-                let mut value = claim.value(msg_id, None).for_device(device.as_str());
-                value.checked_by = Some(ClaimValue::PEER);
-                let write = Write { value: value.encode(), expires_s: to_expiry(claim.until_s) };
-                writes.insert(claim.key_for_recipient(ClaimValue::digest_of(device.as_str())), write);
-            }
-        }
-        self.apply(&writes, commit, now_ms);
-    }
-
-    /// Keeps the keys of a peer's orders that an accepted message takes, for the devices of those orders. That of a watched order could
-    /// no longer be freed.
+    /// Keeps the keys of a peer's orders that an accepted message takes, for the devices of those orders, and returns them. That of
+    /// a watched order could no longer be freed.
     pub(in crate::core) fn set_aside_peers_keys(
         &mut self,
         used: &StateUse,
         watched: &WatchedMessages,
         unit: UnitId,
-    ) {
+    ) -> MovingKeys {
+        let mut kept = Writes::new();
         for key in used.written_keys() {
             if let Some(Some(stored)) = used.access.reads.get(key)
                 && ClaimValue::decode(stored).is_some_and(|value| value.is_from_peer())
@@ -95,9 +75,11 @@ impl ExitState {
                 && let Some(own_key) = key_for_its_recipient(key, stored)
             {
                 let write = Write { value: stored.clone(), expires_s: self.shared.expiry_of(key) };
-                self.staged.entry(unit).or_default().insert(own_key, write);
+                self.staged.entry(unit).or_default().insert(own_key.clone(), write.clone());
+                kept.insert(own_key, write);
             }
         }
+        MovingKeys(kept)
     }
 
     /// Finds the message with the same key that a member of a group has had at a peer, or without its hub learning of that.
@@ -107,25 +89,53 @@ impl ExitState {
         member: &DeviceName,
         now_ms: u64,
     ) -> Option<Duplicate> {
-        let earlier = trail
-            .claims
-            .iter()
-            .find_map(|claim| self.shared.find_set_aside(claim, member.as_str(), now_ms))?;
-        // A key that ends sooner is left from a message whose own key an operator has removed.
-        let is_stale = trail
-            .repeats_until_s
-            .is_some_and(|until_s| self.shared.expiry_of(&earlier.key) < to_expiry(until_s));
-        (!is_stale).then_some(earlier)
+        let find = |claim| self.shared.find_set_aside(claim, member.as_str(), trail.repeats_until_s, now_ms);
+        trail.claims.iter().find_map(find)
     }
 }
 
 impl SharedState {
-    /// Finds the key that a device has for itself, if a claim's message repeats the one that had it.
-    pub(super) fn find_set_aside(&self, claim: &Claim, device: &str, now_ms: u64) -> Option<Duplicate> {
+    /// Finds the key that a device has for itself, if a claim's message repeats the one that had it. A key from a hub applies only to
+    /// a marked resend, and only if it lasts until `repeats_until_s`. Any other is left from a key that an operator has removed.
+    pub(super) fn find_set_aside(
+        &self,
+        claim: &Claim,
+        device: &str,
+        repeats_until_s: Option<u64>,
+        now_ms: u64,
+    ) -> Option<Duplicate> {
         let key = claim.key_for_recipient(ClaimValue::digest_of(device));
         let stored = self.get_at(&key, now_ms)?;
         let value = ClaimValue::decode(&stored).filter(|value| claim.is_repeat_of(value))?;
-        Some(Duplicate::new(key, stored, &value))
+        let applies = value.checked_by != Some(ClaimValue::HUB)
+            || repeats_until_s.is_some_and(|until_s| self.expiry_of(&key) >= to_expiry(until_s));
+        applies.then(|| Duplicate::new(key, stored, &value))
+    }
+}
+
+impl MovingKeys {
+    /// Returns the keys that the recipients of a message get for themselves, because a hub has freed the message's.
+    pub(in crate::core) fn for_recipients(
+        claims: &[Claim],
+        msg_id: MsgId,
+        recipients: &[DeviceName],
+    ) -> Self {
+        let mut writes = Writes::new();
+        for device in recipients {
+            for claim in claims {
+                let mut value = claim.value(msg_id, None).for_device(device.as_str());
+                value.checked_by = Some(ClaimValue::HUB);
+                let write = Write { value: value.encode(), expires_s: to_expiry(claim.until_s) };
+                writes.insert(claim.key_for_recipient(ClaimValue::digest_of(device.as_str())), write);
+            }
+        }
+        Self(writes)
+    }
+}
+
+impl Duplicate {
+    pub(in crate::core) fn is_for_group(&self) -> bool {
+        is_for_group(&self.stored)
     }
 }
 

@@ -133,7 +133,7 @@ impl StateUse {
                 let value = ClaimValue::decode(stored).filter(|it| it.is_from_peer() && it.is_for(device))?;
                 Some(Duplicate::new(key.clone(), stored.clone(), &value))
             });
-            if let Some(duplicate) = taken.or_else(|| state.find_set_aside(&claim, device, now_ms)) {
+            if let Some(duplicate) = taken.or_else(|| state.find_set_aside(&claim, device, None, now_ms)) {
                 state.add_repeat(&claim, duplicate);
                 self.mark_outdated();
             }
@@ -225,7 +225,9 @@ impl ExitState {
                     }
                 }
             }
-            value.checked_by = Some(ClaimValue::PEER);
+            if value.checked_by != Some(ClaimValue::HUB) {
+                value.checked_by = Some(ClaimValue::PEER);
+            }
             writes.insert(key, Write { value: value.encode(), ..write });
         }
 
@@ -255,7 +257,7 @@ impl ExitState {
                 let value = ClaimValue::decode(&stored).filter(is_for_device)?;
                 Some(Duplicate::new(key, stored, &value))
             });
-            taken.or_else(|| self.shared.find_set_aside(claim, device.as_str(), now_ms))
+            taken.or_else(|| self.shared.find_set_aside(claim, device.as_str(), None, now_ms))
         })
     }
 

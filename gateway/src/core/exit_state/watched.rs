@@ -34,14 +34,18 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) moving_device: Option<String>,
     /// Whether it has been sent to a peer, without a response so far.
     pub(in crate::core) is_offered: bool,
-    /// Whether another message has taken its key. It is then discarded if it is in transit, and otherwise becomes a dead letter.
+    /// Whether another message has taken its key. It then becomes a dead letter, unless it is withdrawn.
     pub(in crate::core) is_superseded: bool,
+    /// Whether it is a resend that must be discarded, because the first message has arrived after all.
+    pub(in crate::core) is_withdrawn: bool,
     /// Whether it is on a transmission queue, from which it can still be refused or cleared.
     pub(in crate::core) awaits_transmission: bool,
     /// Its expiry, if it is parked, in an outbox, on a transmission queue or on its way to a peer.
     pub(in crate::core) expiry_ms: Option<u64>,
     /// Its MsgId in hexadecimal, if another gateway or queue manager can have it before this one learns of that.
     pub(in crate::core) in_transit: Option<String>,
+    /// Its device, if it is in the queue to that device's member.
+    pub(in crate::core) routed_to: Option<String>,
     /// The entry of the hub's queue that has brought it to this member, if it is parked.
     pub(in crate::core) routed_entry: Option<u64>,
     /// Whether it waits for its time or its waves.
@@ -63,15 +67,22 @@ pub(in crate::core) enum Ending {
         msg_id: MsgId,
         expiry_ms: u64,
     },
-    /// Its receiver has it after all. If `checks_copies`, that leaves out the copies of a group's resend that would repeat it.
-    Confirmed {
-        msg_id: MsgId,
-        checks_copies: bool,
-    },
+    /// Its receiver has it after all.
+    Confirmed(Confirmation),
     /// Its receiver has it, although it is superseded.
     Repeated(MsgId),
     /// It was parked when this member applied the hub's entry with this id, and is in its device's queue now.
     Queued(u64),
+}
+
+/// A receiver's late answer that it has a message.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core) struct Confirmation {
+    pub(in crate::core) msg_id: MsgId,
+    /// The device that has it, unless it is for a group or a queue manager.
+    pub(in crate::core) device: Option<DeviceName>,
+    /// Whether the receiver is a member that can leave out the copies of a group's resend that would repeat it.
+    pub(in crate::core) checks_copies: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -251,14 +262,14 @@ impl WatchedMessages {
                 self.remove(record.id, &mut Commit::default());
             }
         }
-        for (id, knows_claims) in std::mem::take(&mut self.confirmed) {
+        for (id, checks_copies) in std::mem::take(&mut self.confirmed) {
             let Some(Watched { trail, risks, .. }) = self.remove(id, commit) else { continue };
             let Some(msg_id) = risks.msg_id_in_transit() else { continue };
             if risks.is_superseded {
                 changes.push((trail, Ending::Repeated(msg_id)));
             } else if risks.has_expired(now_ms) {
-                let checks_copies = knows_claims && risks.group_slots.is_some();
-                changes.push((trail, Ending::Confirmed { msg_id, checks_copies }));
+                let device = risks.routed_to.and_then(|name| DeviceName::new(&name).ok());
+                changes.push((trail, Ending::Confirmed(Confirmation { msg_id, device, checks_copies })));
             }
         }
 
@@ -318,7 +329,7 @@ impl WatchedMessages {
         for claim in claims {
             for record in self.with_claim(claim) {
                 if self.transit(record).is_none() {
-                    self.mark_superseded(record, commit);
+                    self.mark_superseded(record, false, commit);
                 }
             }
         }
@@ -360,9 +371,10 @@ impl WatchedMessages {
         later.take_while(|(other, _)| *other == key).map(|(_, id)| *id).collect()
     }
 
-    fn mark_superseded(&mut self, record: Id, commit: &mut Commit) {
+    fn mark_superseded(&mut self, record: Id, is_withdrawn: bool, commit: &mut Commit) {
         let Some(message) = self.messages.get_mut(&record) else { return };
         message.risks.is_superseded = true;
+        message.risks.is_withdrawn |= is_withdrawn;
         commit.changes.push(message.to_change(record));
         if message.risks.in_transit.is_none() {
             self.superseded.insert(record);

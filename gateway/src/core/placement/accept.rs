@@ -138,7 +138,7 @@ impl Placement {
                 let report = self.route(to, message, before_exits, sender, unit)?;
                 // The entries of a group's message are watched one by one.
                 if !to.is_class() {
-                    self.watch_claims(message, first_op, Stay::Transit, unit);
+                    self.watch_claims(message, first_op, Stay::Routed(to), unit);
                 }
                 Ok(report)
             }
@@ -292,7 +292,7 @@ impl Placement {
             return self.route_release(to, message, before_exits, release, sender, unit);
         }
         let first_op = unit.turn.batch.ops().len();
-        self.store_release(to, SlotSet::ALL, message, &release, unit)?;
+        Self::store_release(to, SlotSet::ALL, message, &release, unit)?;
         if may_miss_everyone(&release) {
             self.watch_copying(message, first_op, SLOTS, unit);
         }
@@ -301,7 +301,6 @@ impl Placement {
 
     /// Stores a release for the devices in `scope` that have not had its message. Returns whether there are any.
     pub(super) fn store_release(
-        &self,
         to: DeviceName,
         scope: SlotSet,
         message: &DeviceMessage,
@@ -311,10 +310,7 @@ impl Placement {
         let trail = trail_of(message, None);
         let now = unit.turn.mqe_now();
         let Stores { area, exit_state, .. } = &mut *unit.stores;
-        let may_repeat = self.may_repeat_copies(&trail);
-        let needs = |member: &DeviceName| {
-            !may_repeat || exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none()
-        };
+        let needs = |member: &DeviceName| exit_state.find_earlier_copy(&trail, member, now.wall_ms).is_none();
         area.accept_release_for(now, (to, scope), (message, release), &needs, unit.id, &mut unit.turn.batch)
     }
 }

@@ -11,7 +11,7 @@ use store::Commit;
 use super::Placement;
 use super::peer_claims::is_order;
 use super::redirect::check_redirect;
-use super::transit::{confirm_transit, report_repeat};
+use super::transit::report_repeat;
 use crate::core::exit_state::{ANY_GROUP, ClaimChange, Ending, Risks, StateUse, first_written};
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -28,8 +28,10 @@ pub(super) fn may_miss_everyone(release: &Release) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::core) enum Stay {
     Destination,
-    /// An outbox, or a member's queue at the hub.
+    /// An outbox.
     Transit,
+    /// A member's queue at the hub, for this device.
+    Routed(DeviceName),
     /// A member's queue at the hub, for a group's devices in this number of slots.
     GroupTransit {
         slots: usize,
@@ -92,7 +94,8 @@ impl Placement {
         unit.stores.exit_state.reclaim(trail, msg_id, unit.id, unit.turn.now.wall_ms);
     }
 
-    /// Names a message's recipient in the keys that it has claimed in this unit, so that they can follow a device to a peer.
+    /// Names a message's recipient in the keys that it has claimed in this unit, so that they can follow a device to a peer,
+    /// and a resend to a group can be told from others.
     pub(in crate::core) fn set_recipient(
         &self,
         device: DeviceName,
@@ -100,13 +103,11 @@ impl Placement {
         used: Option<&StateUse>,
         unit: &mut Unit<'_>,
     ) {
-        if !self.has_whole_fleet() {
-            return;
+        if let Some(used) = used {
+            let keys = unit.stores.exit_state.set_aside_peers_keys(used, &unit.stores.watched, unit.id);
+            self.share_recipients_keys(&keys, unit);
         }
         let state = &mut unit.stores.exit_state;
-        if let Some(used) = used {
-            state.set_aside_peers_keys(used, &unit.stores.watched, unit.id);
-        }
         let mut keys = Vec::from_iter(used.into_iter().flat_map(StateUse::written_keys).cloned());
         if let Some(trail) = reclaimed.filter(|trail| !trail.is_retried_copy) {
             keys.extend(state.keys_of(trail, unit.id, unit.turn.now.wall_ms));
@@ -196,7 +197,9 @@ impl Placement {
                 risks.expiry_ms = message.expiry_ms;
             }
             Stay::Group { slots } => risks.group_slots = Some(slots),
-            Stay::Transit | Stay::GroupTransit { .. } => risks.expiry_ms = message.expiry_ms,
+            Stay::Transit | Stay::Routed(_) | Stay::GroupTransit { .. } => {
+                risks.expiry_ms = message.expiry_ms
+            }
             Stay::Put(QueueAddress { queue, q_mgr }) => {
                 if let RouteOutcome::Remote { .. } =
                     unit.stores.queue_manager.explain_route(queue, q_mgr).outcome
@@ -207,7 +210,8 @@ impl Placement {
             }
             Stay::Destination => {}
         }
-        let may_be_resend = stay == Stay::Transit && unit.stores.watched.has_any_in_transit();
+        let may_be_resend =
+            matches!(stay, Stay::Transit | Stay::Routed(_)) && unit.stores.watched.has_any_in_transit();
         if risks == Risks::default() && !may_be_resend {
             return;
         }
@@ -217,10 +221,14 @@ impl Placement {
         if risks == Risks::default() && unit.stores.watched.claim_in_transit(&trail).is_none() {
             return;
         }
-        if let Stay::GroupTransit { slots } = stay {
-            risks.group_slots = Some(slots);
+        match stay {
+            Stay::Routed(device) => risks.routed_to = Some(device.to_string()),
+            Stay::GroupTransit { slots } => risks.group_slots = Some(slots),
+            _ => {}
         }
-        if matches!(stay, Stay::Transit | Stay::GroupTransit { .. }) || risks.awaits_transmission {
+        if matches!(stay, Stay::Transit | Stay::Routed(_) | Stay::GroupTransit { .. })
+            || risks.awaits_transmission
+        {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
         }
         if trail.claims.is_empty()
@@ -272,9 +280,7 @@ impl Placement {
                 Ending::UnconfirmedForGroup { msg_id, expiry_ms } => {
                     self.leave_keys_to_members(trail, msg_id, expiry_ms, &mut unit);
                 }
-                Ending::Confirmed { msg_id, checks_copies } => {
-                    confirm_transit(trail, msg_id, checks_copies, &mut unit);
-                }
+                Ending::Confirmed(confirmation) => self.confirm_transit(trail, confirmation, &mut unit),
                 Ending::Repeated(msg_id) => report_repeat(&trail, msg_id, &mut unit),
                 Ending::Queued(entry) => {
                     self.change_claims(&trail, ClaimChange::Unparked, &mut unit);

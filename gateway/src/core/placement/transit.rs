@@ -9,7 +9,7 @@ use qmgr::ChannelInstanceId;
 use store::Id;
 
 use super::Placement;
-use crate::core::exit_state::ClaimChange;
+use crate::core::exit_state::{ClaimChange, Confirmation, Duplicate, MovingKeys};
 use crate::core::incidents::IncidentKind;
 use crate::core::turn::Turn;
 use crate::core::undelivered::trail::{set_trail, trail_of};
@@ -48,12 +48,6 @@ impl Placement {
         stores.queue_manager.channel_skip_message(run, id, &mut turn.batch);
     }
 
-    /// Returns whether the keys that devices have for themselves apply to a group's message. In a sharded gateway, they do not
-    /// apply to one that is sent after its key has been removed at the hub.
-    pub(in crate::core) fn may_repeat_copies(&self, trail: &Trail) -> bool {
-        self.has_whole_fleet() || trail.repeats_until_s.is_some()
-    }
-
     pub(super) fn discard_entry(&mut self, outbox: &str, id: Id, entry: OutboxEntry, unit: &mut Unit<'_>) {
         if unit.stores.outbox.remove(outbox, id, &mut unit.record) {
             unit.stores.complete_puts(&[id], None, &mut unit.record, unit.turn);
@@ -71,8 +65,35 @@ impl Placement {
         }
     }
 
+    /// Gives a message that has arrived its keys back, and withdraws the resends that have taken them. A resend to a group stays,
+    /// and leaves out the devices that have the first.
+    pub(super) fn confirm_transit(&self, mut trail: Trail, confirmation: Confirmation, unit: &mut Unit<'_>) {
+        let Confirmation { msg_id, device, checks_copies } = confirmation;
+        let now_ms = unit.turn.now.wall_ms;
+        trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
+
+        let Stores { exit_state, watched, area, .. } = &mut *unit.stores;
+        let mut resends = exit_state.other_owners(&trail, now_ms);
+        resends.retain(|resend| {
+            !resend.claim().is_some_and(|claim| watched.withdraw(&claim, area, &mut unit.record))
+        });
+        if checks_copies && resends.iter().any(Duplicate::is_for_group) {
+            resends.iter().for_each(|resend| exit_state.share_key_with(resend, unit.id));
+            let keys = MovingKeys::for_recipients(&trail.claims, msg_id, device.as_slice());
+            self.share_recipients_keys(&keys, unit);
+        } else if !resends.is_empty() && unit.find_duplicate(&as_checked_here(&trail)).is_some() {
+            return report_repeat(&trail, msg_id, unit);
+        }
+        unit.stores.exit_state.reclaim(&trail, msg_id, unit.id, now_ms);
+    }
+
     /// Counts and traces a withdrawn resend, and keeps it if its exit's section does.
-    fn discard_resend(&mut self, record: Id, mut message: DeviceMessage, unit: &mut Unit<'_>) {
+    pub(in crate::core) fn discard_resend(
+        &mut self,
+        record: Id,
+        mut message: DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) {
         let Some(trail) = unit.stores.watched.withdrawn(record).cloned() else { return };
         let msg_id = message.descriptor.msg_id;
         let sender = trail.sender().and_then(|name| DeviceName::new(name).ok());
@@ -111,22 +132,11 @@ pub(super) fn mark_if_resent_to_group(
     Some(marked)
 }
 
-/// Gives a message that has arrived its keys back, and withdraws the resends that have taken them. With `checks_copies`, a resend
-/// that stays reaches no device twice.
-pub(super) fn confirm_transit(mut trail: Trail, msg_id: MsgId, checks_copies: bool, unit: &mut Unit<'_>) {
-    let now_ms = unit.turn.now.wall_ms;
-    trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
-
-    let Stores { exit_state, watched, area, .. } = &mut *unit.stores;
-    let mut is_too_late = false;
-    for resend in exit_state.other_owners(&trail, now_ms) {
-        is_too_late |= !resend.claim().is_some_and(|claim| watched.withdraw(&claim, area, &mut unit.record));
-    }
-    if !is_too_late || checks_copies {
-        exit_state.reclaim(&trail, msg_id, unit.id, now_ms);
-    } else if exit_state.find_duplicate(&trail, Some(unit.id), now_ms).is_some() {
-        report_repeat(&trail, msg_id, unit);
-    }
+/// Returns the trail with which to check a put whose member has freed its keys, so that another put of that member counts.
+pub(super) fn as_checked_here(trail: &Trail) -> Trail {
+    let mut trail = trail.clone();
+    trail.claims.iter_mut().for_each(|claim| claim.checked_by = None);
+    trail
 }
 
 /// Reports a resend that could not be withdrawn.

@@ -77,6 +77,12 @@ impl Releases {
         let to = kept.address;
         let origin = content.message.origin_qmgr;
         let trail = trail_of(&content.message, None);
+        if unit.stores.watched.withdrawn(kept.id).is_some() {
+            placement.discard_resend(kept.id, content.message.clone(), unit);
+            unit.stores.area.end_held_copy(kept.id, CopyState::Discarded);
+            placement.record_refused(to, &content.message, CopyState::Discarded, unit);
+            return Ok(());
+        }
         if kept.due_ms == Some(Scheduled::RETURNED_MS) {
             let wall_ms = unit.turn.now.wall_ms;
             let duplicate = unit.stores.exit_state.find_duplicate(&trail, None, wall_ms);

@@ -58,7 +58,16 @@ fn wait_for_unknown_devices(gateway: &Service, count: usize) {
 
 /// Adds devices until one belongs to a gateway, and returns that one.
 fn device_of(shards: &Shards, gateway: usize) -> String {
-    let mut names = (1..100).map(|number| format!("DEV{gateway}_{number}"));
+    device_with_prefix(shards, gateway, &format!("DEV{gateway}_"))
+}
+
+/// Returns a further device of the first member.
+fn second_device(shards: &Shards) -> String {
+    device_with_prefix(shards, 1, "SECOND")
+}
+
+fn device_with_prefix(shards: &Shards, gateway: usize, prefix: &str) -> String {
+    let mut names = (1..100).map(|number| format!("{prefix}{number}"));
     let belongs = |name: &String| {
         succeeds(&shards[0], &format!("devices add {name}"), "");
         shards.owner(name) == gateway
@@ -144,6 +153,19 @@ fn message_for_a_misspelt_device_can_be_sent_again() {
         succeeds(gateway, "devices add TYPO", "");
         assert_eq!(gateway.device("TYPO").unwrap()["waiting"], 0);
     });
+}
+
+#[test]
+fn expired_order_no_longer_counts_as_parked() {
+    let gateway = start(&[LISTED, REWRITE, DEDUPLICATE]);
+    in_transit::put_expiring_order(&gateway, "NEW");
+    wait_for_unknown_devices(&gateway, 1);
+    wait_for_keys(&gateway, &[]);
+    put(&gateway, "ORDERS%NEW", "again", "--property order=1");
+    wait_for_unknown_devices(&gateway, 1);
+    succeeds(&gateway, "park list --csv", "\nNEW,1,");
+    succeeds(&gateway, "park release NEW", "has 1 message waiting");
+    assert_eq!(pull(&gateway, "NEW", 1), ["again"]);
 }
 
 #[test]

@@ -92,6 +92,11 @@ impl WatchedMessages {
         unconfirmed
     }
 
+    /// Returns whether a receiver's answer awaits [`Self::take_ended`], and concerns a message whose keys may have been freed.
+    pub(in crate::core) fn has_late_confirmation(&self, now_ms: u64) -> bool {
+        self.confirmed.iter().any(|(record, _)| self.is_overdue(*record, now_ms))
+    }
+
     /// Returns whether the first record that these operations write is watched.
     pub(in crate::core) fn has_first_written(&self, ops: &[Op]) -> bool {
         first_written(ops).is_some_and(|(record, _)| self.messages.contains_key(&record))
@@ -134,15 +139,15 @@ impl WatchedMessages {
         let mut records = self.with_claim(claim);
         records.retain(|record| is_in_transit(*record) || is_scheduled(*record));
         for record in &records {
-            self.mark_superseded(*record, commit);
+            self.mark_superseded(*record, true, commit);
         }
         !records.is_empty()
     }
 
-    /// Returns the trail of a message in transit that must be discarded instead of being sent.
+    /// Returns the trail of a message that must be discarded instead of being sent.
     pub(in crate::core) fn withdrawn(&self, record: Id) -> Option<&Trail> {
-        let message = self.transit(record)?;
-        message.risks.is_superseded.then_some(&message.trail)
+        let message = self.messages.get(&record)?;
+        message.risks.is_withdrawn.then_some(&message.trail)
     }
 
     pub(super) fn transit(&self, record: Id) -> Option<&Watched> {

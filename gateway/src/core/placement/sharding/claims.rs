@@ -18,7 +18,7 @@ use super::member::{lane_of, send_to_hub};
 use super::note::{Routed, Subject, Upstream};
 use super::route::to_entry;
 use super::topology::{Member, MemberName, StoreTag, Topology};
-use crate::core::exit_state::{ClaimChange, Risks};
+use crate::core::exit_state::{ClaimChange, MovingKeys, Risks};
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::Placement;
 use crate::core::placement::peer_claims::kept_on;
@@ -93,6 +93,15 @@ impl Placement {
         let note = Routed::KeepForRecipients { claims: trail.claims, subject: Subject(msg_id), expiry_ms };
         for member in topology.serving() {
             self.add_routed((member, false), &empty_entry(), &note, unit);
+        }
+    }
+
+    /// Sends keys that count for one device each to all members. They overtake the messages to which they apply.
+    pub(in crate::core::placement) fn share_recipients_keys(&self, keys: &MovingKeys, unit: &mut Unit<'_>) {
+        let Some(sharding) = self.sharding.as_ref().filter(|_| !keys.is_empty()) else { return };
+        let entry = to_entry(None, &DeviceMessage::new(redrive_queue(), keys.encode().into()));
+        for member in sharding.topology.serving() {
+            self.add_routed((member, false), &entry, &Routed::RecipientsKeys, unit);
         }
     }
 
@@ -208,7 +217,7 @@ impl Placement {
 /// Keeps the keys of a group's message for the devices here that have had it, or still can.
 pub(super) fn keep_for_recipients(claims: &[Claim], msg_id: MsgId, expiry_ms: u64, unit: &mut Unit<'_>) {
     let now_ms = unit.turn.now.wall_ms;
-    let Stores { exit_state, area, .. } = &mut *unit.stores;
+    let area = &unit.stores.area;
     // An expired copy counts as waiting until it is swept.
     let is_missed = |copy: &CopyView| match copy.state {
         CopyState::Waiting => expiry_ms <= now_ms,
@@ -217,7 +226,12 @@ pub(super) fn keep_for_recipients(claims: &[Claim], msg_id: MsgId, expiry_ms: u6
     let missed = area.copies(msg_id, CopyRef::MIN).filter(is_missed);
     let missed = BTreeSet::from_iter(missed.filter_map(|copy| area.name_of(copy.number)));
     let recipients = area.certain_recipients(msg_id, |device| !missed.contains(device));
-    exit_state.keep_for_recipients(claims, msg_id, &recipients, now_ms, &mut unit.record);
+    store_recipients_keys(MovingKeys::for_recipients(claims, msg_id, &recipients), unit);
+}
+
+pub(super) fn store_recipients_keys(keys: MovingKeys, unit: &mut Unit<'_>) {
+    let Stores { exit_state, watched, .. } = &mut *unit.stores;
+    exit_state.import(keys, watched, unit.turn.now.wall_ms, &mut unit.turn.batch);
 }
 
 /// Returns whether a member may miss, or have missed, that the hub frees keys. Its own must then give way to the hub's.

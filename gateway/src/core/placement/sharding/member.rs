@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 use store::{Commit, Id, UnitId};
 
 use super::Sharding;
-use super::claims::{ends_term, keep_for_recipients};
+use super::claims::{ends_term, keep_for_recipients, store_recipients_keys};
 use super::note::{Part, Routed, Stub, Upstream};
 use super::original::{Original, to_trailer};
 use super::queues::{AppliedEntries, HUB_QUEUE, NOT_QUEUED, Refused};
 use super::resize::ShardingError;
 use super::route::to_entry;
 use super::topology::{Phase, Topology};
-use crate::core::exit_state::ClaimChange;
+use crate::core::exit_state::{ClaimChange, MovingKeys};
 use crate::core::messages::{Delivery, DevicePutBody, Disposition, Refusal, Transfer, TransferResult};
 use crate::core::placement::Placement;
 use crate::core::undelivered::policy::{Custody, RefusalSource, Verdict};
@@ -233,7 +233,7 @@ impl Placement {
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
                 unit.turn.batch.deduplicate(message.payload.clone());
-                let stored = self.store_release(*device, *scope, message, release, unit);
+                let stored = Self::store_release(*device, *scope, message, release, unit);
                 let is_stored = stored.map_err(refusal)?;
                 if may_miss_everyone(release) {
                     self.watch_copying(message, first_op, scope.len(), unit);
@@ -251,6 +251,10 @@ impl Placement {
             }
             (_, Routed::KeepForRecipients { claims, subject, expiry_ms }) => {
                 keep_for_recipients(claims, subject.0, *expiry_ms, unit);
+                return Ok(Disposition::Moved);
+            }
+            (Delivery::Queue { message }, Routed::RecipientsKeys) => {
+                store_recipients_keys(MovingKeys::decode(&message.payload).unwrap_or_default(), unit);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::Duplicate { device, subject, why }) => {

@@ -54,6 +54,8 @@ pub(crate) enum Routed {
     FreeClaims { claims: Vec<Claim> },
     /// The keys of a group's message that the hub has freed without knowing whether any device has it.
     KeepForRecipients { claims: Vec<Claim>, subject: Subject, expiry_ms: u64 },
+    /// Keys that count for one device each, as the entry's data.
+    RecipientsKeys,
     /// A put that only the hub has found to be a duplicate, for its device's history.
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
@@ -159,6 +161,7 @@ impl Routed {
             self,
             Self::FreeClaims { .. }
                 | Self::KeepForRecipients { .. }
+                | Self::RecipientsKeys
                 | Self::Duplicate { .. }
                 | Self::Scheduled { .. }
                 | Self::ScheduledPart(_)
@@ -189,6 +192,7 @@ impl Routed {
             | Self::LetterRecords
             | Self::FreeClaims { .. }
             | Self::KeepForRecipients { .. }
+            | Self::RecipientsKeys
             | Self::Duplicate { .. }
             | Self::Scheduled { .. }
             | Self::ScheduledPart(_)

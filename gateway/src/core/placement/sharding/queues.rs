@@ -34,7 +34,7 @@ pub(crate) enum Queue {
     ToHub,
 }
 
-/// The lane of an entry in a queue to a member. Entries are sent in the order of their ids, whatever their lanes.
+/// The lane of an entry in a queue to a member. Entries are sent in the order of their ids, except for [`LaneContent::Keys`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lane {
     /// The step during or after which the entry was routed.
@@ -51,7 +51,8 @@ pub(super) enum LaneContent {
     Cancellations = 1,
     /// Parked messages and the records of dead letters from the old owner.
     MovingWithSlot = 2,
-    FreedKeys = 3,
+    /// Changes to keys, which overtake all other entries.
+    Keys = 3,
 }
 
 /// An entry that its receiver has applied, with the reason if that was to refuse it to its waiting device, or [`NOT_QUEUED`].
@@ -72,7 +73,7 @@ pub(crate) struct Pull {
     pub(crate) deferred: Vec<u64>,
     /// Whether the lanes that wait should be sent again now.
     pub(crate) ends_delays: bool,
-    /// Whether the receiver is blocked, and takes only the entries that may overtake: cancellations and freed keys.
+    /// Whether the receiver is blocked, and takes only the entries that may overtake: cancellations and keys.
     pub(crate) wants_only_cancellations: bool,
     /// Whether the response should wait a while for an entry.
     pub(crate) waits: bool,
@@ -148,8 +149,8 @@ impl Queue {
 
 impl Lane {
     pub(super) fn from_key(key: u64) -> Self {
-        use LaneContent::{Cancellations, FreedKeys, Messages, MovingWithSlot};
-        let content = [Messages, Cancellations, MovingWithSlot, FreedKeys][(key >> 1 & 3) as usize];
+        use LaneContent::{Cancellations, Keys, Messages, MovingWithSlot};
+        let content = [Messages, Cancellations, MovingWithSlot, Keys][(key >> 1 & 3) as usize];
         Self { epoch: key >> 3, is_held: key & 1 != 0, content }
     }
 
@@ -305,11 +306,16 @@ impl Placement {
             stores.watched.note_confirmed(accepted.map(|(id, _)| Id::from_u64(*id)), pull.knows_claims);
         }
         delete_applied(&name, &pull.applied, stores, turn);
+        // This can add keys that must precede a resend.
+        if stores.watched.has_late_confirmation(now.wall_ms) {
+            self.settle_claims(false, stores, turn);
+        }
         pull.deferred.iter().for_each(|id| _ = stores.outbox.hold(now, &name, Id::from_u64(*id)));
         if pull.ends_delays {
             stores.outbox.end_delays(now, &name);
         }
 
+        let topology = self.topology();
         let is_holding = topology
             .step
             .as_ref()
@@ -320,11 +326,15 @@ impl Placement {
         let is_selected = |key| {
             let lane = Lane::from_key(key);
             let is_held = lane.is_held && lane.epoch == topology.epoch && is_holding;
-            let may_overtake = lane.content == LaneContent::FreedKeys
-                || lane.content == LaneContent::Cancellations && cancellations_overtake;
+            let may_overtake = lane.content == LaneContent::Cancellations && cancellations_overtake;
             queue == Queue::ToHub || (!is_held && (!pull.wants_only_cancellations || may_overtake))
         };
-        let mut entries = stores.outbox.first_entries(now, &name, BATCH_MAX, is_selected);
+        let has_keys = |key| queue != Queue::ToHub && Lane::from_key(key).content == LaneContent::Keys;
+        let mut entries = stores.outbox.first_entries(now, &name, (BATCH_MAX.0, u64::MAX), has_keys);
+        let limits = (BATCH_MAX.0 - entries.len(), BATCH_MAX.1);
+        entries.extend(
+            stores.outbox.first_entries(now, &name, limits, |key| is_selected(key) && !has_keys(key)),
+        );
         // By the receiver's clock, the message that a resend repeats may not have expired.
         if let Some(resend) = stores.watched.first_resend(entries.iter().map(|(id, _)| *id), now.wall_ms) {
             entries.truncate(resend);

@@ -188,17 +188,15 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) {
         let topology = self.topology();
-        let Some((member, is_held)) = entry.device.and_then(|device| topology.destination(Slot::of(&device)))
-        else {
-            return;
-        };
+        let Some(device) = entry.device else { return };
+        let Some((member, is_held)) = topology.destination(Slot::of(&device)) else { return };
         // A parked message is older than those in the held lane.
         let is_ahead = is_parked && topology.step.as_ref().is_some_and(|step| step.phase == Phase::Moving);
         let note = if is_parked { Routed::Parked } else { Routed::Plain.with_original(original) };
         let first_op = unit.turn.batch.ops().len();
         self.add_routed((member, is_held && !is_ahead), entry, &note, unit);
         if !is_parked {
-            self.watch_claims(&entry.message, first_op, Stay::Transit, unit);
+            self.watch_claims(&entry.message, first_op, Stay::Routed(device), unit);
         }
     }
 
@@ -238,7 +236,7 @@ impl Placement {
         let content = match note {
             Routed::Cancel { .. } => LaneContent::Cancellations,
             Routed::Parked | Routed::LetterRecords => LaneContent::MovingWithSlot,
-            Routed::FreeClaims { .. } => LaneContent::FreedKeys,
+            Routed::FreeClaims { .. } | Routed::RecipientsKeys => LaneContent::Keys,
             _ => LaneContent::Messages,
         };
         let lane = Lane { epoch: self.sharding.as_ref()?.topology.epoch, is_held, content };

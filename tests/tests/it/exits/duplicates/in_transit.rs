@@ -27,7 +27,7 @@ fn start_with_proxy(settings: &str) -> (Shards, String) {
     (shards, device)
 }
 
-fn put_expiring_order(hub: &Service, device: &str) {
+pub(super) fn put_expiring_order(hub: &Service, device: &str) {
     let mut properties = Properties::default();
     properties.set("order", "1".into()).unwrap();
     let mut md = Mqmd { expiry: 30, ..mq::persistent() };
@@ -161,12 +161,7 @@ fn order_for_a_group_arrives_once_whether_or_not_the_first_has_reached_its_membe
 fn resend_to_a_group_reaches_only_the_device_that_has_missed_the_first() {
     let (shards, reader) = start_with_proxy("");
     let [hub, member] = [&shards[0], &shards[1]];
-    let mut others = (1..100).map(|number| format!("OFFLINE{number}"));
-    let offline = others.find(|name| {
-        succeeds(hub, &format!("devices add {name}"), "");
-        shards.owner(name) == 1
-    });
-    let offline = offline.unwrap();
+    let offline = second_device(&shards);
     succeeds(hub, &format!("groups add north {reader} {offline}"), "");
     shards.links.refuse(is_confirmation);
     put_expiring_order(hub, "/north");
@@ -184,6 +179,77 @@ fn resend_to_a_group_reaches_only_the_device_that_has_missed_the_first() {
     succeeds(hub, "exits state clear deduplicate m:1 --yes", "");
     put(hub, "ORDERS%/north", "on purpose", "--property order=1");
     assert_eq!(pull(hub, &reader, 1), ["on purpose"]);
+    succeeds(hub, "exits state clear deduplicate m:1 --yes", "");
+    put(hub, &format!("ORDERS%{reader}"), "direct", "--property order=1");
+    assert_eq!(pull(hub, &reader, 1), ["direct"]);
+    assert_eq!(hub.depth(DEAD_LETTERS), 0);
+}
+
+#[test]
+fn resend_to_a_group_leaves_out_the_device_that_has_had_a_direct_order() {
+    for options in ["", "--property mqe_retain=true --property mqe_replace=list", "--property mqe_waves=100%"]
+    {
+        let (mut shards, reader) = start_with_proxy("");
+        let other = second_device(&shards);
+        succeeds(&shards[0], &format!("groups add north {reader} {other}"), "");
+        shards.links.refuse(is_confirmation);
+        put_expiring_order(&shards[0], &reader);
+        assert_eq!(pull(&shards[1], &reader, 1), ["first"]);
+        wait_until_free(&shards[0], "m:1");
+        put(&shards[0], "ORDERS%/north", "again", &format!("--property order=1 {options}"));
+        shards[0].wait_until_transferred();
+        shards[0].kill();
+        shards[0].restart();
+
+        shards.links.refuse(|_| false);
+        let [hub, member] = [&shards[0], &shards[1]];
+        assert_eq!(pull(member, &other, 1), ["again"]);
+        put(hub, "ORDERS%/north", "end", "");
+        assert_eq!(pull(member, &reader, 1), ["end"]);
+        wait::until("a healthy status", TIMEOUT, || hub.problems().is_empty().then_some(()));
+    }
+}
+
+#[test]
+fn refused_copy_of_a_resend_can_be_retried() {
+    let (shards, reader) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let other = second_device(&shards);
+    succeeds(hub, &format!("groups add north {reader}"), "");
+    succeeds(hub, &format!("groups add both {reader} {other}"), "");
+    succeeds(hub, &format!("devices disable {other} --intake refuse"), "");
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(hub, "/north");
+    assert_eq!(pull(member, &reader, 1), ["first"]);
+    wait_until_free(hub, "m:1");
+    put(hub, "ORDERS%/both", "again", "--property order=1");
+    hub.wait_until_transferred();
+
+    shards.links.refuse(|_| false);
+    wait_for_depth(hub, DEAD_LETTERS, 1);
+    succeeds(hub, &format!("devices enable {other} && gw dead-letters retry --all --yes"), "");
+    assert_eq!(pull(member, &other, 1), ["again"]);
+    put(hub, "ORDERS%/both", "late", "--property order=1");
+    put(hub, "ORDERS%/both", "end", "");
+    assert_eq!([pull(member, &reader, 1), pull(member, &other, 1)], [["end"], ["end"]]);
+}
+
+#[test]
+fn scheduled_resend_is_discarded_like_any_other() {
+    let (shards, device) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(hub, &device);
+    assert_eq!(pull(member, &device, 1), ["first"]);
+    wait_for_keys(hub, &[]);
+    let resend = put(hub, &format!("ORDERS%{device}"), "again", &format!("--property order=1 {IN_AN_HOUR}"));
+    wait::until("the schedule", TIMEOUT, || {
+        run_tool(hub, &["deliveries", "list"]).contains("scheduled").then_some(())
+    });
+
+    shards.links.refuse(|_| false);
+    assert_discarded_once(hub, hub);
+    succeeds(hub, &format!("trace {resend}"), "key m:1");
     assert_eq!(hub.depth(DEAD_LETTERS), 0);
 }
 
@@ -285,13 +351,18 @@ fn start_with_channel(attributes: &str) -> (QueueManagerPair, FaultProxy) {
     let gateway = start(&[REWRITE, DEDUPLICATE, KEEP]);
     let mut pair = QueueManagerPair { one: gateway, two: linked::queue_manager(GATEWAY, "FAR") };
     pair.two.restart();
-    let link = FaultProxy::start(pair.two.mq()).unwrap();
-    QueueManagerPair::CHANNEL.define(&pair.one, pair.one.mq(), &pair.two, link.address(), attributes);
-    pair.one.mqsc("DELETE QLOCAL(DEV.QUEUE.1)");
-    pair.one.mqsc("DEFINE QREMOTE(DEV.QUEUE.1) RNAME(DEV.QUEUE.1) RQMNAME(FAR)");
-    QueueManagerPair::CHANNEL.start(&pair.one, &pair.two);
-    QueueManagerPair::CHANNEL.wait_until(&pair.one, "RUNNING");
+    let link = start_channel(&pair.one, &pair.two, attributes);
     (pair, link)
+}
+
+fn start_channel(gateway: &Service, far: &Service, attributes: &str) -> FaultProxy {
+    let link = FaultProxy::start(far.mq()).unwrap();
+    QueueManagerPair::CHANNEL.define(gateway, gateway.mq(), far, link.address(), attributes);
+    gateway.mqsc("DELETE QLOCAL(DEV.QUEUE.1)");
+    gateway.mqsc("DEFINE QREMOTE(DEV.QUEUE.1) RNAME(DEV.QUEUE.1) RQMNAME(FAR)");
+    QueueManagerPair::CHANNEL.start(gateway, far);
+    QueueManagerPair::CHANNEL.wait_until(gateway, "RUNNING");
+    link
 }
 
 /// Makes a put, and holds the confirmation of its batch.
@@ -319,6 +390,22 @@ fn put_that_a_channel_has_in_doubt_arrives_once() {
     expect_puts(&pair.two, "DEV.QUEUE.1", &["1"]);
     wait_for_keys(&pair.one, &[]);
     assert_resend_is_discarded(&pair, confirmation);
+}
+
+#[test]
+fn members_resend_to_another_queue_is_reported() {
+    let (shards, device) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let mut far = linked::queue_manager(GATEWAY, "FAR");
+    far.restart();
+    let link = start_channel(hub, &far, "");
+    let confirmation = hold_confirmation(&link, || post_expiring(member, &device, "1"));
+    expect_puts(&far, "DEV.QUEUE.1", &["1"]);
+    wait_for_keys(member, &[]);
+    assert_eq!(post_order(member, &device, "DEV.QUEUE.2", "1"), 201);
+    wait_for_depth(hub, "DEV.QUEUE.2", 1);
+    drop(confirmation);
+    hub.wait_until_problem("key d:1 may both arrive");
 }
 
 #[test]

@@ -53,6 +53,33 @@ fn resend_reaches_only_the_members_that_have_not_had_it() {
 }
 
 #[test]
+fn keys_from_a_former_peer_apply_in_a_sharded_gateway() {
+    let mut peers = start_peers(DEDUPLICATE);
+    let old = &peers.gateways[0];
+    put_to_group(old, "GATE1", "group", "", "");
+    put(old, "ORDERS%DEV1", "direct", "--property order=direct");
+    assert_eq!(pull(old, "DEV1", 2), ["group", "direct"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    let hub = &mut peers.gateways[1];
+    hub.stop();
+    let mut config: toml::Table = fs::read_to_string(hub.config_file()).unwrap().parse().unwrap();
+    config.remove("peer");
+    let address = integration_tests::service::free_address();
+    let sharding =
+        format!("[sharding]\nlisten = '{address}'\nhub = '{address}'\nsecret_file = 'sharding.secret'");
+    fs::write(hub.config_file(), format!("{config}{sharding}")).unwrap();
+    fs::write(hub.config_file().with_file_name("sharding.secret"), "s".repeat(32)).unwrap();
+    hub.restart();
+
+    for order in ["group", "direct", "end"] {
+        put_to_group(hub, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(hub, "DEV3", 3), ["group-again", "direct-again", "end-again"]);
+    assert_eq!(pull(hub, "DEV1", 1), ["end-again"]);
+}
+
+#[test]
 fn member_whose_copy_has_expired_gets_the_order_at_its_new_gateway() {
     let peers = start_peers(DEDUPLICATE);
     let [old, new] = &peers.gateways;
