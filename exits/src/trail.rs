@@ -87,6 +87,9 @@ pub struct Trail {
     /// [`Claim::until_s`] among those.
     #[serde(skip_serializing_if = "is_default")]
     pub repeats_until_s: Option<u64>,
+    /// The reason and the explanation of a letter without a destination, while it is parked.
+    #[serde(skip_serializing_if = "is_default")]
+    pub refusal: Option<(i32, Option<String>)>,
     /// The keys that it owns.
     #[serde(skip_serializing_if = "is_default")]
     pub claims: Vec<Claim>,

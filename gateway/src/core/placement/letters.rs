@@ -12,9 +12,10 @@ use super::Placement;
 use super::claims::Stay;
 use super::sharding::member::{send_letter, send_report, send_reroute};
 use super::sources::{default_source_alias, without_alias};
+use super::transit::as_checked_here;
 use crate::core::undelivered::letter::{DeadLetter, share_data};
 use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
-use crate::core::undelivered::trail::set_trail;
+use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::{RequestedReport, entry_reporter, report_entry, reporter};
@@ -89,7 +90,11 @@ impl Placement {
 
         let DeadLetter { queue, q_mgr, reason, .. } = *letter;
         let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-        set_trail(&mut message, letter.trail());
+        let mut trail = letter.trail().cloned().unwrap_or_default();
+        if queue.is_blank() {
+            trail.refusal = Some((reason.0, letter.explanation.clone()));
+        }
+        set_trail(&mut message, Some(&trail));
         self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, unit)
     }
 
@@ -213,7 +218,7 @@ impl Placement {
     pub(in crate::core) fn retry_put(
         &self,
         device: &DeviceName,
-        message: DeviceMessage,
+        mut message: DeviceMessage,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
         // The message was parked, and its device's slot has moved.
@@ -222,17 +227,22 @@ impl Placement {
             return Ok(());
         }
 
+        let mut trail = trail_of(&message, None);
+        let refusal = trail.refusal.take();
+        if refusal.is_some() {
+            set_trail(&mut message, Some(&trail));
+        }
+
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
         let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
-        if message.via_queue.is_blank() && letter.trail().is_some_and(|trail| trail.sender().is_some()) {
+        if message.via_queue.is_blank() && trail.sender().is_some() {
             // The put has no destination, so an operator must give it one.
             letter.queue = QName::BLANK;
             letter.q_mgr = message.via_qmgr;
-            letter.reason = Reason::UNKNOWN_OBJECT_NAME;
-            let why =
-                "it was refused and kept without a destination, and then parked; redirect it to a queue";
-            return self.put_dead_letter(letter.explained(Some(why.to_owned())), None, unit);
+            let (reason, explanation) = refusal.unwrap_or((Reason::UNKNOWN_OBJECT_NAME.0, None));
+            letter.reason = Reason(reason);
+            return self.put_dead_letter(letter.explained(explanation), None, unit);
         }
 
         let needs_exits = is_unchecked_put(&letter);
@@ -241,9 +251,7 @@ impl Placement {
             && !self.addressing.names.contains(&q_mgr)
             && !self.is_device(q_mgr, unit.stores)
             && !self.may_be_members_device(&letter, unit);
-        let mut trail = letter.trail().filter(|_| has_last_check).cloned().unwrap_or_default();
-        // Its member has freed the keys, and does not learn of this put.
-        trail.claims.iter_mut().for_each(|claim| claim.checked_by = None);
+        let trail = letter.trail().filter(|_| has_last_check).map(as_checked_here).unwrap_or_default();
         let msg_id = message.descriptor.msg_id;
         if let Some(duplicate) = unit.find_duplicate(&trail) {
             unit.discard_and_trace(&duplicate, msg_id);
@@ -292,11 +300,9 @@ impl Placement {
         self.put_dead_letter(letter, None, unit)
     }
 
-    /// Returns whether only a member can resolve the address of a message from MQ, as after a redirect.
+    /// Returns whether only a member can resolve a message's address.
     fn may_be_members_device(&self, letter: &DeadLetter, unit: &Unit<'_>) -> bool {
-        self.sharding.is_some()
-            && letter.trail().is_none_or(|trail| trail.sender().is_none())
-            && self.unrouted_name(letter.queue, letter.q_mgr, unit.stores).is_some()
+        self.sharding.is_some() && self.unrouted_name(letter.queue, letter.q_mgr, unit.stores).is_some()
     }
 
     fn put_again_locally(

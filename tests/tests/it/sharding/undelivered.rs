@@ -174,6 +174,25 @@ fn put_that_a_member_refused_goes_to_the_default_source() {
 }
 
 #[test]
+fn parked_put_without_a_destination_keeps_its_reason() {
+    let shards = start(1, "[devices]\nmay_put = ['DEV.QUEUE.1']");
+    let hub = &shards[0];
+    let [_, device] = one_of_each(&shards, &add_devices(&shards, 8));
+    hub.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)");
+    let mut client = Client::connect(&shards[1], mqtt::connect(&device, true), false);
+    let topic = format!("devices/{device}/out/DEV.QUEUE.2");
+    client.send(Packet::Publish(mqtt::publish(&topic, QoS::AtMostOnce, 0, "forbidden")));
+    succeeds(hub, &format!("messages set-aside {}", wait_for_blocking(hub, "outbox")), "");
+    wait::until("the parked put", TIMEOUT, || (list(&shards, "park list").len() == 1).then_some(()));
+
+    hub.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(ENABLED)");
+    succeeds(hub, "park release GATE1", "");
+    let (reason, data) = crate::mqtt::dead_letters(hub, 1).remove(0);
+    assert_eq!(reason, Reason::NOT_AUTHORIZED);
+    assert!(data.ends_with(b"forbidden"));
+}
+
+#[test]
 fn put_stops_being_reported_after_a_pause_of_the_sources() {
     let shards = start(0, "");
     let hub = &shards[0];

@@ -144,6 +144,22 @@ fn released_put_is_checked_and_takes_its_key() {
 }
 
 #[test]
+fn released_put_reaches_a_members_device() {
+    let (shards, sender) = hub_and_member("[devices]\nonboarding = 'listed'\nmay_put = ['*@*']\n");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let recipient = second_device(&shards);
+    succeeds(hub, &format!("devices remove {recipient} --yes"), "");
+    hub.mqsc(&format!("ALTER QLOCAL({DEAD_LETTERS}) PUT(DISABLED)"));
+    assert_eq!(post_order(member, &sender, &format!("ORDERS@{recipient}"), "1"), 201);
+    hub.wait_until_problem("parked");
+    hub.mqsc(&format!("ALTER QLOCAL({DEAD_LETTERS}) PUT(ENABLED)"));
+
+    succeeds(hub, &format!("devices add {recipient} && gw park release GATE1"), "");
+    assert_eq!(pull(member, &recipient, 1).len(), 1);
+    wait_for_keys(hub, &["d:1"]);
+}
+
+#[test]
 fn hub_decides_on_the_puts_of_a_restored_member() {
     let (mut shards, device) = hub_and_member("");
     assert_eq!(arrivals(&shards[1], &device, &["1", "2"], &shards[0]), ["1", "2"]);
