@@ -119,12 +119,13 @@ fn count_copies(report: &DeliveryReport, filter: CopyFilter) -> u64 {
 }
 
 pub(in crate::core) fn copy_report(
-    CopyView { at, number, state, result, .. }: CopyView,
+    CopyView { at, number, unnumbered, state, result, .. }: CopyView,
     stores: &Stores,
 ) -> CopyReport {
+    let name = stores.area.name_of(number).or(unnumbered);
     CopyReport {
-        name: stores.area.name_of(number).map(|name| name.to_string()),
-        id: stores.area.name_of(number).and_then(|name| stores.distinct_id(&name)),
+        name: name.map(|name| name.to_string()),
+        id: name.and_then(|name| stores.distinct_id(&name)),
         state: state.name().to_owned(),
         result: result.map(|result| result.name().to_owned()),
         text: stores.area.failure_text(at).map(str::to_owned),

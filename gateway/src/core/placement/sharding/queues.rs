@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut};
 use mq_wire::Reason;
+use mqe::area::CopyState;
 use mqe::outbox::OutboxEntry;
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Record, Recovered};
@@ -251,13 +252,19 @@ impl Placement {
     ) -> anyhow::Result<()> {
         let mut entry = OutboxEntry::from_record(&record.envelope, record.body)?;
         let mut receipt = None;
+        let mut was_held = false;
         if let Queue::To(member) = queue {
             let mut note: Routed = parse_note(OutboxEntry::split_note(&record.envelope).0)?;
             note.take_original(&mut entry)?;
             receipt = note.stub().map(|stub| (member, stub));
+            was_held = matches!(note, Routed::Direct { was_held: true, .. });
         }
 
         let mut unit = Unit::begin(stores, turn);
+        // Unlike any other duplicate, it has a delivery record already.
+        if was_held && let Some(to) = entry.device {
+            self.record_refused(to, &entry.message, CopyState::Discarded, &mut unit);
+        }
         if let (Some(sharding), Some((member, stub))) = (&mut self.sharding, receipt) {
             sharding.merges.add_receipt(member, stub, false, None, &mut unit.record);
         }

@@ -1,5 +1,7 @@
 //! A message that has arrived is not repeated, although it expires before its sender learns of that.
 
+use std::time::{Duration, SystemTime};
+
 use integration_tests::fault_proxy::HeldSegment;
 use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::remote;
@@ -235,22 +237,34 @@ fn refused_copy_of_a_resend_can_be_retried() {
 }
 
 #[test]
-fn scheduled_resend_is_discarded_like_any_other() {
-    let (shards, device) = start_with_proxy("");
-    let [hub, member] = [&shards[0], &shards[1]];
-    shards.links.refuse(is_confirmation);
-    put_expiring_order(hub, &device);
-    assert_eq!(pull(member, &device, 1), ["first"]);
-    wait_for_keys(hub, &[]);
-    let resend = put(hub, &format!("ORDERS%{device}"), "again", &format!("--property order=1 {IN_AN_HOUR}"));
-    wait::until("the schedule", TIMEOUT, || {
-        run_tool(hub, &["deliveries", "list"]).contains("scheduled").then_some(())
-    });
+fn scheduled_resend_is_discarded_before_or_after_its_time() {
+    for (delay_s, is_released) in [(3_600, false), (3, true)] {
+        let (shards, device) = start_with_proxy("");
+        let [hub, member] = [&shards[0], &shards[1]];
+        shards.links.refuse(is_confirmation);
+        put_expiring_order(hub, &device);
+        assert_eq!(pull(member, &device, 1), ["first"]);
+        wait_for_keys(hub, &[]);
+        let time = format!("--property mqe_not_before=$(($(date +%s) + {delay_s}))000");
+        let options = format!("--property order=1 {time} --property mqe_summary=true --reply-to DEV.QUEUE.2");
+        let resend = put(hub, &format!("ORDERS%{device}"), "again", &options);
+        let is_scheduled = || run_tool(hub, &["deliveries", "list"]).contains("scheduled");
+        hub.wait_until_transferred();
+        wait::until("the schedule", TIMEOUT, || (is_released || is_scheduled()).then_some(()));
+        let due = SystemTime::now() + Duration::from_secs(if is_released { delay_s } else { 0 });
+        wait::until("the release", TIMEOUT, || {
+            (SystemTime::now() > due && is_scheduled() != is_released).then_some(())
+        });
 
-    shards.links.refuse(|_| false);
-    assert_discarded_once(hub, hub);
-    succeeds(hub, &format!("trace {resend}"), "key m:1");
-    assert_eq!(hub.depth(DEAD_LETTERS), 0);
+        shards.links.refuse(|_| false);
+        assert_discarded_once(hub, hub);
+        succeeds(hub, &format!("trace {resend}"), "key m:1");
+        wait_for_depth(hub, "DEV.QUEUE.2", 1);
+        let summary = app(hub).drain("DEV.QUEUE.2").remove(0);
+        let summary: serde_json::Value = serde_json::from_slice(&summary.data).unwrap();
+        assert_eq!(summary["missing"], serde_json::json!([{ "name": device, "state": "discarded" }]));
+        assert_eq!(hub.depth(DEAD_LETTERS), 0);
+    }
 }
 
 #[test]

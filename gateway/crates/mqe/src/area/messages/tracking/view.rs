@@ -83,6 +83,8 @@ pub struct CopyView {
     pub at: CopyRef,
     /// The device's number: see `Area::name_of`. It is the group's if the message ended before it was copied.
     pub number: u32,
+    /// The device, if it has no number here, as at a hub that has refused a held message for a member's device.
+    pub unnumbered: Option<DeviceName>,
     /// The state.
     pub state: CopyState,
     /// Whether it came with its device from another gateway or member.
@@ -346,6 +348,8 @@ impl Messages {
             CopyView {
                 at,
                 number: copy.number.0,
+                unnumbered: (copy.number == DeviceNumber::NONE && !record.address.is_class())
+                    .then_some(record.address),
                 state: if is_in_flight { CopyState::InDoubt } else { copy.reported_state() },
                 is_imported: record.origin == Origin::Imported,
                 is_summarized: record.is_summarized(),
