@@ -31,6 +31,7 @@ mod rollout;
 mod send;
 pub(crate) mod server;
 mod store;
+mod versions;
 
 use std::collections::BTreeMap;
 
@@ -89,6 +90,7 @@ pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, HistogramReport, SegmentReport};
 pub(crate) use store::{BackupRequest, DirectoryIdentity, StoreReport};
+pub(crate) use versions::{BehindReport, HoldersReport, VersionReport};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

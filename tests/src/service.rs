@@ -155,6 +155,11 @@ impl Service {
         &self.program
     }
 
+    /// Sets the program for the next start, and for the commands.
+    pub fn set_program(&mut self, program: &str) {
+        self.program = program.into();
+    }
+
     /// Returns the path of the file that [`Self::with_config`] writes.
     pub fn config_file(&self) -> PathBuf {
         self.folder().join("under-test.toml")

@@ -189,6 +189,7 @@ impl Core {
     pub(super) fn begin_turn(&mut self) -> Turn {
         self.storage.measure_stored_bytes(&mut self.stores);
         self.stores.area.suspend_tracking(!self.storage.is_store_upgraded());
+        self.stores.area.set_older_reader(self.storage.has_older_node() || self.placement.has_older_member());
         let now = clock::now();
         let mut turn = Turn {
             now,
@@ -249,6 +250,7 @@ impl Core {
     }
 
     pub(super) fn submit(&mut self, mut turn: Turn) {
+        self.placement.announce_repeated_copies(&mut self.stores, &mut turn);
         self.placement.settle_claims(false, &mut self.stores, &mut turn);
         let Turn {
             now,

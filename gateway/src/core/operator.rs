@@ -18,3 +18,4 @@ pub(super) mod startup;
 mod states;
 pub(super) mod status;
 pub(super) mod submit;
+mod versions;

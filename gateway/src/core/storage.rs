@@ -226,4 +226,8 @@ impl Storage {
     pub(super) fn is_store_upgraded(&self) -> bool {
         self.lease.as_ref().is_none_or(|lease| lease.is_upgraded())
     }
+
+    pub(super) fn has_older_node(&self) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.has_older_node())
+    }
 }

@@ -51,6 +51,7 @@ impl Operation {
             | Self::ReloadExits {}
             | Self::ResolveChannel { .. }
             | Self::CancelMessage { .. }
+            | Self::RollBackMessage { .. }
             | Self::PauseRollout { .. }
             | Self::ResumeRollout { .. }
             | Self::RetryRollout { .. }

@@ -47,6 +47,8 @@ pub struct NodeReport {
     pub version: String,
     /// The newest database schema version that the program supports, or 0 if it is too old to report that.
     pub schema_version_max: u32,
+    /// The level of what the program can read within that schema, or 0 for version 0.1.14 and earlier ones.
+    pub feature_level: u32,
     /// Digests of the configuration that must be identical on all nodes.
     pub digests: BTreeMap<String, String>,
     /// The gateway's last successful backup, as far as this node knows.
@@ -65,7 +67,16 @@ pub enum NodeRole {
     Standby,
 }
 
+impl NodeReport {
+    /// Level 1 has halted rollouts, previous versions and rollbacks.
+    pub(crate) const FEATURE_LEVEL: u32 = 1;
+}
+
 impl HaReport {
+    pub(crate) fn has_older_node(&self) -> bool {
+        self.others.iter().any(|node| node.feature_level < NodeReport::FEATURE_LEVEL)
+    }
+
     /// Returns the other nodes that are standbys without a problem.
     pub fn standbys(&self) -> impl Iterator<Item = &NodeReport> {
         self.others.iter().filter(|other| other.role == NodeRole::Standby && other.problem.is_none())

@@ -32,6 +32,12 @@ pub(crate) struct MemberReport {
     pub(crate) is_draining: bool,
     /// Whether it answered the hub's last call. Otherwise its counts are 0.
     pub(crate) responds: bool,
+    /// The version of its program, if it responds and is newer than 0.1.14.
+    #[serde(default)]
+    pub(crate) version: Option<String>,
+    /// Whether a standby of it has version 0.1.14 or an earlier one.
+    #[serde(default)]
+    pub(crate) has_older_node: bool,
     /// Number of its devices.
     pub(crate) devices: u64,
     /// Messages that it holds for them.

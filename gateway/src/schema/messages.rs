@@ -117,6 +117,9 @@ pub(crate) struct DeviceDiagnosis {
     /// Number of messages that are addressed to it and wait for their time.
     #[serde(default)]
     pub(crate) scheduled: u64,
+    /// Its position for each replacement key of its groups' retained messages and rollouts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) versions: Vec<super::VersionReport>,
 }
 
 /// The progress of a download since the gateway started.

@@ -191,6 +191,12 @@ pub(crate) enum Operation {
         #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
         message_id: String,
     },
+    /// Cancels a retained message or a rollout, and sends the previous version to the devices that have it.
+    RollBackMessage {
+        /// MsgId, in hexadecimal.
+        #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
+        message_id: String,
+    },
     /// Stops a rollout from releasing further waves.
     PauseRollout {
         /// MsgId, in hexadecimal.
@@ -320,6 +326,7 @@ impl Operation {
             Self::SetAside { id } => ReplayAction::NotRepeated(vec![id]),
             Self::ResendCurrent { device, .. } => ReplayAction::NotRepeated(vec![device]),
             Self::CancelMessage { message_id }
+            | Self::RollBackMessage { message_id }
             | Self::PauseRollout { message_id }
             | Self::ResumeRollout { message_id }
             | Self::RetryRollout { message_id } => ReplayAction::NotRepeated(vec![message_id]),

@@ -26,3 +26,4 @@ pub(crate) mod send;
 mod server;
 mod submitter;
 mod trigger;
+mod versions;

@@ -107,6 +107,10 @@ fn explain(run: &Run, violation: &Violation) -> String {
             pair.into_iter().filter(|pair| pair.iter().any(|it| violation.messages.contains(it))).flatten(),
         );
     }
+    let is_version = |number: &usize| scenario.messages[*number].key == Some(scenario::TILLS_KEY);
+    if messages.iter().any(is_version) {
+        messages.extend((0..scenario.messages.len()).filter(is_version));
+    }
     messages.sort_unstable();
     messages.dedup();
     for number in &messages {

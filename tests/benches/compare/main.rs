@@ -18,6 +18,7 @@
 //! | `interleaved` | 100 messages to 16,000 devices and 10,000 direct ones, interleaved against separately |
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `rollouts` | Current messages for 10,000 new devices, and five waves to 100,000, against plain group messages |
+//! | `versions` | A retained version to 100,000 devices, an idle gateway with 100 keys, and a million new keys (ten million with `long`) |
 //! | `large` | 100 MB: bytes written for 1,500 devices, 200 downloads against nginx, and another device's confirms meanwhile |
 //! | `uploads` | Twenty simultaneous puts of 100 MB by each route: time and peak memory |
 //! | `presence` | The cost of presence events in a reconnect storm |
@@ -43,6 +44,7 @@ mod rollouts;
 mod space;
 mod table;
 mod uploads;
+mod versions;
 
 use std::path::Path;
 
@@ -51,7 +53,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 20] = [
+const PARTS: [&str; 21] = [
     "mqtt",
     "latency",
     "templates",
@@ -65,6 +67,7 @@ const PARTS: [&str; 20] = [
     "interleaved",
     "withdrawal",
     "rollouts",
+    "versions",
     "large",
     "uploads",
     "presence",
@@ -99,6 +102,7 @@ fn main() {
                 "interleaved" => fleet::interleaved(&mut table).await,
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "rollouts" => rollouts::run(&mut table).await,
+                "versions" => versions::run(&mut table).await,
                 "large" => large::run(&mut table).await,
                 "uploads" => uploads::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,

@@ -86,7 +86,7 @@ fn poll(service: &Service, matches: impl Fn(&Value) -> bool) -> Value {
     })
 }
 
-fn wait_for_copies(service: &Service, count: usize) {
+pub(crate) fn wait_for_copies(service: &Service, count: usize) {
     wait::until("the copies", TIMEOUT, || {
         wait::pause(POLL_INTERVAL);
         (service.status()["area"]["messages"] == count).then_some(())
@@ -96,7 +96,7 @@ fn wait_for_copies(service: &Service, count: usize) {
 }
 
 /// Returns a process's processor time, once its background work has ended.
-fn time_when_idle(process: u32) -> Duration {
+pub(crate) fn time_when_idle(process: u32) -> Duration {
     wait::until("an idle gateway", TIMEOUT, || {
         let before = processor_time(process);
         wait::pause(Duration::from_secs(1));

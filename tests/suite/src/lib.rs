@@ -32,6 +32,8 @@ suites! {
     root,
     /// Marks a test that needs Patroni and etcd.
     patroni,
+    /// Marks a test that needs the last released program in `MQE_RELEASED`, and may need PostgreSQL.
+    released,
 }
 
 fn move_to_suite(test: TokenStream, suite: &str) -> TokenStream {

@@ -1,5 +1,6 @@
 //! IBM's JMS clients against the service. The checks themselves are the Java programs in `interop`.
 
+mod night;
 mod price_lists;
 mod rollout;
 mod spring;

@@ -1,7 +1,8 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
+pub(crate) mod rollback;
 mod stopping;
-mod versions;
+pub(crate) mod versions;
 
 use std::time::{Duration, SystemTime};
 
@@ -22,14 +23,14 @@ use crate::mqtt::dead_letters;
 use crate::written_bytes::pull;
 use crate::{GATEWAY, http, run_tool};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const LISTED: &str = "[devices]\nonboarding = 'listed'\n";
 const RETAIN: &str = "--property mqe_replace=list --property mqe_retain=true";
 const RESULT: &str = "--property mqe_result=true";
 const SUMMARY: &str = "--property mqe_summary=true --reply-to DEV.QUEUE.1";
 
 /// Adds the devices SHOP1 and so on, and makes the first two the group `pilot`.
-fn add_shops(gateway: &Service, count: usize) -> Vec<String> {
+pub(crate) fn add_shops(gateway: &Service, count: usize) -> Vec<String> {
     let shops = Vec::from_iter((1..=count).map(|number| format!("SHOP{number}")));
     succeeds(gateway, &format!("devices add {} && gw groups add pilot SHOP1 SHOP2", shops.join(" ")), "");
     shops
@@ -227,7 +228,7 @@ fn bad_list_stops_at_the_pilots_and_the_corrected_one_completes() {
 
     let good = put(&hq, "PRICES%/all", "good", &options);
     let summary = replies(&hq, 1).remove(0);
-    assert_eq!([&summary["rollout"]["state"], &summary["copies"]], [&json!("replaced"), &json!(2)]);
+    assert_eq!([&summary["rollout"]["state"], &summary["copies"]], [&json!("replaced"), &json!(11)]);
     wait_for_report(&gateway, &good, "/copies", 2);
     answer_waiting(&gateway, |_| &gateway, &good, "failed: busy");
     replies(&hq, 1);

@@ -36,8 +36,8 @@ use store::{Batch, Commit};
 pub use crate::released::area::*;
 #[doc(hidden)]
 pub use common::{
-    ALL_DEVICES, Audience, Deferral, Ending, GroupError, Pause, Release, Rollout, RolloutRequest,
-    RolloutStep, SenderMistake, TrackingError, Version, Wave, WaveCounts, WaveMinimum,
+    ALL_DEVICES, Audience, Deferral, Ending, GroupError, Pause, ROLLBACK_QUEUE, Release, Rollout,
+    RolloutRequest, RolloutStep, SenderMistake, TrackingError, Version, Wave, WaveCounts, WaveMinimum,
 };
 pub use common::{
     AdoptError, AreaEffect, AreaSettings, Class, Classes, EnqueueError, FleetRules, LoginSettings, MoveError,
@@ -48,10 +48,10 @@ pub use common::{
 pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 #[doc(hidden)]
 pub use messages::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DownloadStep, DownloadView, DueSummary,
-    Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecountError, ResultCounts,
-    ResultState, Scheduled, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment,
-    UncheckedMessage, VisitView,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DownloadStep, DownloadView,
+    DueSummary, Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecountError,
+    ResultCounts, ResultState, Scheduled, Stuck, SuspectView, TotalLimits, TrackingRules, TrackingStats,
+    Treatment, UncheckedMessage, VersionStanding, VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,
@@ -59,7 +59,7 @@ pub use messages::{
 };
 pub use moves::MoveView;
 #[doc(hidden)]
-pub use operations::{Admission, Arrival, Arrivals, Intake, Resend};
+pub use operations::{Admission, Arrival, Arrivals, BehindPage, Intake, Resend};
 pub use operations::{DeviceView, EnqueueOutcome, MessageState, MessageView, RemovalMode, unsettled_owners};
 pub use registry::{Access, AccessState, Credential, LoginClientInfo, Role};
 #[doc(hidden)]

@@ -13,8 +13,8 @@ use crate::cli::response::{self, ListFormat, ListingArgs};
 use crate::cli::table::{format_pairs, time_and_age};
 use crate::clock;
 use crate::schema::{
-    CopyFilter, CopyQuery, CopyReport, DeliveryKind, DeliveryQuery, DeliveryReport, Operation, human,
-    parse_msg_id,
+    BehindReport, CopyFilter, CopyQuery, CopyReport, DeliveryKind, DeliveryQuery, DeliveryReport, Operation,
+    PageQuery, human, parse_msg_id,
 };
 
 #[derive(Debug, Subcommand)]
@@ -40,6 +40,20 @@ pub(in crate::cli) enum DeliveriesCommand {
     Show(DeliveryArgs),
     /// Withdraw all waiting copies of a message, and list the devices for which it is too late
     Cancel(CancelArgs),
+    /// Cancel a retained message or a rollout, and send the previous version to the devices that have it
+    #[command(
+        after_help = "Example:\n  mqe-gateway deliveries rollback 414D5120514D312020202020202020200000010000000002"
+    )]
+    Rollback(CancelArgs),
+    /// List the devices that differ from the version that they should have
+    #[command(after_help = "Example:\n  mqe-gateway deliveries behind --limit 20")]
+    Behind {
+        /// Maximum number of entries to list [default: all]
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
+        #[command(flatten)]
+        output: ListingArgs,
+    },
     /// Stop a rollout from releasing further waves
     #[command(
         after_help = "Example:\n  mqe-gateway deliveries pause 414D5120514D312020202020202020200000010000000002"
@@ -141,6 +155,14 @@ pub(in crate::cli) fn run(command: &DeliveriesCommand) -> anyhow::Result<()> {
             device: device.clone(),
             message_id: msg_id.map(|id| id.to_string()),
         }),
+        DeliveriesCommand::Rollback(CancelArgs { msg_id, confirm, output }) => {
+            let operation = Operation::RollBackMessage { message_id: msg_id.to_string() };
+            if !output.dry_run {
+                confirm.confirm(&output.result.service, &operation)?;
+            }
+            output.operate(&operation)
+        }
+        DeliveriesCommand::Behind { limit, output } => list_behind(*limit, output),
         DeliveriesCommand::Show(args) => show(args),
         DeliveriesCommand::Cancel(args) => cancel(args),
     }
@@ -266,6 +288,18 @@ fn list_messages(
     let columns = &format!("message_id address arrived_ms state is_cancelled copies{counts}");
     PagedList { service: &output.service, format: output.format, columns, limit, heading, row }
         .print("/deliveries", |after, limit| DeliveryQuery { only, after, limit: Some(limit) })
+}
+
+fn list_behind(limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<()> {
+    let row = |BehindReport { name, id, version }: &BehindReport, _| {
+        let cell = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+        let device = id.as_ref().unwrap_or(name).clone();
+        vec![device, version.subject(), cell(&version.has), cell(&version.should_have), cell(&version.why)]
+    };
+    let heading = &["DEVICE", "QUEUE AND KEY", "HAS", "SHOULD HAVE", "WHY"];
+    let columns = "name queue replace_key has should_have difference";
+    PagedList { service: &output.service, format: output.format, columns, limit, heading, row }
+        .print("/behind", |after, limit| PageQuery { after, limit: Some(limit) })
 }
 
 fn state(report: &DeliveryReport) -> String {

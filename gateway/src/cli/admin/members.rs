@@ -115,7 +115,21 @@ fn list(output: &ListingArgs) -> anyhow::Result<()> {
             )
         });
         let progress = (!is_settled(report)).then(|| format_progress(report) + "\n");
-        [format_members(report)].into_iter().chain(progress).chain(answers).chain(problems).collect()
+        let older =
+            report.members.iter().filter(|it| it.responds && (it.version.is_none() || it.has_older_node));
+        let older = older.map(|it| {
+            format!(
+                "{} has a node with version 0.1.14, so no rollout can be halted or rolled back\n",
+                it.name
+            )
+        });
+        [format_members(report)]
+            .into_iter()
+            .chain(older)
+            .chain(progress)
+            .chain(answers)
+            .chain(problems)
+            .collect()
     })?;
     ensure_complete(&Vec::from_iter(
         report.members.iter().filter(|it| !it.responds).map(|it| it.name.clone()),

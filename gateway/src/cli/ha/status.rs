@@ -51,6 +51,11 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
     let mut notes = notes(&nodes);
     let upgrade = Upgrade::find(database, &head, &nodes)?;
     notes.extend(upgrade.note());
+    let older =
+        nodes.iter().filter(|it| !it.is_silent && it.report.feature_level < NodeReport::FEATURE_LEVEL);
+    notes.extend(older.map(|it| {
+        format!("node {} runs an older program, so no rollout can be halted or rolled back", it.report.node)
+    }));
     for loss in database.losses()? {
         if loss.is_decided { &mut notes } else { &mut problems }.push(losses::describe(&loss));
     }

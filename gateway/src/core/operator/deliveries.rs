@@ -45,12 +45,15 @@ impl Core {
         turn: &mut Turn,
     ) -> OperationResult {
         let device = self.resolve_device(device)?;
-        describe_resend(device, only, &self.stores.area.resend_current(&device, only, &mut turn.batch)?, "is")
+        let rollouts = self.stores.area.resent_rollouts(&device);
+        let resends = self.stores.area.resend_current(&device, only, &mut turn.batch)?;
+        describe_resend(device, only, (&resends, &rollouts), "is")
     }
 
     pub(crate) fn predict_resend(&self, device: &str, only: Option<MsgId>) -> OperationResult {
         let device = self.resolve_device(device)?;
-        describe_resend(device, only, &self.stores.area.plan_resend(&device, only)?, "would be")
+        let rollouts = self.stores.area.resent_rollouts(&device);
+        describe_resend(device, only, (&self.stores.area.plan_resend(&device, only)?, &rollouts), "would be")
     }
 
     pub(crate) fn cancel_message(&mut self, msg_id: MsgId, turn: &mut Turn) -> OperationResult {
@@ -88,6 +91,7 @@ impl Core {
             .chain(self.summaries.summary_problem())
             .chain(self.releases.release_problem(&self.stores))
             .chain(paused_rollouts(&self.stores))
+            .chain(self.version_problems())
     }
 
     /// Applies an operator's request.
@@ -137,7 +141,7 @@ impl Core {
 fn describe_resend(
     device: DeviceName,
     only: Option<MsgId>,
-    resends: &[Resend],
+    (resends, rollouts): (&[Resend], &[MsgId]),
     verb: &str,
 ) -> OperationResult {
     let describe = |Resend { message, is_waiting, .. }: &Resend| {
@@ -148,8 +152,14 @@ fn describe_resend(
             format!("{subject} {verb} sent to device {device} again")
         }
     };
+    let mut lines = Vec::from_iter(resends.iter().map(describe));
+    for msg_id in rollouts.iter().filter(|_| only.is_none()) {
+        lines.push(format!(
+            "message {msg_id} {verb} sent to device {device} again when its rollout continues"
+        ));
+    }
     match only {
-        _ if !resends.is_empty() => Ok(resends.iter().map(describe).collect()),
+        _ if !lines.is_empty() => Ok(lines),
         Some(msg_id) => Err(OperationError::NotCurrent { msg_id, device }),
         None => Ok(vec![format!("the groups of device {device} have no current message")]),
     }

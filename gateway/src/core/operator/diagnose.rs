@@ -29,6 +29,7 @@ impl Core {
         let downloads = downloads.into_iter().map(progress).collect();
         let mut found =
             DeviceDiagnosis { device: snapshot.into(), downloads, sent_bytes, ..DeviceDiagnosis::default() };
+        found.versions.extend(self.stores.area.standings(name).into_iter().map(Into::into));
         if let Some(moving) = &view.moving {
             let peer = moving.peer;
             if let Some(trouble) = &moving.trouble {

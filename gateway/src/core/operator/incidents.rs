@@ -68,6 +68,13 @@ fn describe(mistake: &SenderMistake) -> Option<(IncidentKind, String)> {
                  in it have no effect and the device gets it as data: correct the application"
             ),
         ),
+        SenderMistake::Outranked { msg_id, by } => (
+            IncidentKind::OutrankedPut,
+            format!(
+                "message {msg_id} arrived after message {by} but has an earlier put time, so it does not replace that; \
+                 if it should, correct its sender's clock and put it again"
+            ),
+        ),
         _ => return None,
     })
 }

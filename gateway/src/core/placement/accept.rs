@@ -120,6 +120,7 @@ impl Placement {
             Treatment::Held { has_waves: true } => {
                 // All its waves have the place of a follower. Nothing refuses a wave, so its original is not needed.
                 self.hold(to, message, None, follower_ms, unit)?;
+                self.announce_rollout(to, message, unit);
                 if let Some(due_ms) = follower_ms {
                     self.order.record_follower(to, message, due_ms, unit);
                 }
@@ -283,6 +284,7 @@ impl Placement {
         sender: Sender,
         unit: &mut Unit<'_>,
     ) -> Result<(), EnqueueError> {
+        let release = if unit.stores.area.has_older_reader() { release.for_older_reader() } else { release };
         if release.wave.is_some() && !release.is_early_end() {
             unit.add_attempt(&trail_of(message, None));
         } else if release.is_retained && message.to_mq(unit.turn.now.wall_ms).is_none() {

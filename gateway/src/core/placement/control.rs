@@ -1,8 +1,8 @@
-//! Accepts applications' requests to cancel a message or to steer its rollout (delivery.md).
+//! Accepts applications' requests to cancel or roll back a message, or to steer its rollout (delivery.md).
 
 use mq_wire::{DataDescription, FormatName, MsgId, QName, Reason};
 use mqe::DeviceMessage;
-use mqe::area::{RolloutRequest, TrackingError};
+use mqe::area::{ROLLBACK_QUEUE, RolloutRequest, TrackingError};
 use qmgr::ReportKind;
 use serde_json::json;
 use store::UnitId;
@@ -37,6 +37,9 @@ impl Placement {
         stores: &Stores,
     ) -> Result<MsgId, Refusal> {
         let msg_id = cancelled_msg_id(request)?;
+        if request.is_rollback() && stores.area.has_older_reader() {
+            return Err(tracking_refusal(TrackingError::OlderReader));
+        }
         if self.sharding.is_some() {
             return Ok(msg_id);
         }
@@ -75,7 +78,8 @@ impl Placement {
 
         let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
         let details = json!({ "message_id": message_id, "queue_manager": request.origin_qmgr.to_string() });
-        let entry = Entry::new(actor, action.unwrap_or("cancel-message"), details);
+        let cancellation = if request.is_rollback() { "roll-back-message" } else { "cancel-message" };
+        let entry = Entry::new(actor, action.unwrap_or(cancellation), details);
         // Audit it now, because a prepared unit may be committed by another process after a crash.
         self.audit.record_access(&match &accepted {
             Ok(()) => entry,
@@ -94,7 +98,7 @@ pub(crate) fn would_cancel(request: &DeviceMessage, stores: &Stores) -> bool {
 }
 
 pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
-    queue.trimmed() == CANCEL_QUEUE.as_bytes()
+    [CANCEL_QUEUE, ROLLBACK_QUEUE].iter().any(|name| queue.trimmed() == name.as_bytes())
 }
 
 /// Returns whether a message to this queue is a request about another message.

@@ -21,6 +21,7 @@ mod parts;
 mod queues;
 mod refused;
 mod releases;
+mod repeats;
 mod resize;
 pub(super) mod route;
 mod topology;

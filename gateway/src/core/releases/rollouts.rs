@@ -77,8 +77,13 @@ pub(in crate::core) fn paused_rollouts(stores: &Stores) -> impl Iterator<Item = 
     stores.area.rollouts().filter_map(|(id, rollout)| {
             let pause = rollout.pause()?;
             let KeptMessage { msg_id, address, .. } = stores.area.kept_message(id)?;
+            let caveat = if stores.area.has_older_reader() {
+                "; its waiting copies are still delivered, because a node or member runs an older program"
+            } else {
+                ""
+            };
             Some(format!(
-                "the rollout to {address} is paused: {pause}; see `mqe-gateway deliveries show {msg_id}`, and then resume, retry or cancel it"
+                "the rollout to {address} is paused: {pause}{caveat}; see `mqe-gateway deliveries show {msg_id}`, and then resume, retry or cancel it"
             ))
         })
 }

@@ -19,7 +19,7 @@ use crate::admin::params::{DeliveryPath, NoParams};
 use crate::clock;
 use crate::core::cancel_delayed;
 use crate::core::scan_copies;
-use crate::core::{CopyScan, CoreHandle, StateMutation};
+use crate::core::{CopyScan, Core, CoreHandle, StateMutation};
 use crate::schema::{
     CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryKind, DeliveryQuery, DeliveryReport, Page,
     Problem, human, parse_msg_id,
@@ -75,15 +75,20 @@ pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<St
     } else {
         operations::mutate(core, StateMutation::new(move |core, turn| core.cancel_message(msg_id, turn)))
             .await?;
-        let deadline = clock::instant() + CANCEL_WAIT_MAX;
-        let is_running = |view: DeliveryView| view.is_copying || view.is_cancelling;
-        while core.query(move |core| core.delivery(msg_id)).await?.is_ok_and(is_running)
-            && clock::instant() < deadline
-        {
-            clock::sleep_until(Some(clock::instant() + CANCEL_POLL_INTERVAL)).await;
-        }
+        wait_for_cancellation(core, msg_id).await?;
     }
     Ok(describe_cancellation(&report(core, msg_id).await?, false))
+}
+
+/// Waits a while for a cancellation to end here.
+pub(super) async fn wait_for_cancellation(core: &CoreHandle, msg_id: MsgId) -> Result<(), Problem> {
+    let deadline = clock::instant() + CANCEL_WAIT_MAX;
+    let is_running =
+        move |core: &Core| core.delivery(msg_id).is_ok_and(|it| it.is_copying || it.is_cancelling);
+    while core.query(is_running).await? && clock::instant() < deadline {
+        clock::sleep_until(Some(clock::instant() + CANCEL_POLL_INTERVAL)).await;
+    }
+    Ok(())
 }
 
 /// Returns whether a message waits on a transmission queue for its delivery delay.
@@ -127,6 +132,9 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
         lines = vec![format!("message {message_id} {verb} cancelled before any copy was made")];
     } else if is_dry_run && report.moving == 0 && (report.is_held() || report.is_current) {
         lines.push("no further device would get it".to_owned());
+        if report.is_current {
+            lines.push("no version would be current; to return to the previous one, use `deliveries rollback` instead".to_owned());
+        }
     }
     let held = if is_dry_run || is_running { report.moving } else { waiting };
     let remarks = [
@@ -233,6 +241,6 @@ async fn run_scan(core: &CoreHandle, mut scan: CopyScan) -> Result<CopyScan, Pro
     Ok(scan)
 }
 
-fn invalid_cursor() -> Problem {
+pub(super) fn invalid_cursor() -> Problem {
     Problem::malformed("`after` must be the `next` value of the previous page")
 }

@@ -12,6 +12,7 @@ mod status;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mq_wire::MsgId;
 use mqe::slots::Slot;
 use mqe::{DeviceId, DeviceName};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -21,11 +22,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+pub(super) use self::operations::wait_for_routed_cancellations;
 use super::backend::Backend;
 use crate::admin::{BodyOptions, RelayedRequest};
 use crate::core::sharding::MemberName;
 use crate::erased::{Erased, boxed};
-use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, Scope};
+use crate::schema::{BatchRequest, Grant, GroupReport, HoldersReport, Operation, Problem, Role, Scope};
 use crate::sharding::{Client, Shard};
 
 /// The number of times that a query is made while slots change their owners.
@@ -47,6 +49,8 @@ enum Route<'a> {
     Deliveries,
     Delivery(&'a str),
     Copies,
+    Holders,
+    Behind,
     Parked,
     Trace,
     Events,
@@ -70,6 +74,8 @@ impl<'a> Route<'a> {
             (false, ["deliveries"]) => Self::Deliveries,
             (false, ["deliveries", id]) => Self::Delivery(id),
             (false, ["deliveries", _, "devices"]) => Self::Copies,
+            (false, ["deliveries", _, "holders"]) => Self::Holders,
+            (false, ["behind"]) => Self::Behind,
             (false, ["park"]) => Self::Parked,
             (false, ["trace", _]) => Self::Trace,
             (false, ["events"]) => Self::Events,
@@ -114,6 +120,8 @@ pub(super) async fn answer(
         Route::Deliveries => json!(members.deliveries(members.query()?).await?),
         Route::Delivery(id) => json!(members.delivery(&percent_decode_str(id).decode_utf8_lossy()).await?),
         Route::Copies => json!(members.copies(members.query()?).await?),
+        Route::Holders => json!(members.holders().await?),
+        Route::Behind => json!(members.behind().await?),
         Route::Parked => json!(members.parked().await?),
         Route::Trace => json!(members.trace().await?),
         Route::Events => json!(members.events(members.query()?).await?),
@@ -144,6 +152,12 @@ pub(super) async fn answer(
 pub(super) async fn group(shard: &Arc<Shard>, address: DeviceName) -> Result<Option<GroupReport>, Problem> {
     let target = format!("/groups/{}", utf8_percent_encode(address.as_str(), NON_ALPHANUMERIC));
     Members { shard: Arc::clone(shard), request: RelayedRequest::get(target) }.group().await
+}
+
+/// Counts the holders of a version at all members.
+pub(super) async fn holders(shard: &Arc<Shard>, msg_id: MsgId) -> Result<HoldersReport, Problem> {
+    let request = RelayedRequest::get(format!("/deliveries/{msg_id}/holders"));
+    Members { shard: Arc::clone(shard), request }.holders().await
 }
 
 /// Returns whether a device is in a scope at the member that has it.

@@ -105,6 +105,8 @@ async fn report(
             slots: member.slots.len() as u64,
             is_draining: member.is_draining,
             responds,
+            version: status.program,
+            has_older_node: status.has_older_node,
             devices: status.devices,
             messages: status.messages,
             queued_at_hub,

@@ -81,6 +81,9 @@ pub(in crate::service) async fn apply_to(
         Operation::CancelMessage { message_id } => {
             return finished(deliveries::cancel(core, &message_id).await);
         }
+        Operation::RollBackMessage { message_id } => {
+            return finished(Box::pin(super::versions::roll_back(backend()?, &message_id, false)).await);
+        }
         _ if let Some((message_id, request)) = operation.rollout_request() => {
             let msg_id = deliveries::routed_msg_id(core, message_id).await?;
             StateMutation::new(move |core, turn| core.request_rollout(msg_id, request, turn))
@@ -209,6 +212,9 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         }
         Operation::CancelMessage { message_id } => {
             return deliveries::predict_cancel(&backend.core, &message_id).await;
+        }
+        Operation::RollBackMessage { message_id } => {
+            return Box::pin(super::versions::roll_back(backend, &message_id, true)).await;
         }
         Operation::PauseRollout { .. } | Operation::ResumeRollout { .. } | Operation::RetryRollout { .. } => {
             let (message_id, request) =

@@ -72,6 +72,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     groups::routes(api);
     super::members::routes(api);
     deliveries::routes(api);
+    super::versions::routes(api);
 
     api.get("/park", "park", "List parked messages by device", parked);
     api.get(

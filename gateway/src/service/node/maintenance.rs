@@ -125,6 +125,9 @@ fn run_maintenance(state: &NodeState, database: &Database) -> anyhow::Result<()>
     let recent = rows.iter().flatten().filter(|row| row.age < state.lease_time());
     let others = recent.filter_map(|row| serde_json::from_str(&row.report).ok()).collect();
     state.edit_report(|report| report.others = others);
+    if let Some(lease) = state.lease().filter(|_| rows.is_ok()) {
+        lease.set_has_older_node(state.report().has_older_node());
+    }
     // Each node keeps the newest backup record, so that it survives a takeover.
     let reports = rows?.into_iter().filter_map(|row| serde_json::from_str::<NodeReport>(&row.report).ok());
     let newer = own.last_backup.map_or(0, |own| own.time_ms + 1)..=clock::now().wall_ms;

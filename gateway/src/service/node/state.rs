@@ -53,6 +53,7 @@ impl NodeState {
             node: ha::node_name(&config),
             version,
             schema_version_max: pg_mirror::SCHEMA_VERSION,
+            feature_level: NodeReport::FEATURE_LEVEL,
             ..NodeReport::default()
         };
         let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
@@ -217,6 +218,7 @@ impl NodeState {
     }
 
     pub(super) fn set_lease(&self, lease: Option<Arc<Lease>>) {
+        lease.iter().for_each(|lease| lease.set_has_older_node(self.report().has_older_node()));
         let mut current = self.lock();
         (current.lease, current.is_serving) = (lease, false);
         current.tolerated.clear();

@@ -23,7 +23,7 @@ use super::history::{Event, ReportKind};
 use super::net;
 use super::operator::DEAD_LETTER_QUEUE;
 use super::run::Run;
-use super::scenario::{MISSPELT_NAME, REMOVED_DEVICE, device_name};
+use super::scenario::{MISSPELT_NAME, REMOVED_DEVICE, TILLS, device_name};
 use super::workload::{Message, Route, find_tag};
 use super::world::EPOCH;
 
@@ -297,12 +297,31 @@ impl Application {
         (number, Event::DeadLetter { device, reason: header.reason })
     }
 
+    /// Records the tills that the summary of a version lists, and checks that it lists each once.
+    fn check_summary(&self, message: &Message, data: &[u8]) {
+        let summary: serde_json::Value = serde_json::from_slice(data).unwrap();
+        for device in TILLS.filter(|_| message.route == Route::ToTills) {
+            let missing = summary["missing"].as_array().into_iter().flatten();
+            let states =
+                Vec::from_iter(missing.filter(|it| it["name"] == device_name(device)).map(|it| &it["state"]));
+            let counted =
+                states.iter().filter(|state| **state != "dead_lettered" && **state != "moved").count();
+            self.run.require(message, counted <= 1, "its summary lists a device twice");
+            if !states.is_empty() {
+                self.run.record(message.number, Event::ListedAsMissing { device });
+            }
+        }
+    }
+
     fn interpret_report(&self, md: &Mqmd, data: &[u8]) -> (usize, Event) {
         use ReportOptions as R;
         let number = usize::from(u16::from_be_bytes([md.correl_id.0[1], md.correl_id.0[2]]));
         let message = &self.run.scenario.messages[number];
         let (kind, with_data, with_full_data) = match md.feedback {
-            SUMMARY => return (number, Event::Summary),
+            SUMMARY => {
+                self.check_summary(message, data);
+                return (number, Event::Summary);
+            }
             PAUSED => return (number, Event::PauseReport),
             Feedback::COA => (ReportKind::Arrival, R::COA_WITH_DATA, R::COA_WITH_FULL_DATA),
             Feedback::COD => (ReportKind::Delivery, R::COD_WITH_DATA, R::COD_WITH_FULL_DATA),

@@ -227,6 +227,19 @@ pub(super) enum Event {
     Recounted,
     /// The gateway acknowledged the addition of the members to the group.
     GroupFilled,
+    /// The operator asked to roll the version back, and was told that it is done.
+    RollbackRequested,
+    RolledBack,
+    /// A summary lists a device as missing.
+    ListedAsMissing {
+        device: usize,
+    },
+    /// What `devices show` says about a till's version at the end. `has` is a message's number.
+    Standing {
+        device: usize,
+        has: Option<usize>,
+        difference: Option<String>,
+    },
     /// The operator asked to add a device to the tills.
     JoinRequested {
         device: usize,

@@ -313,7 +313,17 @@ impl Operator<'_> {
         let tallies = tallies
             .map(|it| (String::from_utf8(it.key).unwrap(), super::exits::tally_count(&it.value)))
             .collect();
-        Some(Status { at, report, health, diagnoses, records, tallies, recount: self.recount().await })
+        let standings = self.read_standings().await;
+        Some(Status {
+            at,
+            report,
+            health,
+            diagnoses,
+            records,
+            standings,
+            tallies,
+            recount: self.recount().await,
+        })
     }
 
     async fn redirect_misspelt(&self) -> bool {

@@ -48,6 +48,8 @@ pub(super) struct Status {
     pub(super) diagnoses: Vec<String>,
     /// The copies in each message's delivery record.
     pub(super) records: Vec<Vec<CopyReport>>,
+    /// An [`Event::Standing`] for each till that has or needs a version.
+    pub(super) standings: Vec<Event>,
     /// The keys and counts of the exit `tally`.
     pub(super) tallies: Vec<(String, u32)>,
     /// The recount of the disk, unless the core was busy.
@@ -129,7 +131,10 @@ impl Run {
     pub(super) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
         let mut counters = self.counters.lock().unwrap();
-        for (&host, Status { report, health, records, tallies, .. }) in self.status.lock().unwrap().iter() {
+        for (&host, Status { report, health, records, standings, tallies, .. }) in
+            self.status.lock().unwrap().iter()
+        {
+            standings.iter().for_each(|standing| self.record_global(standing.clone()));
             for (key, count) in tallies.iter().cloned() {
                 match key.split_once(' ').map(|(kind, number)| (kind, number.parse().unwrap())).unwrap() {
                     ("sum", index) => self.record_global(Event::TallySum { host, index, count }),

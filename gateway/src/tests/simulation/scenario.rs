@@ -27,6 +27,8 @@ pub(super) const ROAMING_DEVICE: usize = 5;
 /// The devices that the operator adds to the group `tills` and removes from it. One matches its pattern.
 pub(super) const TILLS: std::ops::Range<usize> = 0..UNKNOWN_DEVICE;
 pub(super) const FIRST_TILL: usize = 2;
+/// The replacement key of the messages to the tills.
+pub(super) const TILLS_KEY: i32 = 3;
 /// The number of devices in the class `crowd`. They never connect, so their copies outlive the other messages.
 pub(super) const CROWD: u64 = 40;
 /// The password that MQTT devices send. It is ignored until the operator imports it.
@@ -179,7 +181,23 @@ impl Scenario {
         if scenario.messages.len() % 5 < 2 {
             scenario.add_downloads();
         }
+        if scenario.versions().next().is_some() {
+            scenario.features.extend(scenario.messages.len().is_multiple_of(3).then_some(Rollbacks));
+            if scenario.messages.len() % 7 < 3 {
+                scenario.add_overlapping_versions();
+            }
+        }
         scenario
+    }
+
+    /// Gives the tills' key to the messages that have one for another group or a single device.
+    fn add_overlapping_versions(&mut self) {
+        for message in &mut self.messages {
+            if message.key == Some(1) && message.route != Route::ToTills {
+                message.key = Some(TILLS_KEY);
+                self.features.insert(OverlappingVersions);
+            }
+        }
     }
 
     /// Adds `deduplicate`, and gives some messages the key of the previous one with the same recipients.

@@ -9,6 +9,7 @@ use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
 use super::scenario::{
     GROUP_MEMBERS, MEMBERS, Protocol, REMOVED_DEVICE, ROAMING_DEVICE, Scenario, SecondaryHttp, TILLS,
+    TILLS_KEY,
 };
 use super::world::FAULT_PERIOD;
 
@@ -379,7 +380,7 @@ fn random_version(scenario: &Scenario) -> Message {
     Message {
         route: Route::ToTills,
         due,
-        key: Some(3),
+        key: Some(TILLS_KEY),
         is_grouped: false,
         wants_summary: chance(60),
         not_before: random_schedule(scenario, due),

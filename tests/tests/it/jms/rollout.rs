@@ -25,7 +25,7 @@ fn open_shops(gateway: &Service, prefix: &str, count: u64, messages: u32) -> Sim
     simulator
 }
 
-fn crash(gateway: &mut Service) {
+pub(super) fn crash(gateway: &mut Service) {
     gateway.kill();
     gateway.restart();
 }
@@ -81,7 +81,7 @@ fn bad_list_stops_at_the_pilots_through_kills() {
     assert_eq!(pilot_results, json!({ "applied": pilots, "failed": pilots }));
     assert_eq!(results, [others, late, late].map(|count| json!({ "applied": count })));
     assert_eq!(bad_summary["rollout"]["state"], "replaced");
-    assert_eq!(bad_summary["copies"], pilots);
+    assert_eq!(bad_summary["copies"], pilots + others + late);
     assert_eq!(bad_summary["results"]["failures"], json!([{ "text": "simulated failure", "count": pilots }]));
     assert_eq!(good_summary["rollout"]["state"], "completed");
     assert_eq!([&good_summary["copies"], &good_summary["results"]["applied"]], [pilots + others + late; 2]);

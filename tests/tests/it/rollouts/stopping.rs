@@ -122,6 +122,8 @@ fn failures_after_completion_make_the_previous_version_current() {
         wait_for_report(hub, &id, "/is_current", true);
         wait_for_report(hub, &id, "/copies", 7);
         assert_eq!(shops.map(|shop| received(owner, shop).concat()), ["", "", "list", "list"]);
+        hub.wait_until_problem("has failed at, or will not reach, 1 device (SHOP4)");
+        assert_eq!(report_result(owner, "SHOP4", &id, "applied"), 204);
         assert_eq!(hub.problems(), "");
     });
 }
@@ -236,4 +238,41 @@ fn unfinished_rollout_can_be_corrected_at_their_limit() {
     for key in ["7", "8"] {
         succeeds(&gateway, &format!("{} --delay 1d", send(key)), "");
     }
+}
+
+#[test]
+fn summary_of_a_rollout_that_ends_early_lists_the_unreleased_shops() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 4);
+        for state in ["replaced", "cancelled"] {
+            let id = put_version(hub, "/all", "list", &format!("{WAVES} {SUMMARY}"), 2);
+            assert_eq!(received(owner, "SHOP1"), ["list"]);
+            if state == "replaced" {
+                put_version(hub, "/all", "next", CURRENT, 4);
+            } else {
+                succeeds(hub, &format!("deliveries cancel {id} --yes"), "");
+            }
+            let missing = ["SHOP2", "SHOP3", "SHOP4"].map(|name| json!({ "name": name, "state": state }));
+            let summary = replies(hub, 1).remove(0);
+            assert_eq!([&summary["copies"], &summary["missing"]], [&json!(4), &json!(missing)]);
+        }
+    });
+}
+
+#[test]
+fn frequent_lists_pass_a_wave_with_a_closed_pilot() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let options = format!("{WAVES} --property mqe_wave_timeout=8");
+        let mut replaced = Vec::new();
+        wait::until("a list for the other shop", TIMEOUT, || {
+            let got = received(owner, "SHOP3");
+            replaced.push(put_version(hub, "/all", "list", &options, 2));
+            assert_eq!(received(owner, "SHOP1"), ["list"]);
+            let next = SystemTime::now() + Duration::from_millis(1_500);
+            wait::until("the next list's time", TIMEOUT, || (SystemTime::now() > next).then_some(()));
+            (!got.is_empty()).then_some(())
+        });
+        assert!(replaced.len() > 1);
+    });
 }

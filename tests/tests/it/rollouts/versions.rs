@@ -1,10 +1,13 @@
 //! Every shop ends on the version that it should have, and never goes back to an older one.
 
+use integration_tests::mq;
+use mq_wire::{Chars, DataDescription, Mqmd, OpenOptions, Properties, PutOptions, prepend_properties};
+
 use super::stopping::with_and_without_member;
 use super::*;
 
 /// Returns what a shop receives until nothing is left.
-pub(super) fn received(owner: &Service, shop: &str) -> Vec<String> {
+pub(crate) fn received(owner: &Service, shop: &str) -> Vec<String> {
     let has_next = || {
         let request = format!("GET /v1/devices/{shop}/messages/next?wait=0");
         http::call(owner, &request, &[], "").status == 200
@@ -13,13 +16,13 @@ pub(super) fn received(owner: &Service, shop: &str) -> Vec<String> {
 }
 
 /// Puts a version, and waits until it has this number of copies.
-pub(super) fn put_version(hub: &Service, to: &str, text: &str, options: &str, copies: u64) -> String {
+pub(crate) fn put_version(hub: &Service, to: &str, text: &str, options: &str, copies: u64) -> String {
     let id = put(hub, &format!("PRICES%{to}"), text, &format!("--property mqe_replace=list {options}"));
     wait_for_report(hub, &id, "/copies", copies);
     id
 }
 
-pub(super) const CURRENT: &str = "--property mqe_retain=true";
+pub(crate) const CURRENT: &str = "--property mqe_retain=true";
 pub(super) const WAVES: &str = "--property mqe_retain=true --property mqe_waves=pilot,100%";
 
 #[test]
@@ -177,4 +180,76 @@ fn shop_that_changes_its_zone_gets_the_version_of_the_new_one() {
             assert_eq!(received(owner, "SHOP3"), [""; 0], "{change}");
         }
     });
+}
+
+/// Puts a current version with the put time of a wrong clock.
+fn put_at_time(hub: &Service, to: &str, text: &str, date: &str) -> String {
+    let mut properties = Properties::default();
+    properties.set("mqe_replace", "list".into()).unwrap();
+    properties.set("mqe_retain", "true".into()).unwrap();
+    let mut md =
+        Mqmd { put_date: Chars::truncated(date), put_time: Chars::truncated("12000000"), ..mq::persistent() };
+    let (description, data) =
+        prepend_properties(&properties, DataDescription::from_md(&md), &text.to_owned().into());
+    description.apply_to(&mut md);
+    let mut sender = app(hub);
+    let queue =
+        sender.open(&format!("PRICES%{to}"), "GATE1", OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT);
+    let options = PutOptions::NO_SYNCPOINT | PutOptions::SET_ALL_CONTEXT;
+    let id = sender.put(queue.unwrap(), md, options, data).unwrap().msg_id.to_string();
+    wait_for_value(hub, &id, "/copies", |copies| *copies != 0);
+    id
+}
+
+#[test]
+fn wrong_clock_neither_blocks_a_correction_nor_loses_a_version_silently() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        put_at_time(hub, "/all", "fast clock", "20990101");
+        assert_eq!(received(owner, "SHOP1"), ["fast clock"]);
+        let correction = put_version(hub, "/all", "correction", CURRENT, 2);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["correction"], ["correction"]]);
+        assert_eq!(hub.problems(), "");
+
+        let slow = put_at_time(hub, "/pilot", "slow clock", "20010101");
+        hub.wait_until_problem(&format!("message {slow} arrived after message {correction}"));
+    });
+}
+
+#[test]
+fn version_from_a_group_that_is_joined_later_does_not_follow_a_later_one_whose_record_is_gone() {
+    with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
+        add_shops(hub, 4);
+        succeeds(hub, "groups add north SHOP4", "");
+        put_version(hub, "/north", "north", CURRENT, 1);
+        let rollout = put_version(hub, "/pilot", "rollout", WAVES, 2);
+        let special = put_version(hub, "SHOP3", "special", "", 1);
+        assert_eq!(
+            ["SHOP1", "SHOP2", "SHOP3"].map(|shop| received(owner, shop)),
+            [["rollout"], ["rollout"], ["special"]]
+        );
+        wait_for_report(hub, &rollout, "/is_current", true);
+        wait_for_report(hub, &rollout, "/copies", 0);
+        wait::until("the deletion", TIMEOUT, || {
+            let (status, body) = hub.get(&format!("/deliveries/{special}"));
+            (status != 200 || body.contains("\"from_history\":true")).then_some(())
+        });
+        succeeds(hub, "groups add north SHOP1 SHOP3", "");
+        assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP3")].concat(), [""; 0]);
+    });
+}
+
+#[test]
+fn shop_takes_a_version_that_it_is_owed_along_to_a_peer() {
+    let peers = Peers::start_with(GATEWAY, "[devices]\nmessages_max = 2\nwhen_full = 'drop-oldest'\n");
+    let [old, new] = &peers.gateways;
+    add_shops(old, 2);
+    let id = put_version(old, "/all", "list", CURRENT, 2);
+    for text in ["one", "two"] {
+        put(old, "NEWS%SHOP1", text, "");
+    }
+    wait_for_report(old, &id, "/counts/discarded", 1);
+    assert_eq!(http::receive(old, "SHOP1"), "one");
+    peers.move_device(0, "SHOP1 --to GATE2").assert_success();
+    assert_eq!(received(new, "SHOP1"), ["list", "two"]);
 }

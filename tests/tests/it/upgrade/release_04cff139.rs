@@ -11,7 +11,7 @@ use crate::delivery::{put, replies, report};
 use crate::groups::{succeeds, wait_for_copies};
 use crate::rollouts::{LISTED, wait_for_report};
 use crate::written_bytes::pull;
-use crate::{GATEWAY, http};
+use crate::{GATEWAY, http, run_tool};
 
 const FIXTURE: &str = "release-04cff139";
 const CONFIG: &str = "[devices]\nonboarding = 'listed'\nmessage_bytes_max = 5000000\n\
@@ -34,6 +34,8 @@ fn report_applied(gateway: &Service, device: &str, id: &str) {
 }
 
 fn assert_rollout_continues(gateway: &Service) {
+    succeeds(gateway, "devices show SHOP1", &format!("has {ROLLOUT_ID}"));
+    assert_eq!(run_tool(gateway, &["deliveries", "behind", "--csv"]).lines().count(), 2);
     succeeds(gateway, "devices add SHOP4 && gw groups add shops SHOP4", "");
     for shop in ["SHOP3", "SHOP4"] {
         assert_eq!(pull(gateway, shop, 1), ["first"]);

@@ -28,7 +28,7 @@ pub use notices::{Notice, NoticeKind, SenderMistake};
 pub(crate) use number::DeviceNumber;
 pub use number::{OWNERS, device_of_owner, owner_of};
 pub use protocol::Protocol;
-pub use release::{Audience, Deferral, Release, Version};
+pub use release::{Audience, Deferral, ROLLBACK_QUEUE, Release, Version};
 pub(crate) use rollout::Waves;
 pub use rollout::{Ending, Pause, Rollout, RolloutRequest, RolloutStep, Wave, WaveCounts};
 pub use settings::{AreaSettings, FleetRules, LoginSettings, NonPersistent, Onboarding, ParkLimits};

@@ -79,8 +79,8 @@ use totals::Totals;
 pub use totals::Usage;
 use tracking::Tracking;
 pub use tracking::{
-    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, KeptMessage, KeptStats, ResultCounts,
-    ResultState, Scheduled, TrackingRules, TrackingStats, Treatment,
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DueSummary, KeptMessage, KeptStats,
+    ResultCounts, ResultState, Scheduled, Stuck, TrackingRules, TrackingStats, Treatment, VersionStanding,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Selection};
 use transaction::Changes;

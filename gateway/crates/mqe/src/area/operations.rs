@@ -18,6 +18,7 @@ mod sessions;
 mod sharding;
 mod storage;
 mod timers;
+mod versions;
 mod views;
 
 pub use admission::{Admission, EnqueueOutcome, Intake};
@@ -27,4 +28,5 @@ pub use moves_in::{Arrival, Arrivals};
 pub use recovery::unsettled_owners;
 pub use releases::Resend;
 pub(crate) use sharding::SlotSweep;
+pub use versions::BehindPage;
 pub use views::{DeviceView, MessageState, MessageView};

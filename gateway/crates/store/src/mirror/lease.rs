@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -59,6 +60,7 @@ pub struct Lease {
     mirror: Arc<dyn Mirror>,
     epoch: u64,
     holder: u64,
+    has_older_node: AtomicBool,
     options: LeaseOptions,
     witness: Option<Witness>,
     state: Mutex<LeaseState>,
@@ -114,6 +116,7 @@ impl Lease {
             mirror,
             epoch,
             holder,
+            has_older_node: false.into(),
             options,
             witness: None,
             state: progress.into(),
@@ -199,6 +202,18 @@ impl Lease {
     #[doc(hidden)]
     pub fn is_upgraded(&self) -> bool {
         self.store_format() > crate::format::PLAIN_VERSION
+    }
+
+    /// Records whether a node that can take over has a program that would misread some of what the holder can store.
+    #[doc(hidden)]
+    pub fn set_has_older_node(&self, has_one: bool) {
+        self.has_older_node.store(has_one, Ordering::Relaxed);
+    }
+
+    /// Returns that.
+    #[doc(hidden)]
+    pub fn has_older_node(&self) -> bool {
+        self.has_older_node.load(Ordering::Relaxed)
     }
 
     pub(super) fn store_format(&self) -> u32 {

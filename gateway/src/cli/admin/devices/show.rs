@@ -6,7 +6,7 @@ use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, format_pairs, time_and_age};
 use crate::schema::connection::ConnectionReport;
-use crate::schema::{DeviceDiagnosis, DeviceIdentity, DownloadProgress};
+use crate::schema::{DeviceDiagnosis, DeviceIdentity, DownloadProgress, VersionReport};
 
 pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };
@@ -20,7 +20,7 @@ pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> any
 }
 
 fn format_device(
-    DeviceDiagnosis { device, why, downloads, sent_bytes, .. }: DeviceDiagnosis,
+    DeviceDiagnosis { device, why, downloads, sent_bytes, versions, .. }: DeviceDiagnosis,
     identity: Option<DeviceIdentity>,
     connection: Option<ConnectionReport>,
 ) -> String {
@@ -47,6 +47,7 @@ fn format_device(
         ("in doubt", device.in_doubt.to_string()),
         ("bytes", bytes(device.bytes)),
     ]);
+    lines.extend(versions.iter().map(|version| ("version", describe_version(version))));
     lines.extend(downloads.iter().map(|download| ("download", describe_download(download))));
     lines.extend((sent_bytes > 0).then(|| ("bytes sent", format!("{} since the start", bytes(sent_bytes)))));
     lines.extend(device.oldest_ms.map(|at_ms| ("oldest", format_time(at_ms))));
@@ -60,6 +61,16 @@ fn format_device(
         text += "\nDiagnosis:\n";
         text += &format_pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
     }
+    text
+}
+
+fn describe_version(version: &VersionReport) -> String {
+    let mut text =
+        format!("{}: has {}", version.subject(), version.has.as_deref().unwrap_or("no known version"));
+    if version.difference.is_some() && version.should_have != version.has {
+        text += &format!(", should have {}", version.should_have.as_deref().unwrap_or("none"));
+    }
+    text.extend(version.why.iter().map(|why| format!("; {why}")));
     text
 }
 

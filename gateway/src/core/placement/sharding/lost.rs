@@ -36,6 +36,7 @@ impl Placement {
                 | Upstream::Part(_)
                 | Upstream::LetterRecords
                 | Upstream::Claims { .. }
+                | Upstream::Repeated { .. }
                 | Upstream::Vacated { .. }
                 | Upstream::Announced { .. } => false,
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),

@@ -2,7 +2,8 @@
 //! common one in each direction, which is empty.
 
 use mq_wire::MsgId;
-use mqe::area::{Release, RolloutRequest};
+use mqe::DeviceName;
+use mqe::area::{Release, RolloutRequest, Version};
 use mqe::slots::SlotSet;
 use mqe_exits::{Claim, Trail};
 use serde::de::DeserializeOwned;
@@ -60,6 +61,8 @@ pub(crate) enum Routed {
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
     Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
+    /// Devices that have had a new copy of a version, at another member than their earlier one.
+    Repeated { version: Version, devices: Vec<DeviceName> },
     /// A part of a message group that the hub holds.
     ScheduledPart(ScheduledPart),
     /// The keys of parked messages that other messages have taken.
@@ -123,6 +126,8 @@ pub(crate) enum Upstream {
     LetterRecords,
     /// The outcome of a message that owns keys.
     Claims { trail: Box<Trail>, change: ClaimChange },
+    /// See [`Routed::Repeated`].
+    Repeated { version: Version, devices: Vec<DeviceName> },
     /// A parked message that an operator has given to the entry's device. The entry's queue manager is its old address.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
@@ -162,6 +167,7 @@ impl Routed {
             Self::FreeClaims { .. }
                 | Self::KeepForRecipients { .. }
                 | Self::RecipientsKeys
+                | Self::Repeated { .. }
                 | Self::Duplicate { .. }
                 | Self::Scheduled { .. }
                 | Self::ScheduledPart(_)
@@ -193,6 +199,7 @@ impl Routed {
             | Self::FreeClaims { .. }
             | Self::KeepForRecipients { .. }
             | Self::RecipientsKeys
+            | Self::Repeated { .. }
             | Self::Duplicate { .. }
             | Self::Scheduled { .. }
             | Self::ScheduledPart(_)

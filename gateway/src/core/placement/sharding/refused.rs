@@ -26,7 +26,7 @@ impl Placement {
         // that the letter does not count as cancelled.
         if ticket.is_kept {
             unit.stores.area.cancel_in(unit.turn.mqe_now(), msg_id, &mut unit.record);
-            self.route_withdrawal(msg_id, Some(sharding.name), unit);
+            self.route_withdrawal(msg_id, &super::member::empty_message(), Some(sharding.name), unit);
         }
 
         if let Some(message) = ticket.due_message() {

@@ -10,6 +10,7 @@ use mqe::{DeviceMessage, DeviceName};
 use store::Id;
 
 use super::Sharding;
+use super::member::empty_message;
 use super::merge::{Answer, Ticket};
 use super::note::{Routed, Subject};
 use super::original::Original;
@@ -59,6 +60,28 @@ impl Placement {
         let note = |stub| Routed::Hold { stub, due_ms }.with_original(original.as_ref());
         let entries = self.own_queue().map(|hub| (hub, note));
         self.route_with_ticket(message.descriptor.msg_id, ticket, entries, &entry, unit);
+    }
+
+    /// Tells the members of a rollout's arrival, which orders it among the messages that have the same put time.
+    pub(in crate::core::placement) fn announce_rollout(
+        &mut self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        unit: &mut Unit<'_>,
+    ) {
+        if self.sharding.is_none() || unit.stores.area.subject(&to, message).is_none() {
+            return;
+        }
+        let msg_id = message.descriptor.msg_id;
+        let mut empty = empty_message();
+        empty.descriptor.msg_id = msg_id;
+        let release = Release::arrival(msg_id);
+        let note = move |stub| Routed::Release { scope: SlotSet::NONE, stub, release: Box::new(release) };
+        let topology = self.topology();
+        let entries = topology.members.iter().skip(1).map(|member| ((member.name, false), note));
+        if topology.members.len() > 1 {
+            self.route_with_ticket(msg_id, Ticket::new(None), entries, &to_entry(Some(to), &empty), unit);
+        }
     }
 
     /// Routes a release to every member.
@@ -181,7 +204,9 @@ impl Placement {
         let entries = kept.version.map(|version| {
             let mut release = Box::new(Release::retained(version));
             release.is_summarized = false;
-            release.keeps_previous = true;
+            if unit.stores.area.has_older_reader() {
+                *release = release.for_older_reader();
+            }
             ((member, false), |stub| Routed::Release { scope: SlotSet::NONE, stub, release })
         });
         self.route_with_ticket(

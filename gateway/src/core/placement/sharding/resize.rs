@@ -86,6 +86,10 @@ pub(crate) struct MemberStatus {
     pub(crate) rollouts: Vec<(Version, DeliveryReport)>,
     /// Whether it understands `Routed::LetterRecords`, which 0.1.14 does not.
     pub(crate) takes_letter_records: bool,
+    /// The version of its program, which 0.1.14 does not report.
+    pub(crate) program: Option<String>,
+    /// Whether a node that can take over its store has an older program.
+    pub(crate) has_older_node: bool,
     /// When the hub asked for this status.
     #[serde(skip)]
     pub(crate) asked_at: Option<Instant>,
@@ -136,7 +140,19 @@ impl Placement {
             is_empty: devices + usage.messages + stores.area.parked_totals().0 + queued + pending == 0,
             rollouts,
             takes_letter_records: true,
+            program: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            has_older_node: storage.has_older_node(),
             ..MemberStatus::default()
+        })
+    }
+
+    /// Returns whether a member, or a node of one, has version 0.1.14.
+    pub(in crate::core) fn has_older_member(&self) -> bool {
+        self.sharding.as_ref().is_some_and(|sharding| {
+            sharding.topology.members.iter().any(|member| match sharding.status_since(member.name, 0) {
+                Some(status) => status.program.is_none() || status.has_older_node,
+                None => sharding.old_members.contains(member.name),
+            })
         })
     }
 

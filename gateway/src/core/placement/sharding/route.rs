@@ -152,14 +152,20 @@ impl Placement {
         turn: &mut Turn,
     ) {
         let mut unit = Unit::begin(stores, turn);
-        self.route_withdrawal(msg_id, None, &mut unit);
+        self.route_withdrawal(msg_id, &empty_message(), None, &mut unit);
         unit.commit(self);
     }
 
     /// Routes a cancellation that needs no authority, and gets no answer.
-    pub(super) fn route_withdrawal(&self, msg_id: MsgId, except: Option<MemberName>, unit: &mut Unit<'_>) {
+    pub(in crate::core) fn route_withdrawal(
+        &self,
+        msg_id: MsgId,
+        request: &DeviceMessage,
+        except: Option<MemberName>,
+        unit: &mut Unit<'_>,
+    ) {
         let topology = self.topology();
-        let entry = to_entry(None, &empty_message());
+        let entry = to_entry(None, request);
         let note = Routed::Cancel { subject: Subject(msg_id), is_operators: true, stub: None };
         let held = topology.step.iter().map(|step| (step.to, true));
         let open = self.concerned_members(unit.stores).into_iter().map(|member| (member, false));

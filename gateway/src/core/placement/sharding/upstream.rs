@@ -320,6 +320,10 @@ impl Placement {
                 unit.stage_state(None);
                 Ok(())
             }
+            Upstream::Repeated { version, devices } => {
+                self.pass_on_repeated_copies(*version, devices, unit);
+                Ok(())
+            }
             Upstream::Event => self.put_members_event(q_mgr, message, unit),
             Upstream::Report { feedback } => {
                 let kind = report_kind(Feedback(*feedback));

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Members, with_query};
 use crate::schema::{
-    CopyQuery, CopyReport, DeliveryQuery, DeliveryReport, DeviceOrder, DevicePage, DeviceQuery, DeviceReport,
-    GroupMember, GroupReport, Page, PageQuery, ParkedReport, Problem, SelectedDevice, parse_msg_id,
+    BehindReport, CopyQuery, CopyReport, DeliveryQuery, DeliveryReport, DeviceOrder, DevicePage, DeviceQuery,
+    DeviceReport, GroupMember, GroupReport, HoldersReport, Page, PageQuery, ParkedReport, Problem,
+    SelectedDevice, parse_msg_id,
 };
 
 const PAGE_ITEMS: usize = 1_000;
@@ -73,6 +74,21 @@ impl Members {
         let items =
             merge_by(pages.into_iter().flat_map(|page| page.items), |member| member.name.clone(), |_, _| {});
         Ok(first_page(items, page_limit(query.limit), has_more, |member| member.name.clone()))
+    }
+
+    pub(super) async fn holders(&self) -> Result<HoldersReport, Problem> {
+        let reports = self.get_all(&self.request.target).await?;
+        Ok(merge_by(reports, |_| (), HoldersReport::add).pop().unwrap_or_default())
+    }
+
+    /// A page ends where that of the first member does, so that it has all entries of its last device.
+    pub(super) async fn behind(&self) -> Result<Page<BehindReport>, Problem> {
+        let pages: Vec<Page<BehindReport>> = self.get_all(&self.request.target).await?;
+        let next = pages.iter().filter_map(|page| page.next.clone()).min();
+        let mut items = Vec::from_iter(pages.into_iter().flat_map(|page| page.items));
+        items.retain(|item| next.as_ref().is_none_or(|last| item.name <= *last));
+        items.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Page { items, next })
     }
 
     pub(super) async fn parked(&self) -> Result<Vec<ParkedReport>, Problem> {

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::{Answers, Members, successes};
 use crate::clock;
+use crate::core::CoreHandle;
 use crate::core::sharding::{MemberName, Phase, Topology};
 use crate::schema::{
     BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, GROUP_CHANGE_DEVICES_MAX, Operation,
@@ -220,12 +221,7 @@ impl Members {
                 core.placement.route_operators_cancellation(msg_id, &mut core.stores, turn);
             })
             .await?;
-            let deadline = clock::instant() + QUEUE_WAIT_MAX;
-            while core.query(|core| core.placement.has_routed_cancellations(&core.stores)).await?
-                && clock::instant() < deadline
-            {
-                tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
-            }
+            wait_for_routed_cancellations(&core).await?;
             let answers =
                 self.operate_everywhere(&Operation::CancelMessage { message_id: msg_id.to_string() }).await;
             if let Some(Err(problem)) = answers
@@ -249,6 +245,17 @@ impl Members {
         }
         Ok(lines)
     }
+}
+
+/// Waits a while for the members to take the cancellations in their queues.
+pub(in crate::service::api) async fn wait_for_routed_cancellations(core: &CoreHandle) -> Result<(), Problem> {
+    let deadline = clock::instant() + QUEUE_WAIT_MAX;
+    while core.query(|core| core.placement.has_routed_cancellations(&core.stores)).await?
+        && clock::instant() < deadline
+    {
+        tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Returns the sentences of all members. Fails if any member has, and then says what the others have done.

@@ -9,11 +9,11 @@ use crate::tests::simulation::history::Event;
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
 /// PutTime has hundredths of a second, and the hosts' clocks differ by up to a tick.
-const PUT_TIME_PRECISION: Duration = Duration::from_millis(20);
+pub(super) const PUT_TIME_PRECISION: Duration = Duration::from_millis(20);
 
 /// A sequence of messages whose order must be preserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stream {
+pub(super) enum Stream {
     ToDevice(usize),
     /// The two gateways put to different queue managers.
     FromDevice {
@@ -71,7 +71,7 @@ impl Model<'_> {
     }
 
     /// Returns whether any message may overtake this one.
-    fn may_lose_its_place(&self, message: &Message, stream: Stream) -> bool {
+    pub(super) fn may_lose_its_place(&self, message: &Message, stream: Stream) -> bool {
         let Stream::ToDevice(device) = stream else { return self.returns(message) > 0 };
         // The gateway can complete a message, and continue over another protocol, while the device is still downloading it.
         let may_be_in_transit = self.scenario.devices[device].has_two_receivers()

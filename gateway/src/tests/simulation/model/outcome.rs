@@ -177,8 +177,10 @@ impl Model<'_> {
                 (0, 0) => {
                     // A record can add an obligation, but its absence removes none.
                     let is_recorded = |event: &Event| matches!(event, Event::Recorded { device: Some(to), .. } if *to == device);
-                    copies.missing +=
-                        usize::from(self.is_owed(message, device) || self.has_event(message, is_recorded));
+                    // A device that no wave has reached is counted, but has no copy that could cause a report.
+                    let may_be_unreleased = message.has_waves && self.is_recorded(message, device, "expired");
+                    let has_copy = self.has_event(message, is_recorded) && !may_be_unreleased;
+                    copies.missing += usize::from(self.is_owed(message, device) || has_copy);
                 }
                 (0, _) => {}
                 _ if self.may_stay_unconfirmed(message, device) => copies.unconfirmed += 1,

@@ -70,7 +70,7 @@ impl Model<'_> {
 
         let is_member = self.is_till_throughout(device, self.timeline(message).life);
         is_member && !message.has_waves && !self.may_be_superseded_on_arrival(message)
-            || (is_member || message.is_retained) && self.is_last_version(message)
+            || (is_member || message.is_retained) && self.is_last_for(message, device)
     }
 
     fn is_till_throughout(&self, device: usize, period: Period) -> bool {
@@ -111,7 +111,14 @@ impl Model<'_> {
         let success = Event::ResultAcknowledged { device, is_applied: true };
         let before_success = self.events[message.number].iter().take_while(|event| ***event != success);
         let retries = before_success.filter(|event| ***event == Event::RepeatRequested { device: None });
-        resends + if message.result_seconds.is_some() { retries.count() } else { 0 }
+        let is_taken_back = |other: &&Message| {
+            other.number != message.number
+                && self.count(other, &Event::RollbackRequested) > 0
+                && self.count(other, &Event::Read { device }) > 0
+        };
+        resends
+            + self.scenario.versions().filter(is_taken_back).count()
+            + if message.result_seconds.is_some() { retries.count() } else { 0 }
     }
 
     /// Returns whether a message can be released after a later one was.
@@ -137,6 +144,12 @@ impl Model<'_> {
     pub(super) fn is_last_version(&self, version: &Message) -> bool {
         let mut others = self.scenario.versions().filter(|other| other.number != version.number);
         !self.may_expire(version) && others.all(|other| self.is_certainly_before(other, version))
+    }
+
+    /// Like [`Self::is_last_version`], also among the messages with its key that a device gets by another address.
+    pub(super) fn is_last_for(&self, version: &Message, device: usize) -> bool {
+        let mut others = self.versions_for(device).filter(|other| other.route != Route::ToTills);
+        self.is_last_version(version) && others.all(|other| self.is_certainly_before(other, version))
     }
 
     pub(super) fn is_certainly_before(&self, version: &Message, later: &Message) -> bool {

@@ -1,9 +1,12 @@
 //! Checks that each till ends on the version that it should have, from what was put and what the tills have read.
 
+use std::collections::BTreeSet;
+
+use super::order::{PUT_TIME_PRECISION, Stream};
 use super::{Guarantee, Model};
 use crate::tests::simulation::history::Event;
-use crate::tests::simulation::scenario::TILLS;
-use crate::tests::simulation::workload::{ExitAction, Message};
+use crate::tests::simulation::scenario::{FIRST_TILL, TILLS, TILLS_KEY};
+use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
 impl<'a> Model<'a> {
     pub(super) fn check_versions(&mut self) {
@@ -14,7 +17,109 @@ impl<'a> Model<'a> {
                 let has_read = self.count(version, &Event::Read { device }) > 0;
                 self.require(version, has_read, format!("it is current, but device {device} never got it"));
             }
+            if !self.scenario.may_roam(device) {
+                self.check_standing(device);
+                self.check_never_goes_back(device);
+            }
         }
+        for version in self.scenario.versions() {
+            self.check_counted_once(version);
+        }
+    }
+
+    /// Iterates over the messages with the tills' key that a device may get, by any address.
+    pub(super) fn versions_for(&self, device: usize) -> impl Iterator<Item = &'a Message> + use<'a> {
+        let messages = self.scenario.messages.iter();
+        messages.filter(move |it| it.key == Some(TILLS_KEY) && it.recipients().contains(&device))
+    }
+
+    /// Returns those that it has read, in that order.
+    fn read_versions(&self, device: usize) -> Vec<&'a Message> {
+        let reads = self.history.iter().filter(|entry| entry.event == Event::Read { device });
+        let messages = reads.filter_map(|entry| self.scenario.messages.get(entry.message?));
+        messages.filter(|message| message.key == Some(TILLS_KEY)).collect()
+    }
+
+    /// Checks that the gateway knows which version a till has, and names it if that is not the right one.
+    fn check_standing(&mut self, device: usize) {
+        let standing = self.global.iter().find_map(|entry| match &entry.event {
+            Event::Standing { device: own, has, difference } if *own == device => {
+                Some((*has, difference.clone()))
+            }
+            _ => None,
+        });
+        let (has, difference) = standing.clone().unwrap_or_default();
+        let read = self.read_versions(device);
+        let is_exact = self.guarantee(device) != Guarantee::AtMostOnce
+            && !self.scenario.devices[device].has_two_receivers()
+            && read.iter().all(|it| !self.may_stay_unconfirmed(it, device));
+        let stored = read.iter().rev().find(|it| self.count(it, &Event::Stored { device }) > 0);
+        if let Some(last) = stored.filter(|_| is_exact) {
+            let is_known = has.is_none_or(|has| has == last.number);
+            self.require(last, is_known, format!("device {device} has it, but is said to have {has:?}"));
+            let is_named =
+                difference.as_deref() == Some("stranded") || difference.as_deref() == Some("stopped");
+            let is_taken_back = self.count(last, &Event::RolledBack) > 0;
+            self.require(
+                last,
+                !is_taken_back || is_named,
+                format!("device {device} keeps it after its rollback: {standing:?}"),
+            );
+        }
+        if let Some(wanted) = self.wanted_version(device).filter(|_| is_exact) {
+            let is_settled = self.count(wanted, &Event::Read { device }) > 0 || difference.is_some();
+            self.require(
+                wanted,
+                is_settled,
+                format!("device {device} lacks it, and is not named: {standing:?}"),
+            );
+        }
+    }
+
+    /// Checks that a till gets no retained message or rollout after a later message with its key, unless someone asked for that.
+    fn check_never_goes_back(&mut self, device: usize) {
+        let mut read = self.read_versions(device);
+        let mut seen = BTreeSet::new();
+        read.retain(|message| seen.insert(message.number));
+        for (position, older) in read.iter().enumerate() {
+            let is_version = older.route == Route::ToTills && (older.is_retained || older.has_waves);
+            let is_later = |later: &&&Message| {
+                self.is_certainly_before(older, later)
+                    && older.due + PUT_TIME_PRECISION < later.due
+                    && self.count(later, &Event::Stored { device }) > 0
+            };
+            if is_version
+                && self.repeats_at(older, device) == 0
+                && !self.may_lose_its_place(older, Stream::ToDevice(device))
+                && let Some(later) = read[..position].iter().find(is_later)
+            {
+                self.require(older, false, format!("device {device} got it after message {}", later.number));
+            }
+        }
+    }
+
+    /// Checks that the record and the summary of a version count each till once, and that the summary omits none that lacks it.
+    fn check_counted_once(&mut self, version: &Message) {
+        let summaries = self.count(version, &Event::Summary);
+        for device in TILLS.filter(|device| !self.scenario.may_roam(*device)) {
+            let is_counted = |event: &&&Event| matches!(event, Event::Recorded { device: Some(own), state } if *own == device && state != "moved" && state != "dead_lettered");
+            let counted = self.events[version.number].iter().filter(is_counted).count();
+            let most = 1 + self.returns(version);
+            self.require(
+                version,
+                counted <= most,
+                format!("its record counts device {device} {counted} times"),
+            );
+        }
+
+        let has_begun = self.has_event(version, |event| matches!(event, Event::Stored { .. }));
+        let is_accounted = self.count(version, &Event::Read { device: FIRST_TILL }) > 0
+            || self.count(version, &Event::ListedAsMissing { device: FIRST_TILL }) > 0
+            || self.guarantee(FIRST_TILL) == Guarantee::AtMostOnce;
+        let has_later =
+            self.read_versions(FIRST_TILL).iter().any(|it| !self.is_certainly_before(it, version));
+        let is_complete = summaries == 0 || !has_begun || is_accounted || has_later;
+        self.require(version, is_complete, format!("its summary omits device {FIRST_TILL}"));
     }
 
     /// Returns whether a rollout's waiting copies may have been withdrawn because it was paused.
@@ -33,18 +138,20 @@ impl<'a> Model<'a> {
         let may_be_uncovered = |other: &Message| {
             other.number != version.number
                 && !self.is_certainly_before(other, version)
-                && other.has_waves
+                && (other.has_waves
+                    || other.route != Route::ToTills
+                    || self.count(other, &Event::RollbackRequested) > 0)
                 && (self.may_be_cancelled(other) || self.may_be_halted(other) || self.may_expire(other))
         };
         let may_be_dropped = self.may_expire(version)
             || self.may_be_displaced(version)
-            || self.scenario.versions().any(may_be_uncovered);
+            || self.scenario.messages.iter().filter(|other| other.key == version.key).any(may_be_uncovered);
         version.is_retained && may_be_dropped || self.may_be_halted(version)
     }
 
     /// Returns the version that is certainly current at the end, unless the device may have a later one.
     fn wanted_version(&self, device: usize) -> Option<&'a Message> {
-        let rivals = || self.scenario.versions().filter(|it| !self.never_reaches(it, device));
+        let rivals = || self.versions_for(device).filter(|it| !self.never_reaches(it, device));
         let is_last = |version: &&Message| {
             rivals().all(|other| other.number == version.number || self.is_certainly_before(other, version))
         };

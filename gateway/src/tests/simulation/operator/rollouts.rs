@@ -3,9 +3,10 @@
 use mq_wire::MsgId;
 
 use super::Operator;
-use crate::schema::Operation;
+use crate::schema::{Operation, VersionReport};
 use crate::tests::simulation::application::id;
 use crate::tests::simulation::context::{pick, random_below};
+use crate::tests::simulation::feature::Feature::Rollbacks;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::run::Status;
 use crate::tests::simulation::scenario::{TILLS, device_name};
@@ -45,6 +46,7 @@ impl Operator<'_> {
                 self.operate(Operation::PauseRollout { message_id: message_id(version) }).await;
             }
             (4, Some(version)) if version.has_waves => self.resume(version).await,
+            (5, Some(version)) if run.scenario.has(Rollbacks) => self.roll_back(version).await,
             _ => self.add_till(device).await,
         }
     }
@@ -60,7 +62,9 @@ impl Operator<'_> {
         for version in run.scenario.versions() {
             let command = format!("`mqe-gateway deliveries show {}`", message_id(version));
             let is_paused = status.report.problems.iter().any(|problem| problem.contains(&command));
-            if is_settled || is_paused && version.is_bad {
+            if !is_settled && is_paused && version.is_bad && run.scenario.has(Rollbacks) {
+                self.roll_back(version).await;
+            } else if is_settled || is_paused && version.is_bad {
                 if !is_settled {
                     run.record(version.number, Event::CancelRequested);
                 }
@@ -70,6 +74,29 @@ impl Operator<'_> {
             }
         }
         !is_settled
+    }
+
+    /// Returns what `devices show` says about the tills that are served here.
+    pub(super) async fn read_standings(&self) -> Vec<Event> {
+        let messages = &self.host.run.scenario.messages;
+        let mut standings = Vec::new();
+        for device in TILLS.filter(|_| self.host.run.scenario.versions().next().is_some()) {
+            let diagnosis = self.admin.device(&device_name(device)).await;
+            for VersionReport { has, difference, .. } in diagnosis.into_iter().flat_map(|it| it.versions) {
+                let has = messages.iter().position(|message| Some(message_id(message)) == has);
+                standings.push(Event::Standing { device, has, difference });
+            }
+        }
+        standings
+    }
+
+    async fn roll_back(&self, version: &Message) {
+        let run = &self.host.run;
+        run.record(version.number, Event::CancelRequested);
+        run.record(version.number, Event::RollbackRequested);
+        if self.operate(Operation::RollBackMessage { message_id: message_id(version) }).await {
+            run.record(version.number, Event::RolledBack);
+        }
     }
 
     async fn resume(&self, version: &Message) {

@@ -278,6 +278,14 @@ pub enum TrackingError {
     /// The message with this MsgId has no waves.
     #[error("message {0} is not a rollout: it has no property {WAVES}")]
     NoRollout(MsgId),
+    /// The message with this MsgId is not known as a version.
+    #[error(
+        "message {0} cannot be rolled back: it needs the property {REPLACE}, and {RETAIN} or {WAVES}, and must have been released"
+    )]
+    NoVersion(MsgId),
+    /// A node or member could not follow a rollback.
+    #[error("a node or member runs an older program, which cannot roll back; upgrade it first")]
+    OlderReader,
     /// The rollout has ended in this way.
     #[error("the rollout has ended ({0})")]
     RolloutEnded(&'static str),
@@ -300,10 +308,11 @@ impl TrackingError {
             Self::KeyType | Self::FlagType(_) => Reason::PROPERTY_TYPE_ERROR,
             Self::Partial => Reason::MSG_FLAGS_ERROR,
             Self::NoReplyQueue => Reason::MISSING_REPLY_TO_Q,
-            Self::StoreNotUpgraded => Reason::FUNCTION_NOT_SUPPORTED,
+            Self::StoreNotUpgraded | Self::OlderReader => Reason::FUNCTION_NOT_SUPPORTED,
             Self::NoRecord(_)
             | Self::NoCopy(_)
             | Self::NoRollout(_)
+            | Self::NoVersion(_)
             | Self::RolloutEnded(_)
             | Self::NoLongerKept(_) => Reason::NO_MSG_AVAILABLE,
             Self::InvalidValue { .. } | Self::Needs { .. } | Self::UnknownWave(_) => {

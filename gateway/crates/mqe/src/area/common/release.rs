@@ -1,10 +1,16 @@
 //! The terms in which a group message is released to some of its recipients (rollouts.md). A hub sends them to its members.
 
+use mq_wire::MsgId;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::rollout::Ending;
 use crate::DeviceName;
 use crate::slots::SlotSet;
+
+/// The queue at the gateway to which applications put their requests for a rollback.
+#[doc(hidden)]
+pub const ROLLBACK_QUEUE: &str = "SYSTEM.MQE.ROLLBACK";
 
 /// Identifies a retained message or a rollout in all its releases. A MsgId cannot, because applications may reuse it.
 #[doc(hidden)]
@@ -28,7 +34,7 @@ pub struct Release {
     /// Whether the waiting copies are withdrawn, and the version stops being current.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_halted: bool,
-    /// Whether a current message that it replaces is kept, in case this one is halted.
+    /// Whether a current message that it replaces is kept, in case this one is halted or rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_previous: bool,
     /// Whether the message replaces the group's current one with its key.
@@ -37,6 +43,12 @@ pub struct Release {
     pub is_retained: bool,
     /// Whether the copies count in a summary that the message requests.
     pub is_summarized: bool,
+    /// How the rollout has ended, if the members that no wave has reached are to be counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreleased: Option<Ending>,
+    /// The digits of the time at which a rollout counts as put. That was decided when it arrived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counts_as_put: Option<u64>,
     /// The devices that get it at another member, or later.
     pub deferral: Option<Deferral>,
 }
@@ -69,6 +81,12 @@ pub struct Deferral {
     pub(crate) last_epoch: u64,
 }
 
+impl Version {
+    pub(crate) fn of_arrival(msg_id: MsgId) -> Self {
+        Self(crate::digest(&msg_id.0))
+    }
+}
+
 impl Release {
     /// Returns the release that makes a message the current one, and gives it to every member that has not had it.
     pub fn retained(version: Version) -> Self {
@@ -78,12 +96,31 @@ impl Release {
             wave: None,
             is_running: false,
             is_halted: false,
-            keeps_previous: false,
+            keeps_previous: true,
             replaces_current: true,
             is_retained: true,
             is_summarized: true,
+            unreleased: None,
+            counts_as_put: None,
             deferral: None,
         }
+    }
+
+    /// Returns the release that tells a member where a rollout has arrived among its messages. Its waves come later.
+    pub fn arrival(msg_id: MsgId) -> Self {
+        Self {
+            audience: Audience::Nobody,
+            replaces_current: false,
+            is_retained: false,
+            is_summarized: false,
+            ..Self::retained(Version::of_arrival(msg_id))
+        }
+    }
+
+    /// Leaves out what version 0.1.14 would misread in a store.
+    #[must_use]
+    pub fn for_older_reader(self) -> Self {
+        Self { keeps_previous: false, unreleased: None, ..self }
     }
 
     /// Returns whether it only ends or halts a rollout that has not completed.

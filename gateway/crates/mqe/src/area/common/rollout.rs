@@ -91,6 +91,8 @@ struct Progress {
     ends_halted: bool,
     /// The size of each wave when the last one passed. After completion, only the members with failures report theirs.
     wave_sizes: Vec<u64>,
+    /// For each wave: since when devices have not taken it or a rollout that it has replaced, and how many.
+    absences: Vec<Option<(u64, u64)>>,
     /// Whether failures have taken back its completion.
     was_completed: bool,
     /// Whether the report of that waits for the counts of all members.
@@ -278,7 +280,7 @@ impl Rollout {
             || awaits_counts && is_halted
     }
 
-    fn is_completed(&self) -> bool {
+    pub(crate) fn is_completed(&self) -> bool {
         self.progress.has_ended && self.progress.ending == Some(Ending::Completed)
     }
 
@@ -349,13 +351,34 @@ impl Rollout {
         // In the end only the devices that have had the message count, so that offline ones cannot hold the rollout up.
         let is_needless =
             counts.iter().all(|wave| wave.copies == 0) && counts.iter().any(|wave| wave.has_omitted);
-        if is_covered || is_needless || is_enough_of(copies) || (is_over && is_enough_of(reached)) {
+        let is_enough = is_enough_of(copies);
+        let is_enough_of_reached = is_enough_of(reached);
+        let has_waited = self.note_absent(waiting, now_ms) && unanswered == 0;
+        if is_covered || is_needless || is_enough || ((is_over || has_waited) && is_enough_of_reached) {
             self.progress.passed = wave;
             self.progress.wave_sizes = counts.iter().map(|counts| counts.copies).collect();
         } else if copies == 0 {
             self.set_pause(Pause::NoDevices { wave });
         } else if is_over {
             self.set_pause(Pause::TooFewSucceeded { wave, succeeded, copies });
+        }
+    }
+
+    /// Records the number of devices that have yet to take the latest wave. Returns whether as many have been absent for a whole
+    /// timeout, including their time in the rollouts that this one has replaced.
+    fn note_absent(&mut self, waiting: u64, now_ms: u64) -> bool {
+        let Progress { absences, released, wave_began_ms, .. } = &mut self.progress;
+        absences.resize(absences.len().max(usize::from(*released)), None);
+        let absence = &mut absences[usize::from(*released) - 1];
+        let (since_ms, earlier) = absence.unwrap_or((*wave_began_ms, waiting));
+        *absence = (waiting > 0).then_some((since_ms, waiting.min(earlier)));
+        waiting <= earlier && since_ms + u64::from(self.timeout_s) * 1_000 <= now_ms
+    }
+
+    /// Continues the waits of a running rollout that this one replaces. Frequent versions would otherwise never pass a wave.
+    pub(crate) fn inherit_absences(&mut self, replaced: &Self) {
+        if replaced.waves == self.waves && replaced.pause().is_none() && replaced.ending().is_none() {
+            self.progress.absences.clone_from(&replaced.progress.absences);
         }
     }
 
@@ -396,7 +419,9 @@ impl Rollout {
     pub(crate) fn end(&mut self, ending: Ending) {
         if !self.progress.has_ended {
             self.progress.ending = self.progress.ending.or(Some(ending));
-            self.progress.ends_halted |= self.progress.pause.is_some();
+            // The copies of an expired message expire too.
+            self.progress.ends_halted |=
+                self.progress.is_halted || self.progress.pause.is_some() && ending != Ending::Expired;
         }
         self.progress.pause = None;
         self.progress.owes_retry = false;
@@ -412,7 +437,8 @@ impl Rollout {
         self.progress.awaits_counts = true;
     }
 
-    pub(crate) fn next_step(&self, version: Version) -> Option<RolloutStep> {
+    /// Without `may_halt`, failures only pause it, as in version 0.1.14.
+    pub(crate) fn next_step(&self, version: Version, may_halt: bool) -> Option<RolloutStep> {
         let Progress { released, passed, pause, owes_report, owes_retry, ending, has_ended, .. } =
             self.progress;
         let mut release = Release {
@@ -420,11 +446,14 @@ impl Rollout {
             audience: Audience::Nobody,
             wave: Some(released.saturating_sub(1)),
             is_running: false,
-            is_halted: self.failed_wave().is_some() || self.progress.ends_halted,
+            is_halted: (self.failed_wave().is_some() || self.progress.ends_halted)
+                && (may_halt || self.progress.is_halted),
             keeps_previous: false,
             replaces_current: false,
             is_retained: false,
             is_summarized: !has_ended && !self.progress.was_completed,
+            unreleased: None,
+            counts_as_put: None,
             deferral: None,
         };
         if ending.is_none() && release.is_halted != self.progress.is_halted {
@@ -451,6 +480,8 @@ impl Rollout {
             release.replaces_current = wave.is_none();
             release.is_retained = wave.is_none() && self.is_retained;
             release.keeps_previous = release.is_retained;
+        } else if released > 0 && usize::from(released) < self.waves().len() {
+            release.unreleased = ending;
         }
         Some(RolloutStep::Release(release))
     }
@@ -466,6 +497,7 @@ impl Rollout {
                         (progress.released, std::mem::take(&mut progress.earlier_failures));
                 }
                 progress.owes_retry = false;
+                progress.absences.clear();
                 progress.wave_began_ms = now_ms;
                 if !progress.has_ended {
                     progress.passed = progress.released - 1;
@@ -503,6 +535,7 @@ impl Rollout {
         self.progress.is_retrying = false;
         self.progress.awaits_counts = false;
         self.progress.was_paused_by_request = false;
+        self.progress.absences.clear();
         self.progress.wave_began_ms = now_ms;
     }
 }

@@ -277,12 +277,13 @@ impl CopyStep<'_> {
         }
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
         if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
+            self.messages.note_if_outranked_on_arrival(member, self.original);
             self.messages.skip_obsolete(self.original, member.number, outcome, self.tx);
             return Ok(());
         }
-        let next = self.messages.next_copy(self.original);
+        let repeat = self.messages.place_of_repeat(self.original, member.number);
         self.decide_and_write(member, is_early)?;
-        self.messages.mark_served(self.original, member.number, Some(next));
+        self.messages.mark_served(self.original, member.number, repeat);
         Ok(())
     }
 

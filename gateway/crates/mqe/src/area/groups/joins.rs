@@ -51,7 +51,10 @@ impl Groups {
             Audience::All | Audience::Percent(100) => return Some(Selection::All),
             Audience::Group(group) => return Some(Selection::Group(group)),
             Audience::Failed => return Some(Selection::Failed),
-            Audience::Nobody => return None,
+            // Ending a rollout must not need space on a full disk.
+            Audience::Nobody => {
+                return release.unreleased.filter(|_| !messages.is_low_on_disk()).map(|_| Selection::All);
+            }
             Audience::Percent(0) => {
                 return messages.tracking().is_owed_to_any(release.version).then_some(Selection::Lots(0));
             }
@@ -138,23 +141,27 @@ impl Groups {
         (!device.is_retiring() && self.has_now(&address, device)).then_some(mark)
     }
 
-    /// Returns a current message whose copy for a device was dropped, if the device's queue is empty. A new copy then displaces
-    /// nothing.
+    /// Returns a current message that a device lacks, if the device's queue is empty. A new copy then displaces nothing.
     pub(crate) fn next_owed(
         &self,
         device: &Recipient,
         registry: &Registry,
         messages: &mut Messages,
     ) -> Option<Id> {
-        if messages.mailbox(device.number).message_count() > 0 || !messages.has_owed_versions(device) {
+        if messages.mailbox(device.number).message_count() > 0
+            || !messages.has_owed_versions(device) && !self.has_unchecked_joins(registry, messages)
+        {
             return None;
         }
         let is_owed = |current: &(Id, DeviceName)| {
-            self.unmet_mark(*current, device, registry, messages) == Some(Mark::Owed)
+            let mark = self.unmet_mark(*current, device, registry, messages);
+            (mark == Some(Mark::Owed) || mark.is_some() && messages.reports().is_kept(current.0))
                 && self.keeps_order(current.0, messages)
                 && messages.is_worth_copying(current.0, device)
         };
-        messages.tracking().current().find(is_owed).map(|(id, _)| id)
+        messages
+            .tracking()
+            .latest_of_first_key(messages.tracking().current().filter(is_owed).map(|(id, _)| id))
     }
 
     /// Gives the devices that have left one group for another the other's versions, whichever of the two changes this is.
@@ -196,7 +203,7 @@ impl Groups {
         messages.change_zone(version, device, |address| self.has_now(address, device), tx);
     }
 
-    fn has_now(&self, address: &DeviceName, device: &Recipient) -> bool {
+    pub(crate) fn has_now(&self, address: &DeviceName, device: &Recipient) -> bool {
         self.get(address).is_some_and(|group| group.contains(device, None))
     }
 

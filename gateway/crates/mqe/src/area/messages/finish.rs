@@ -50,7 +50,7 @@ impl Messages {
             self.history.record(number, id, event);
         }
         if let Some(state) = outcome.copy_state() {
-            self.tracking.on_ending(number, &entry, outcome);
+            self.on_copy_ending(number, &entry, outcome);
             self.tracking.on_finished(number, id, state, is_offloaded, self.now.wall_ms);
         }
         self.remove_attempts(number, id, tx);

@@ -86,6 +86,11 @@ impl Mailbox {
         self.queue.iter().filter(|entry| self.candidates(true).find(entry.id).is_none()).count()
     }
 
+    /// Returns whether a connection has found that a message which it has never been sent matches no subscription.
+    pub(super) fn is_unmatched(&self, id: Id) -> bool {
+        self.selection(true).is_some_and(|selection| selection.candidates.find(id).is_none())
+    }
+
     /// Returns the messages among which a connection's next one is.
     fn candidates(&self, is_selective: bool) -> &SubQueue {
         self.selection(is_selective).map_or(&self.queue, |selection| &selection.candidates)
@@ -135,6 +140,7 @@ impl Messages {
 
     /// Discards the results of all checks, and sets whether messages need checking from now on.
     pub(crate) fn restart_selection(&mut self, number: DeviceNumber, is_on: bool) {
+        self.tracking.forget_unmatched(number);
         let mailbox = &mut self.mailboxes[number];
         mailbox.active().selection = is_on.then(|| Box::new(Selection::of_all(&mailbox.queue)));
     }

@@ -6,10 +6,12 @@ mod discarded;
 mod extras;
 mod handover;
 mod held_copies;
+mod holdings;
 mod intake;
 mod kept;
 mod kept_limits;
 mod letters;
+mod marks;
 mod moved;
 mod options;
 mod overflow;
@@ -24,20 +26,19 @@ mod requests;
 mod results;
 mod retention;
 mod schedule;
+mod standing;
 mod travelling;
 mod versions;
 mod view;
 mod withdraw;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use mq_wire::UserId;
+use mq_wire::{MsgId, UserId};
 use store::{Batch, Commit, Id, UnitId};
 
 use super::Messages;
-use super::outcome::Outcome;
-use super::queue::Entry;
 use super::transaction::Transaction;
 use crate::Now;
 use crate::area::common::{DeviceNumber, Version, WaveMinimum, keys};
@@ -49,6 +50,7 @@ use intake::StagedUnit;
 pub(crate) use intake::{CopyRules, NewRecord};
 use kept::KeptIndex;
 pub use kept::{KeptMessage, KeptStats};
+pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
 use reconcile::RepeatedCopies;
 pub(super) use record::LAST_ID;
@@ -62,7 +64,7 @@ pub use results::ResultState;
 use results::StoredResult;
 use retention::Retention;
 pub use schedule::Scheduled;
-pub(crate) use versions::Mark;
+pub use standing::{Difference, Stuck, VersionStanding};
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
@@ -94,6 +96,8 @@ pub(crate) struct Tracking {
     is_suspended: bool,
     /// Whether this is a member of a sharded gateway, whose summaries are parts of a whole.
     is_sharded: bool,
+    /// See `Area::set_older_reader`.
+    has_older_reader: bool,
     records: Records,
     requests: Requests,
     retention: Retention,
@@ -102,6 +106,13 @@ pub(crate) struct Tracking {
     /// The next copy of each version whose waiting copies are being withdrawn. After a restart it begins again.
     halting: BTreeMap<Version, CopyRef>,
     repeated: RepeatedCopies,
+    /// The devices among those whose earlier copies are at other members.
+    repeated_elsewhere: Vec<(Version, Vec<DeviceNumber>)>,
+    /// The owed versions whose last copies matched no subscription of their devices' connections.
+    unmatched: BTreeSet<(DeviceNumber, Version)>,
+    /// The last put that was older than a version which had arrived before it, and that version.
+    outranked: Option<(MsgId, MsgId)>,
+    is_outranked_reported: bool,
     staged: BTreeMap<UnitId, StagedUnit>,
     next_check: Option<Instant>,
     /// When the offloaded queues that hold withdrawn messages are loaded.
@@ -129,6 +140,8 @@ impl Tracking {
             self.kept.insert(id, record);
             self.versions.recover_subject(record);
         }
+        self.versions.finish_recovery();
+        self.derive_receipts();
         let halted = self.versions.iter().filter(|(_, head)| head.is_halted);
         self.halting.extend(halted.map(|(version, _)| (version, CopyRef::MIN)));
     }
@@ -157,28 +170,14 @@ impl Tracking {
                 copy.is_uncollected = is_uncollected;
             });
             self.restore_retried(at.record, number, state);
+            if state == CopyState::Delivered && !self.versions.is_empty() {
+                self.on_delivered(at.record, number);
+            }
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
             self.end_deferral(id);
             self.restore_unretried(id);
             self.records.end_copying(id, Some((number, state)));
             self.forget_kept(id, now_ms);
-        }
-    }
-
-    /// Handles the end of a waiting message, ahead of [`Self::on_finished`].
-    pub(super) fn on_ending(&mut self, number: DeviceNumber, entry: &Entry, outcome: Outcome) {
-        // A new copy of one that its device has deferred would start the count for the delivery limit again.
-        let may_be_owed = match outcome {
-            Outcome::Replaced | Outcome::Cancelled => true,
-            Outcome::Expired | Outcome::Displaced => entry.deliveries() == 0,
-            _ => false,
-        };
-        if may_be_owed
-            && !self.versions.is_empty()
-            && let Some(at) = self.records.find(entry.id)
-            && self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting)
-        {
-            self.on_copy_dropped(at.record, number, outcome);
         }
     }
 
@@ -197,6 +196,10 @@ impl Tracking {
             self.requests.on_record_changed(record.msg_id);
             self.retention.on_record_changed(id, record);
         });
+    }
+
+    pub(crate) fn has_older_reader(&self) -> bool {
+        self.has_older_reader
     }
 
     pub(crate) fn next_timeout(&self, now: Instant) -> Option<Instant> {
@@ -222,6 +225,10 @@ impl Messages {
 
     pub(crate) fn set_dead_letters(&mut self, may_exist: bool) {
         self.tracking.retention.has_dead_letters = may_exist || self.reports.len() > 0;
+    }
+
+    pub(crate) fn set_older_reader(&mut self, is_present: bool) {
+        self.tracking.has_older_reader = is_present;
     }
 
     pub(crate) fn suspend_tracking(&mut self, is_suspended: bool) {

@@ -184,7 +184,9 @@ impl Area {
     /// Returns the mistakes of senders since the last call, oldest first.
     #[doc(hidden)]
     pub fn take_mistakes(&mut self) -> Vec<SenderMistake> {
-        self.notices.take_mistakes()
+        let mut mistakes = self.notices.take_mistakes();
+        mistakes.extend(self.messages.take_outranked());
+        mistakes
     }
 
     /// Starts or stops recording changes. While it is on, call [`Self::take_presence_changes`] in every turn.

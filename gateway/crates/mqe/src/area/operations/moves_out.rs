@@ -32,6 +32,14 @@ impl Area {
     ) -> Result<(), MoveError> {
         if self.may_move(device, to)? {
             let number = self.known_device(device)?.number;
+            // A peer has other versions, so the device must take its own along.
+            if !self.messages.is_sharded() {
+                let device = &self.registry[number];
+                for current in Vec::from_iter(self.groups.current_for(device, &self.messages)) {
+                    self.messages.expedite_owed(current, device);
+                }
+                self.groups.check_for_joins(&[number]);
+            }
             self.moves.start(now, number, to);
             self.set_role(now, number, Role::Leaving, Transaction::for_device(number), batch);
         }

@@ -333,6 +333,13 @@ impl Area {
         Ok(current.filter(|message| only.is_none_or(|only| only == message.msg_id)).map(resend).collect())
     }
 
+    /// Returns the rollouts in progress that [`Self::resend_current`] would send again, with their next releases.
+    #[doc(hidden)]
+    pub fn resent_rollouts(&self, device: &DeviceName) -> Vec<MsgId> {
+        let held = self.served(device).map(|device| self.messages.held_rollouts(device)).unwrap_or_default();
+        held.into_iter().map(|(msg_id, _)| msg_id).collect()
+    }
+
     /// Sends a device the current messages of its groups again, or only the one with this MsgId.
     #[doc(hidden)]
     pub fn resend_current(
@@ -343,8 +350,14 @@ impl Area {
     ) -> Result<Vec<Resend>, OnboardError> {
         let planned = self.plan_resend(device, only)?;
         let device = &self.registry[self.served(device)?.number];
+        let rollouts = self.messages.held_rollouts(device);
         for resend in planned.iter().filter(|resend| !resend.is_waiting) {
             self.messages.forget_served(device, resend.message.id);
+        }
+        // With a MsgId, that concerns only the rollouts that have its key.
+        let still_held = self.messages.held_rollouts(device);
+        for (_, version) in rollouts.into_iter().filter(|it| only.is_none() || !still_held.contains(it)) {
+            self.messages.owe_again(device, version);
         }
         self.groups.check_for_joins(&[device.number]);
         self.messages.commit(Transaction::default(), batch);

@@ -222,9 +222,13 @@ impl Area {
     /// Accepts an operator's request to cancel a message as part of `unit`, if the message has a record.
     #[doc(hidden)]
     pub fn accept_operators_cancellation(&mut self, msg_id: MsgId, request: &DeviceMessage, unit: UnitId) {
-        if let Ok(()) | Err(TrackingError::NotSender(_)) =
-            self.check_cancellation(msg_id, request, Some(unit))
-        {
+        let applies = match self.check_cancellation(msg_id, request, Some(unit)) {
+            Ok(()) | Err(TrackingError::NotSender(_)) => true,
+            // A device may have brought the version from another member.
+            Err(TrackingError::NoRecord(_)) => request.is_rollback(),
+            Err(_) => false,
+        };
+        if applies {
             self.messages.stage_cancellation(msg_id, request, unit);
         }
     }

@@ -18,14 +18,14 @@ fn review(rollout: &mut Rollout, counts: &[WaveCounts], now_ms: u64) {
 
 /// Performs the next step, and returns the audience if it is a release.
 fn step(rollout: &mut Rollout) -> Option<Audience> {
-    let step = rollout.next_step(Version(1))?;
+    let step = rollout.next_step(Version(1), true)?;
     rollout.complete_step(&step, 0);
     if let RolloutStep::Release(release) = step { Some(release.audience) } else { None }
 }
 
 #[track_caller]
 fn assert_halts(rollout: &mut Rollout) {
-    let next = rollout.next_step(Version(1));
+    let next = rollout.next_step(Version(1), true);
     assert!(matches!(next, Some(RolloutStep::Release(Release { is_halted: true, .. }))), "{next:?}");
     assert_eq!(step(rollout), Some(Audience::Nobody));
 }
@@ -85,7 +85,7 @@ fn late_failures_pause_a_later_wave_until_they_are_accepted() {
     let counts = [[10, 3, 7, 0, 0], [10, 10, 0, 0, 0], [10, 10, 0, 0, 0]].map(WaveCounts::from_array);
     review(&mut rollout, &counts, 0);
     assert_halts(&mut rollout);
-    assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
+    assert_eq!(rollout.next_step(Version(1), true), Some(RolloutStep::Report));
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
     rollout.apply_request(RolloutRequest::Resume, 0);
     assert_eq!(step(&mut rollout), Some(WITHDRAWN));
@@ -121,9 +121,9 @@ fn failures_after_completion_are_judged_against_the_whole_wave() {
     review(&mut rollout, &[WaveCounts::from_array([20, 0, 11, 0, 9])], 0);
     assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 1, failed: 11, copies: 100 }));
     assert_halts(&mut rollout);
-    assert_eq!(rollout.next_step(Version(1)), None);
+    assert_eq!(rollout.next_step(Version(1), true), None);
     review(&mut rollout, &[WaveCounts::from_array([100, 2, 11, 0, 0])], 0);
-    assert_eq!(rollout.next_step(Version(1)), Some(RolloutStep::Report));
+    assert_eq!(rollout.next_step(Version(1), true), Some(RolloutStep::Report));
 
     rollout.apply_request(RolloutRequest::Resume, 0);
     assert_eq!([step(&mut rollout), step(&mut rollout)], [Some(WITHDRAWN), Some(Audience::All)]);
@@ -139,7 +139,7 @@ fn retried() -> Rollout {
     rollout.apply_request(RolloutRequest::Retry, 0);
     assert_halts(&mut rollout);
     assert_eq!(step(&mut rollout), None);
-    let retry = rollout.next_step(Version(1));
+    let retry = rollout.next_step(Version(1), true);
     assert!(matches!(retry, Some(RolloutStep::Release(Release { wave: Some(0), .. }))), "{retry:?}");
     step(&mut rollout);
     rollout
@@ -156,7 +156,7 @@ fn retry_ends_a_pause_only_through_successes() {
     let mut rollout = retried();
     review(&mut rollout, &after_retry(0, 2), 10 * TIMEOUT_MS);
     assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 1, failed: 2, copies: 10 }));
-    assert_eq!(rollout.next_step(Version(1)), None);
+    assert_eq!(rollout.next_step(Version(1), true), None);
     review(&mut rollout, &after_retry(0, 1), 10 * TIMEOUT_MS);
     assert_eq!(step(&mut rollout), Some(WITHDRAWN));
     review(&mut rollout, &after_retry(0, 1), 0);
@@ -167,7 +167,7 @@ fn retry_ends_a_pause_only_through_successes() {
 fn pause_lasts_if_the_retry_fails_or_an_operator_asks() {
     let mut failed = retried();
     review(&mut failed, &after_retry(2, 0), 0);
-    assert_eq!(failed.next_step(Version(1)), Some(RolloutStep::Report));
+    assert_eq!(failed.next_step(Version(1), true), Some(RolloutStep::Report));
     let mut held = retried();
     held.apply_request(RolloutRequest::Pause, 0);
     for mut rollout in [failed, held] {
@@ -219,5 +219,5 @@ fn requested_pause_neither_passes_a_wave_nor_ends_with_a_retry() {
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
     assert_eq!(rollout.pause(), Some(Pause::Requested));
     rollout.apply_request(RolloutRequest::Resume, 0);
-    assert_eq!(rollout.next_step(Version(1)), None);
+    assert_eq!(rollout.next_step(Version(1), true), None);
 }

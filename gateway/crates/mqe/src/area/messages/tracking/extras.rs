@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::held_copies::CopyOf;
 use crate::DeviceName;
-use crate::area::common::{Deferral, DeviceNumber, Rollout, Version};
+use crate::area::common::{Deferral, DeviceNumber, Ending, Rollout, Version};
 use crate::area::messages::Usage;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -24,7 +24,13 @@ pub(super) struct Extras {
     /// The digits of a scheduled message's own put time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) put_before_schedule: Option<u64>,
-    /// For a release: the id under which its message is held, if that is in this store.
+    /// The digits that stand for its put time, if that was in the future when it arrived. 0 if that was at another store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) counts_as_put: Option<u64>,
+    /// For the last release of a rollout that has ended early: the outcome for the members that no wave has reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) unreleased: Option<Ending>,
+    /// For a release: the id under which its message is held, or at a member, that of the last record before it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held_as: Option<u64>,
     /// Whether it is a version that was a dead letter.
@@ -93,7 +99,7 @@ pub(crate) enum Selection {
 pub(super) struct Kept {
     /// Whether it is its group's current message. Otherwise it is held for its releases, and has no copies of its own.
     pub(super) is_current: bool,
-    /// Whether it was current before a rollout, and only becomes so again if that is halted.
+    /// Whether it was current before, and only becomes so again if its successor is halted or rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_previous: bool,
     pub(super) bytes: u64,

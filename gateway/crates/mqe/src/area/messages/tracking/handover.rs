@@ -6,9 +6,10 @@ use store::{Batch, Id, NewMessage};
 
 use super::Tracking;
 use super::intake::NewRecord;
+use super::marks::{Bits, Mark, Receipt};
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::results::{ResultState, StoredResult};
-use super::versions::{Head, Mark};
+use super::versions::Head;
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::transaction::Transaction;
@@ -18,6 +19,10 @@ use crate::area::registry::{Recipient, Registry};
 const AWAITED_MAX: usize = 1_000;
 /// The maximum number of other results that move, so that the device can correct or repeat them.
 const SETTLED_MAX: usize = 16;
+/// The bits that follow those of a mark. Version 0.1.14 ignores them, and sets none.
+const RECEIPT_SHIFT: u32 = 2;
+const HAS_RECEIPT: u8 = 1 << 4;
+const IS_RECALLED: u8 = 1 << 5;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
 /// A result that does not count at the new gateway, which needs it only to accept a repeat.
@@ -26,7 +31,7 @@ const UNCOUNTED_RESULT: u8 = 2;
 /// A device's state in the delivery records of its previous gateway.
 #[derive(Default)]
 pub(crate) struct ImportedDeliveries {
-    versions: Vec<(Version, Head, Mark)>,
+    versions: Vec<(Version, Head, u8)>,
     results: Vec<(NewRecord, DeviceCopy)>,
 }
 
@@ -36,11 +41,7 @@ impl ImportedDeliveries {
         while let Ok(kind) = bytes.try_get_u8() {
             if kind == MARK {
                 let version = Version(bytes.try_get_u64().ok()?);
-                imported.versions.push((
-                    version,
-                    Head::read(&mut bytes)?,
-                    Mark::from_bits(bytes.try_get_u8().ok()?),
-                ));
+                imported.versions.push((version, Head::read(&mut bytes)?, bytes.try_get_u8().ok()?));
             } else {
                 let result = StoredResult(bytes.try_get_u32().ok()?);
                 let copy = DeviceCopy {
@@ -81,11 +82,13 @@ impl Messages {
         let mut out = Vec::new();
         for (version, head) in tracking.versions.iter().filter(|_| tracking.is_sharded) {
             let mark = tracking.versions.mark(version, number);
-            if mark != Mark::Unserved {
+            let receipt = tracking.versions.receipt(version, number);
+            if mark != Mark::Unserved || receipt != Receipt::None {
                 out.put_u8(MARK);
                 out.put_u64(version.0);
                 head.write(&mut out);
-                out.put_u8(mark as u8);
+                let recalled = if head.is_recalled { IS_RECALLED } else { 0 };
+                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | recalled);
             }
         }
         for (at, copy) in self.moving_results(number).into_iter().rev() {
@@ -117,14 +120,22 @@ impl Messages {
         tx: &mut Transaction,
         batch: &mut Batch,
     ) {
-        for (version, theirs, mark) in imported.versions {
+        for (version, theirs, bits) in &imported.versions {
+            let version = *version;
             if self.tracking.versions.get(version).is_none() {
                 self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
                     head.is_rollout = theirs.is_rollout;
                     head.is_running = theirs.is_running;
+                    head.is_recalled = bits & IS_RECALLED != 0;
                 });
             }
-            self.tracking.versions.set_mark(version, to.number, mark);
+            let is_assumed = bits & HAS_RECEIPT == 0 && theirs.is_current;
+            let receipt = if is_assumed { Receipt::Held } else { Receipt::from_bits(bits >> RECEIPT_SHIFT) };
+            self.tracking.versions.set_mark(version, to.number, Mark::from_bits(*bits));
+            self.tracking.versions.set_receipt(version, to.number, receipt);
+        }
+        for (version, ..) in imported.versions {
+            self.tracking.take_back_if_recalled(version, to.number);
         }
         for (mut new, mut copy) in imported.results {
             let is_known = |(_, own): (CopyRef, DeviceCopy)| own.result.state() == copy.result.state();

@@ -67,6 +67,7 @@ pub(super) enum Staged {
         msg_id: MsgId,
         request_id: MsgId,
         reply: Bytes,
+        is_rollback: bool,
     },
     /// The effect on versions and kept messages of a release, or of a group message without recipients here.
     Release {
@@ -119,8 +120,9 @@ impl Staged {
                 out.put_u32(*length);
                 out.put_slice(&new.record.to_bytes());
             }
-            Self::Cancellation { msg_id, request_id, .. } => {
-                out.extend([&[1][..], &msg_id.0, &request_id.0].concat());
+            Self::Cancellation { msg_id, request_id, is_rollback, .. } => {
+                out.put_u8(if *is_rollback { 4 } else { 1 });
+                out.extend([msg_id.0, request_id.0].concat());
             }
             Self::Release { record, release } => {
                 out.put_u8(2);
@@ -146,7 +148,8 @@ impl Staged {
                 length: bytes.try_get_u32().ok()?,
                 new: Box::new(NewRecord::new(Record::read(bytes)?, reply)),
             }),
-            1 => Some(Self::Cancellation {
+            kind @ (1 | 4) => Some(Self::Cancellation {
+                is_rollback: kind == 4,
                 msg_id: read_msg_id(bytes)?,
                 request_id: read_msg_id(bytes)?,
                 reply,
@@ -238,6 +241,9 @@ impl Tracking {
         request: &DeviceMessage,
         unit: Option<UnitId>,
     ) -> Result<(), TrackingError> {
+        if request.is_rollback() {
+            self.check_rollback(msg_id)?;
+        }
         let user = request.descriptor.user_identifier;
         let stored = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
         let staged =
@@ -308,6 +314,7 @@ impl Messages {
             msg_id,
             request_id: request.descriptor.msg_id,
             reply: reply_envelope(request),
+            is_rollback: request.is_rollback(),
         };
         self.tracking.stage(change, unit);
     }
@@ -451,7 +458,10 @@ impl Messages {
                         }
                     }
                 }
-                Staged::Cancellation { msg_id, request_id, reply } => {
+                Staged::Cancellation { msg_id, request_id, reply, is_rollback } => {
+                    if is_rollback {
+                        self.recall(msg_id, tx);
+                    }
                     self.begin_cancellation(now, registry, (msg_id, request_id), reply, tx);
                 }
                 Staged::Release { record, release } => self.apply_release(&record, release.as_deref(), tx),

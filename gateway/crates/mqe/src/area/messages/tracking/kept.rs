@@ -11,7 +11,7 @@ use super::extras::{Extras, Kept};
 use super::record::{CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
 use super::schedule::{Schedule, Scheduled};
 use crate::area::common::{
-    DeviceNumber, Ending, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WaveCounts,
+    DeviceNumber, Ending, Release, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WaveCounts,
 };
 use crate::area::messages::transaction::Transaction;
 use crate::area::messages::{Messages, TraceEventKind, Usage};
@@ -209,11 +209,15 @@ impl Tracking {
         let record = self.records.get(id).filter(|record| !self.requests.is_cancelling(record.msg_id))?;
         let extras = record.extras.as_ref().filter(|extras| extras.kept.is_some())?;
         let rollout = extras.rollout.as_ref()?;
-        match rollout.next_step(extras.version?)? {
+        match rollout.next_step(extras.version?, !self.has_older_reader)? {
             RolloutStep::Release(_) if extras.not_before_ms > Some(now_ms) && rollout.ending().is_none() => {
                 None
             }
-            step => Some(step),
+            RolloutStep::Release(release) => Some(RolloutStep::Release(Release {
+                counts_as_put: extras.counts_as_put.or(Some(record.put_at)),
+                ..release
+            })),
+            step @ RolloutStep::Report => Some(step),
         }
     }
 
@@ -239,6 +243,16 @@ impl Tracking {
 
     pub(super) fn rollout(&self, id: Id) -> Option<&Rollout> {
         self.records.get(id)?.extras.as_ref()?.rollout.as_ref()
+    }
+
+    /// Gives the rollout of a release the waits of one that it replaces.
+    pub(super) fn pass_on_absences(&mut self, replaced: Id, release: &Record) {
+        let is_own = |id: &Id| self.records.get(*id).and_then(Record::version) == release.version();
+        if let Some(old) = self.rollout(replaced).cloned()
+            && let Some(id) = self.kept.rollouts.iter().copied().find(is_own)
+        {
+            self.change_rollout(id, |rollout| rollout.inherit_absences(&old));
+        }
     }
 
     fn change_rollout(&mut self, id: Id, change: impl FnOnce(&mut Rollout)) {
@@ -305,7 +319,9 @@ impl Messages {
 
     pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts]) {
         // It is judged again if it becomes current again.
-        if self.tracking.head_with_id(id).is_some_and(|head| head.is_previous) {
+        if self.tracking.head_with_id(id).is_some_and(|head| head.is_previous)
+            || self.tracking.has_older_reader && self.tracking.rollout(id).is_some_and(Rollout::is_completed)
+        {
             return;
         }
         let minimum = self.tracking.rules.as_ref().map(|rules| rules.wave_minimum).unwrap_or_default();
@@ -339,7 +355,7 @@ impl Messages {
         }
     }
 
-    /// Keeps a current message that a rollout replaces, in case that is halted.
+    /// Keeps a current message that is replaced, in case its successor is halted or rolled back.
     pub(super) fn keep_as_previous(&mut self, current: Id, tx: &mut Transaction) {
         self.drop_previous(current, tx);
         self.tracking.set_previous(current, true, self.now.wall_ms);

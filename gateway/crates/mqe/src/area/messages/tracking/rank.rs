@@ -11,7 +11,7 @@ use super::record::{Origin, Record};
 pub(super) type Ranked<'a> = (Id, &'a Record);
 
 /// When a message counts as put, in the digits of a descriptor.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct PutTime {
     /// The later of its put time and its scheduled time, or 0 if it has neither.
     effective: u64,
@@ -20,6 +20,8 @@ pub(super) struct PutTime {
 }
 
 impl PutTime {
+    pub(super) const MAX: Self = Self { effective: u64::MAX, before_schedule: None };
+
     /// Times that are unknown count as equal.
     pub(super) fn compare(self, other: Self) -> Ordering {
         if self.effective == 0 || other.effective == 0 {
@@ -32,12 +34,26 @@ impl PutTime {
 
 impl Record {
     pub(super) fn put_time(&self) -> PutTime {
-        let before_schedule = self.extras.as_ref().and_then(|extras| extras.put_before_schedule);
-        PutTime { effective: self.put_at, before_schedule }
+        let Some(extras) = &self.extras else {
+            return PutTime { effective: self.put_at, before_schedule: None };
+        };
+        PutTime {
+            effective: extras.counts_as_put.unwrap_or(self.put_at),
+            before_schedule: extras.put_before_schedule,
+        }
+    }
+
+    /// Returns whether it is a version whose arrival here should agree with its put time.
+    pub(super) fn has_known_arrival(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| {
+            extras.version.is_some()
+                && extras.not_before_ms.is_none()
+                && (extras.wave.is_none() || extras.held_as.is_some())
+        })
     }
 
     /// Returns whether its id may be later than those of messages that were put after it.
-    fn has_late_id(&self) -> bool {
+    pub(super) fn has_late_id(&self) -> bool {
         self.origin != Origin::Local
             || self.extras.as_ref().is_some_and(|extras| extras.version.is_some() || extras.is_retried_letter)
     }
@@ -72,6 +88,6 @@ pub(super) fn was_put_after(one: Ranked<'_>, other: Ranked<'_>) -> bool {
 }
 
 /// Returns the id under which a message was accepted. Each release gets a later one.
-fn arrival((id, record): Ranked<'_>) -> Id {
+pub(super) fn arrival((id, record): Ranked<'_>) -> Id {
     record.extras.as_ref().and_then(|extras| extras.held_as).map_or(id, Id::from_u64)
 }

@@ -21,6 +21,8 @@ use crate::{DeviceMessage, DeviceName};
 const HAS_RESULT: u8 = 15;
 /// A flag in a copy's stored length. Earlier versions can read it, because they do not use the length of a dead letter.
 const LETTER_DISCARDED: u32 = 1 << 31;
+/// How far a put time may be ahead of the gateway's clock. A later one would outrank the corrections of its message.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 pub(super) const FIRST_ID: Id = Id::from_u64(0);
 pub(crate) const LAST_ID: Id = Id::from_u64(u64::MAX);
@@ -166,7 +168,11 @@ impl Record {
         arrived_ms: u64,
     ) -> Self {
         let Options { key, result_s, not_before_ms, .. } = options;
-        let has_extras = result_s.is_some() || not_before_ms.is_some();
+        let is_from_future = key.is_some() && put_at(message) > time_digits(arrived_ms + CLOCK_TOLERANCE_MS);
+        let counted_ms = not_before_ms.unwrap_or(0).max(arrived_ms);
+        let counts_as_put =
+            is_from_future.then(|| time_digits(counted_ms).filter(|_| origin == Origin::Local).unwrap_or(0));
+        let has_extras = result_s.is_some() || not_before_ms.is_some() || is_from_future;
         let put_before_schedule = not_before_ms.and_then(|_| put_at(message));
         Self {
             msg_id: message.descriptor.msg_id,
@@ -184,7 +190,13 @@ impl Record {
             priority: message.priority(),
             scope: None,
             extras: has_extras.then(|| {
-                Box::new(Extras { result_s, not_before_ms, put_before_schedule, ..Extras::default() })
+                Box::new(Extras {
+                    result_s,
+                    not_before_ms,
+                    put_before_schedule,
+                    counts_as_put,
+                    ..Extras::default()
+                })
             }),
             totals: Totals::default(),
         }
@@ -203,10 +215,10 @@ impl Record {
             || self.extras.as_ref().is_some_and(|extras| extras.is_held() || extras.results.awaited > 0)
     }
 
-    /// Returns whether it has only results that count at another gateway or member.
+    /// Returns whether it has only results that count at another gateway or member, or only keeps a previous version.
     pub(super) fn is_uncounted(&self) -> bool {
-        self.origin == Origin::Imported
-            && self.version().is_none()
+        (self.origin == Origin::Imported && self.version().is_none()
+            || self.kept().is_some_and(|it| it.is_previous))
             && self.totals.counts == CopyCounts::default()
     }
 

@@ -238,6 +238,10 @@ impl Records {
         }
     }
 
+    pub(super) fn last_id(&self) -> Id {
+        self.all.last_key_value().map_or(FIRST_ID, |(id, _)| *id)
+    }
+
     pub(super) fn oldest(&self) -> Option<&Record> {
         self.all.values().next().map(Box::as_ref)
     }
@@ -325,6 +329,20 @@ impl Records {
         self.to_groups.remove(&id);
         self.deleted.insert(id, Some(record));
         commit.remove(keys::delivery(id));
+    }
+
+    /// Deletes the copies of a finished record that stays for its message.
+    pub(super) fn delete_copies(&mut self, id: Id, commit: &mut Commit) {
+        let Some(record) = self.get(id) else { return };
+        let key = Slot::new(DeviceNumber::NONE, record).key();
+        for (first, chunk) in Vec::from_iter(self.chunks.extract_if(CopyRef::all_in(id), |_, _| true)) {
+            commit.remove(first.chunk_key());
+            chunk.first_id.and_then(|id| self.chunks_by_first_id.remove(&id));
+            for (offset, copy) in chunk.copies.into_iter().enumerate() {
+                self.set_replaceable(Slot::with_key(copy.number, key), first.offset(offset), false);
+                self.index(first.offset(offset), copy, false);
+            }
+        }
     }
 
     /// Deletes some copies of a deleted record. Returns `false` if there is no such record.

@@ -10,13 +10,14 @@ use store::{Id, UnitId};
 use super::Tracking;
 use super::extras::{Kept, Selection};
 use super::intake::{NewRecord, Staged};
+use super::marks::{Mark, Receipt};
 use super::options::{Options, is_wave_option};
 use super::rank::was_put_after;
 use super::record::{CopyRef, FIRST_ID, LAST_ID, Origin, Record};
 use super::replace::Slot;
 use super::requests::reply_envelope;
 use super::results::ResultState;
-use super::versions::{Mark, Subject};
+use super::versions::Subject;
 use crate::area::common::{
     Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
@@ -75,13 +76,13 @@ impl Tracking {
                 self.records.get(*id).filter(|held| held.extras.as_ref().is_some_and(|it| it.is_held()));
             held.is_some_and(|held| held.put_at == record.put_at && held.copy_of().is_none())
         };
-        if record.key.is_some()
-            && record.is_released_in_steps()
-            && let Some(id) = self.kept.ids_for(record.msg_id, record.address).find(is_own)
-            && (record.wave().is_some() || record.is_due_after(0))
-        {
-            record.extras.get_or_insert_default().held_as = Some(id.as_u64());
+        if record.key.is_none() || record.wave().is_none() && !record.is_due_after(0) {
+            return;
         }
+        let held = self.kept.ids_for(record.msg_id, record.address).find(is_own).map(Id::as_u64);
+        let heads = record.version().into_iter().flat_map(|it| [it, Version::of_arrival(record.msg_id)]);
+        let announced = || heads.filter_map(|version| self.versions.get(version)?.held_as).next();
+        record.extras.get_or_insert_default().held_as = held.or_else(announced);
     }
 
     /// Ends the deferral of a current message, if the original whose copying has ended was its release to the deferred slots.
@@ -253,6 +254,9 @@ impl Messages {
             extras.wave = release.wave;
             extras.selection = Some(selection);
             extras.is_retained = is_retained;
+            extras.counts_as_put =
+                release.counts_as_put.or(extras.counts_as_put).filter(|it| *it != record.put_at);
+            extras.unreleased = release.unreleased;
             let deferral = release.deferral.map(Box::new);
             extras.kept = release.is_retained.then(|| Kept { deferral, ..kept(message, true) });
         }
@@ -267,11 +271,20 @@ impl Messages {
 
     /// Applies what a release or an ordinary group message does besides making copies.
     pub(super) fn apply_release(&mut self, record: &Record, release: Option<&Release>, tx: &mut Transaction) {
-        if let Some(&Release { version, wave, is_running, is_halted, audience, .. }) = release {
+        if let Some(&Release { version, wave, is_running, is_halted, audience, replaces_current, .. }) =
+            release
+        {
             if audience == Audience::Failed && self.tracking.versions.get(version).is_some() {
                 self.tracking.hide_failures(record.msg_id, version);
             }
+            let held_as = if version == Version::of_arrival(record.msg_id) {
+                Some(self.tracking.records.last_id().as_u64())
+            } else {
+                record.extras.as_ref().and_then(|extras| extras.held_as)
+            };
             self.tracking.versions.update(version, record.msg_id, self.now.wall_ms, |head| {
+                head.held_as = held_as;
+                head.has_completed |= wave.is_some() && replaces_current;
                 head.is_rollout |= wave.is_some();
                 head.is_running = is_running;
                 head.is_halted = is_halted;
@@ -311,6 +324,7 @@ impl Messages {
             if self.tracking.is_current(id) && keeps_previous {
                 self.keep_as_previous(id, tx);
             } else {
+                self.tracking.pass_on_absences(id, record);
                 self.withdraw_kept(id, Ending::Replaced, tx);
             }
         }
@@ -321,12 +335,16 @@ impl Messages {
         let Some(version) = record.version().filter(|_| record.kept().is_some()) else { return };
         let Tracking { kept: index, records, versions, .. } = &mut self.tracking;
         let mut current = index.current.iter().filter_map(|id| records.get(*id));
-        let has_other = current.any(|other| other.has_subject_of(record));
-        if !has_other && versions.get(version).is_none_or(|head| !head.was_current) {
+        let other = current.find(|other| other.has_subject_of(record));
+        if other.is_none() && versions.get(version).is_none_or(|head| !head.was_current) {
             return versions.update(version, record.msg_id, self.now.wall_ms, |head| {
                 head.is_current = true;
                 head.was_current = true;
             });
+        }
+        if let Some(other) = other.filter(|it| it.version() != Some(version) && record.has_known_arrival()) {
+            let by = other.msg_id;
+            self.tracking.note_outranked(record.msg_id, by);
         }
         record.extras.iter_mut().for_each(|extras| extras.kept = None);
     }
@@ -351,16 +369,10 @@ impl Messages {
             || self.tracking.held_record(record.msg_id, to.name).is_some()
     }
 
-    /// Makes a device lack a current message, and forgets the newer versions that it has had. A rollout of one that is still
-    /// in progress then sends it again.
+    /// Makes a device lack a current message, and forgets the versions that it has had.
     pub(crate) fn forget_served(&mut self, to: &Recipient, current: Id) {
         let Some(record) = self.tracking.records.get(current) else { return };
-        let is_newer = |&(msg_id, version): &(MsgId, Version)| {
-            let mut releases = self.tracking.records.with_msg_id(msg_id, FIRST_ID);
-            releases.any(|(_, other)| other.version() == Some(version) && other.has_subject_of(record))
-        };
-        let running = self.tracking.running_versions().filter(is_newer).map(|(_, version)| version);
-        let versions = Vec::from_iter(running.chain(record.version()));
+        let Some((version, Subject { key, .. })) = record.version().zip(Subject::of(record)) else { return };
         let had =
             Vec::from_iter(self.versions(to, record).map(|(at, other)| (Slot::new(to.number, other), at)));
         for (slot, at) in had {
@@ -368,9 +380,25 @@ impl Messages {
                 self.tracking.records.forget_replaceable(slot, at);
             }
         }
-        for version in versions {
-            self.tracking.versions.set_mark(version, to.number, Mark::Unserved);
-        }
+        self.tracking.void(version, to.number);
+        self.tracking.versions.set_held(key, to.number, None);
+    }
+
+    /// Returns the retained rollouts in progress whose message a device has confirmed.
+    pub(crate) fn held_rollouts(&self, to: &Recipient) -> Vec<(MsgId, Version)> {
+        let versions = &self.tracking.versions;
+        let is_held = |(_, version): &(MsgId, Version)| {
+            versions.receipt(*version, to.number) == Receipt::Held
+                && versions.get(*version).is_some_and(|it| it.is_retained)
+        };
+        versions.running().filter(is_held).collect()
+    }
+
+    /// Has the next release of such a rollout send it to the device again.
+    pub(crate) fn owe_again(&mut self, to: &Recipient, version: Version) {
+        self.tracking.void(version, to.number);
+        self.tracking.versions.set_mark(version, to.number, Mark::Owed);
+        self.tracking.versions.set_receipt(version, to.number, Receipt::None);
     }
 }
 

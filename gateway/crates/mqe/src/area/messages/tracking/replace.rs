@@ -2,14 +2,15 @@
 
 use std::ops::RangeInclusive;
 
-use mq_wire::QName;
+use mq_wire::{MsgId, QName};
 use serde::{Deserialize, Serialize};
 use store::Id;
 
-use super::rank::{Ranked, is_newer};
+use super::Tracking;
+use super::rank::{Ranked, arrival, is_newer};
 use super::record::{CopyRef, CopyState, Record};
 use super::versions::Head;
-use crate::area::common::{DeviceNumber, matches};
+use crate::area::common::{DeviceNumber, Ending, SenderMistake, matches};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
@@ -69,6 +70,15 @@ pub(super) fn are_versions(record: &Record, other: &Record, is_newest_only: bool
         && (is_newest_only || (record.key.is_some() && record.key == other.key))
 }
 
+impl Tracking {
+    pub(super) fn note_outranked(&mut self, msg_id: MsgId, by: MsgId) {
+        if self.outranked.is_none_or(|(last, _)| last != msg_id) {
+            self.outranked = Some((msg_id, by));
+            self.is_outranked_reported = false;
+        }
+    }
+}
+
 impl Messages {
     pub(super) fn is_newest_only(&self, to: &Recipient, queue: &QName) -> bool {
         let class = to.matching_class().map(|at| &self.settings.classes.named[at].name);
@@ -85,10 +95,13 @@ impl Messages {
     /// Returns the outcome of a message that the device should no longer get. `id` is that of its record.
     pub(crate) fn obsolete_outcome(&self, to: &Recipient, id: Id) -> Option<Outcome> {
         let record = self.tracking.records.get(id)?;
-        if record.is_cancelled || self.tracking.is_halted(record) {
-            return Some(Outcome::Cancelled);
+        match record.extras.as_ref().and_then(|extras| extras.unreleased) {
+            Some(Ending::Replaced) => Some(Outcome::Replaced),
+            Some(Ending::Expired) => Some(Outcome::Expired),
+            Some(_) => Some(Outcome::Cancelled),
+            None if record.is_cancelled || self.tracking.is_halted(record) => Some(Outcome::Cancelled),
+            None => self.is_outranked(to, (id, record)).then_some(Outcome::Replaced),
         }
-        self.is_outranked(to, (id, record)).then_some(Outcome::Replaced)
     }
 
     /// Returns whether a device has a newer version, or will get one. Unless the message is still in use, it is enough that it was
@@ -100,6 +113,28 @@ impl Messages {
         };
         let mut versions = self.versions(to, record).rev();
         versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at))
+            || record.has_late_id() && !to.is_held() && self.tracking.holds_later(to.number, record)
+    }
+
+    /// Reports a version that a device does not get because of one that was there when it arrived, as after a put by a slow clock.
+    pub(crate) fn note_if_outranked_on_arrival(&mut self, to: &Recipient, id: Id) {
+        let Some(record) = self.tracking.records.get(id).filter(|it| it.is_copying && it.has_known_arrival())
+        else {
+            return;
+        };
+        let is_cause = |(at, other): &(CopyRef, &Record)| {
+            at.record <= arrival((id, record)) && other.put_time().compare(record.put_time()).is_gt()
+        };
+        let cause = self.versions(to, record).find(is_cause).map(|(_, other)| other.msg_id);
+        if let Some(by) = cause {
+            self.tracking.note_outranked(record.msg_id, by);
+        }
+    }
+
+    pub(crate) fn take_outranked(&mut self) -> Option<SenderMistake> {
+        let is_new = !std::mem::replace(&mut self.tracking.is_outranked_reported, true);
+        let (msg_id, by) = self.tracking.outranked.filter(|_| is_new)?;
+        Some(SenderMistake::Outranked { msg_id, by })
     }
 
     /// Makes a new copy replaceable, and withdraws the older versions that are waiting.

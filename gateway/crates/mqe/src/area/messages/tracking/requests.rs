@@ -10,7 +10,7 @@ use store::{Commit, Id};
 
 use super::Tracking;
 use super::record::{CopyRef, CopyState, FIRST_ID, Record, read_id, read_msg_id};
-use crate::area::common::{Ending, keys};
+use crate::area::common::{Ending, ROLLBACK_QUEUE, keys};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
@@ -145,6 +145,14 @@ impl Requests {
     }
 }
 
+impl DeviceMessage {
+    /// Returns whether it is a request to cancel a message that also returns its devices to the previous version.
+    #[doc(hidden)]
+    pub fn is_rollback(&self) -> bool {
+        self.queue.trimmed() == ROLLBACK_QUEUE.as_bytes()
+    }
+}
+
 /// Encodes what a reply to a message needs, or nothing if it has no reply-to queue.
 pub(super) fn reply_envelope(message: &DeviceMessage) -> Bytes {
     if message.descriptor.reply_to_q.is_blank() {
@@ -222,8 +230,11 @@ impl Messages {
         let key = RequestKey { msg_id, cancelled_by: Some(request_id) };
         self.tracking.requests.add(key, Request { bound: last_record, reply }, tx);
         // A hub that has lost its store cannot end its rollouts.
-        for version in Vec::from_iter(self.tracking.versions.running_with(msg_id)) {
-            self.tracking.versions.update(version, msg_id, now.wall_ms, |head| head.is_running = false);
+        for (version, _) in Vec::from_iter(self.tracking.versions.with_msg_id(msg_id)) {
+            self.tracking.versions.update(version, msg_id, now.wall_ms, |head| {
+                head.is_running = false;
+                head.is_cancelled = true;
+            });
         }
         self.cancellation_step(now, registry, key, tx);
     }

@@ -5,8 +5,8 @@ use store::Id;
 
 use super::Tracking;
 use super::extras::{ResultTotals, Selection};
+use super::marks::Mark;
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
-use super::versions::Mark;
 use crate::area::common::{DeviceNumber, TrackingError};
 use crate::area::messages::Messages;
 use crate::area::registry::Registry;
@@ -151,6 +151,10 @@ impl Tracking {
                 return;
             }
             self.records.update(at, |copy| copy.has_returned = false);
+        }
+        // The result for a void version must not make it count again.
+        if self.versions.mark(version, number) == Mark::Unserved {
+            return;
         }
         self.versions.set_mark(version, number, if has_failed { Mark::Failed } else { Mark::Served });
     }

@@ -126,6 +126,7 @@ impl Tracking {
         let follows_copying = self.records.copying.first().is_some_and(|older| *older < id);
         // A kept message changes its record when it ends, which queues the record again.
         let is_kept = record.kept().is_some();
+        let is_previous = record.kept().is_some_and(|kept| kept.is_previous);
         let is_running = self.versions.running_with(record.msg_id).next().is_some();
         let is_needed = is_running
             || follows_copying
@@ -133,14 +134,18 @@ impl Tracking {
             || self.requests.has_any(record.msg_id);
         // A postponed record stops counting, or others would be deleted in its place.
         self.retention.bytes -= self.records.take_retained_bytes(id);
-        if is_kept {
+        if is_kept && !is_previous {
             return;
         }
         if is_needed {
             self.retention.postponed.push_back((at_ms, id));
         } else {
             self.cover_older_than_record(id);
-            self.records.delete(id, commit);
+            if is_previous {
+                self.records.delete_copies(id, commit);
+            } else {
+                self.records.delete(id, commit);
+            }
         }
     }
 }

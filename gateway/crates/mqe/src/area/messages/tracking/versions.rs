@@ -1,4 +1,4 @@
-//! Which devices have had each retained message and rollout, and which of them have failed. These marks move with a device.
+//! The retained messages and rollouts, and which of them each device has had and holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -8,31 +8,17 @@ use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Commit;
 
+use super::marks::{Bits, Mark, Marks, Receipt, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
 use super::replace::{Key, Slot};
 use crate::DeviceName;
-use crate::area::common::{DeviceNumber, Version, keys};
+use crate::area::common::{DeviceNumber, Version};
 
-/// The number of devices that share one key.
-const CHUNK: u32 = 512;
 /// The number of unused versions above which the oldest are forgotten.
 const UNUSED_MAX: usize = 200;
 /// How long an unused version is kept if it has no devices to retry. A release of it may still be on its way.
 const GRACE_MS: u64 = 3_600_000;
-
-/// Two bits for each device.
-type Chunk = [u8; CHUNK as usize / 4];
-
-/// The state of a version for one device. The order is part of the stored format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mark {
-    Unserved,
-    Served,
-    Failed,
-    /// It has had its turn, but its copy was dropped unsent. Version 0.1.14 reads this as `Served`.
-    Owed,
-}
 
 /// The fields by which versions are compared.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -42,53 +28,61 @@ pub(super) struct Subject {
     pub(super) put_time: PutTime,
 }
 
-/// The fields that follow a stored head, as MessagePack. Version 0.1.14 ignores them.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// A version. The fields that version 0.1.14 knows are stored first, and the others follow as MessagePack.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct HeadExtras {
-    subject: Option<Subject>,
-    is_retained: bool,
-    is_halted: bool,
-    is_previous: bool,
-    joined: Vec<u32>,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Head {
+    #[serde(skip)]
     pub(super) msg_id: MsgId,
+    #[serde(skip)]
+    changed_ms: u64,
+    #[serde(skip)]
     pub(super) is_rollout: bool,
+    #[serde(skip)]
     pub(super) is_running: bool,
+    #[serde(skip)]
     pub(super) is_current: bool,
     /// Whether it has ever been current, so that a late release cannot bring it back.
+    #[serde(skip)]
     pub(super) was_current: bool,
-    /// Whether it becomes current again if its successor is halted.
+    /// Whether it becomes current again if its successor is halted or rolled back.
     pub(super) is_previous: bool,
     pub(super) is_retained: bool,
     /// Whether its copies are no longer sent.
     pub(super) is_halted: bool,
+    pub(super) is_cancelled: bool,
+    /// Whether it has been rolled back.
+    pub(super) is_recalled: bool,
+    /// Whether it is a rollout that has completed, and so can be retried.
+    pub(super) has_completed: bool,
+    /// Whether its receipts are stored. Version 0.1.14 has none.
+    pub(super) has_receipts: bool,
+    /// At a member: the id of the last record before the hub accepted the message.
+    pub(super) held_as: Option<u64>,
     /// `None` if it has no key.
     pub(super) subject: Option<Subject>,
-    changed_ms: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct StoredHead {
+    #[serde(flatten)]
+    head: Head,
+    #[serde(default)]
+    joined: Vec<u32>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     heads: BTreeMap<Version, Head>,
-    chunks: BTreeMap<(Version, u32), Chunk>,
+    marks: Marks,
     running: BTreeSet<(MsgId, Version)>,
     in_use: BTreeSet<(Key, Version)>,
-    /// The devices that may have a mark of [`Mark::Owed`].
+    by_key: BTreeSet<(Key, PutTime, Version)>,
+    /// The devices that may be owed a current version.
     owing: BTreeSet<DeviceNumber>,
     /// The devices that joined a version's group while they had another group's.
     joined: BTreeSet<(Version, DeviceNumber)>,
     changed_heads: BTreeSet<Version>,
-    changed_chunks: BTreeSet<(Version, u32)>,
-}
-
-impl Mark {
-    pub(super) fn from_bits(bits: u8) -> Self {
-        [Self::Unserved, Self::Served, Self::Failed, Self::Owed][usize::from(bits & 3)]
-    }
 }
 
 impl Subject {
@@ -102,6 +96,10 @@ impl Head {
     /// Returns whether further copies of it can be made.
     pub(super) fn is_in_use(self) -> bool {
         self.is_running || self.is_current || self.is_previous
+    }
+
+    pub(super) fn put_time(self) -> PutTime {
+        self.subject.map(|subject| subject.put_time).unwrap_or_default()
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) {
@@ -122,19 +120,19 @@ impl Head {
 impl Versions {
     pub(super) fn recover(&mut self, mut key: &[u8], mut value: &[u8]) -> Option<()> {
         let version = Version(key.try_get_u64().ok()?);
-        if key.is_empty() {
-            let head = Head::read(&mut value)?;
-            let HeadExtras { subject, is_retained, is_halted, is_previous, joined } =
-                if value.is_empty() { HeadExtras::default() } else { read_packed(&mut value)? };
-            let is_retained = is_retained || head.is_current;
-            self.insert(version, Head { subject, is_retained, is_halted, is_previous, ..head });
-            self.joined.extend(joined.into_iter().map(|number| (version, DeviceNumber(number))));
-        } else {
-            let index = u32::from_be_bytes(key.try_into().ok()?);
-            let chunk = value.try_into().ok()?;
-            self.owing.extend(owed_in(index, &chunk));
-            self.chunks.insert((version, index), chunk);
+        if !key.is_empty() {
+            return self.marks.recover(version, key, value);
         }
+        let Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, .. } =
+            Head::read(&mut value)?;
+        let StoredHead { mut head, joined } =
+            if value.is_empty() { StoredHead::default() } else { read_packed(&mut value)? };
+        head.is_retained |= is_current;
+        self.insert(
+            version,
+            Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, ..head },
+        );
+        self.joined.extend(joined.into_iter().map(|number| (version, DeviceNumber(number))));
         Some(())
     }
 
@@ -147,11 +145,27 @@ impl Versions {
         }
     }
 
+    pub(super) fn set_has_receipts(&mut self, version: Version) {
+        self.heads.entry(version).and_modify(|head| head.has_receipts = true);
+        self.changed_heads.insert(version);
+    }
+
+    pub(super) fn finish_recovery(&mut self) {
+        let current = self.heads.iter().filter(|(_, head)| head.is_current);
+        self.owing.extend(current.flat_map(|(version, _)| self.marks.with(*version, Mark::Owed)));
+    }
+
     /// Iterates over the versions in use with a key, or with any key of its queue.
     pub(super) fn in_use_with(&self, key: Key, any_key: bool) -> impl Iterator<Item = (Version, Head)> {
         let (first, last) = key.range(any_key);
         let versions = self.in_use.range((first, Version(0))..=(last, Version(u64::MAX)));
         versions.filter_map(|(_, version)| Some((*version, self.get(*version)?)))
+    }
+
+    /// Iterates over the keys that have versions.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        let next = |key: &Key| self.by_key.range((*key, PutTime::MAX, Version(u64::MAX))..).next();
+        std::iter::successors(self.by_key.first().map(|(key, ..)| *key), move |key| Some(next(key)?.0))
     }
 
     /// Iterates over the versions in use that have a version's key and another group, with that group.
@@ -179,18 +193,14 @@ impl Versions {
         self.owing.contains(&number)
     }
 
-    /// Returns whether a device is owed a version in use, and remembers it if not.
+    /// Returns whether a device is owed a current version, and remembers it if not.
     pub(super) fn check_owes(&mut self, number: DeviceNumber) -> bool {
-        let owes = self.in_use.iter().any(|(_, version)| self.mark(*version, number) == Mark::Owed);
+        let is_owed = |version| self.mark(version, number) == Mark::Owed && self.heads[&version].is_current;
+        let owes = self.in_use.iter().any(|(_, version)| is_owed(*version));
         if !owes {
             self.owing.remove(&number);
         }
         owes
-    }
-
-    pub(super) fn is_owed_to_any(&self, version: Version) -> bool {
-        let mut chunks = self.chunks.range((version, 0)..=(version, u32::MAX));
-        chunks.any(|((_, index), chunk)| owed_in(*index, chunk).next().is_some())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -203,6 +213,12 @@ impl Versions {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Version, Head)> {
         self.heads.iter().map(|(version, head)| (*version, *head))
+    }
+
+    /// Iterates over the versions that have been released with a MsgId.
+    pub(super) fn with_msg_id(&self, msg_id: MsgId) -> impl Iterator<Item = (Version, Head)> {
+        self.iter()
+            .filter(move |(version, head)| head.msg_id == msg_id && *version != Version::of_arrival(msg_id))
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = (MsgId, Version)> {
@@ -221,59 +237,124 @@ impl Versions {
         now_ms: u64,
         change: impl FnOnce(&mut Head),
     ) {
-        let mut head = Head { msg_id, changed_ms: now_ms, ..self.get(version).unwrap_or_default() };
+        let old = self.get(version).unwrap_or(Head { has_receipts: true, ..Head::default() });
+        let mut head = Head { msg_id, changed_ms: now_ms, ..old };
         change(&mut head);
+        if head.is_current && !old.is_current {
+            self.owing.extend(self.marks.with(version, Mark::Owed));
+        }
         self.insert(version, head);
         self.changed_heads.insert(version);
     }
 
     pub(super) fn mark(&self, version: Version, number: DeviceNumber) -> Mark {
-        let (byte, shift) = position(number);
-        Mark::from_bits(self.chunks.get(&(version, number.0 / CHUNK)).map_or(0, |chunk| chunk[byte] >> shift))
+        self.marks.get(version, number)
+    }
+
+    pub(super) fn receipt(&self, version: Version, number: DeviceNumber) -> Receipt {
+        self.marks.get(version, number)
+    }
+
+    /// Iterates over the devices with a mark or a receipt, including removed ones.
+    pub(super) fn devices_with(
+        &self,
+        version: Version,
+        value: impl Bits,
+    ) -> impl Iterator<Item = DeviceNumber> {
+        self.marks.with(version, value)
     }
 
     pub(super) fn set_mark(&mut self, version: Version, number: DeviceNumber, mark: Mark) {
         if self.heads.contains_key(&version) {
-            let key = (version, number.0 / CHUNK);
-            let (byte, shift) = position(number);
-            let chunk = self.chunks.entry(key).or_insert([0; _]);
-            chunk[byte] = chunk[byte] & !(3 << shift) | (mark as u8) << shift;
-            self.changed_chunks.insert(key);
+            self.marks.set(version, number, mark);
             self.owing.extend((mark == Mark::Owed).then_some(number));
+        }
+    }
+
+    pub(super) fn set_receipt(&mut self, version: Version, number: DeviceNumber, receipt: Receipt) {
+        if self.heads.contains_key(&version) {
+            self.marks.set(version, number, receipt);
+        }
+    }
+
+    /// Does that unless the device holds the version, which it does until it confirms another.
+    pub(super) fn set_receipt_unless_held(
+        &mut self,
+        version: Version,
+        number: DeviceNumber,
+        receipt: Receipt,
+    ) {
+        if self.receipt(version, number) != Receipt::Held {
+            self.set_receipt(version, number, receipt);
+        }
+    }
+
+    /// Returns the version with a key that a device holds, if that was put at or after a time.
+    pub(super) fn held(&self, key: Key, since: PutTime, number: DeviceNumber) -> Option<(Version, Head)> {
+        let versions = self.by_key.range((key, since, Version(0))..=(key, PutTime::MAX, Version(u64::MAX)));
+        let (.., version) = versions.rev().find(|(.., it)| self.receipt(*it, number) == Receipt::Held)?;
+        Some((*version, self.get(*version)?))
+    }
+
+    /// Records the last message with a key that a device has confirmed. That need not be a version.
+    pub(super) fn set_held(&mut self, key: Key, number: DeviceNumber, version: Option<Version>) {
+        if let Some((earlier, _)) = self.held(key, PutTime::default(), number) {
+            let is_void = self.mark(earlier, number) == Mark::Unserved;
+            self.set_receipt(earlier, number, if is_void { Receipt::Again } else { Receipt::None });
+        }
+        if let Some(version) = version {
+            self.set_receipt(version, number, Receipt::Held);
         }
     }
 
     pub(super) fn save(&mut self, commit: &mut Commit) {
         while let Some(version) = self.changed_heads.pop_first() {
-            let mut value = Vec::new();
-            let head @ Head { subject, is_retained, is_halted, is_previous, .. } = self.heads[&version];
-            head.write(&mut value);
+            let head = self.heads[&version];
             let joined = self.joined.range(all_devices(version)).map(|(_, number)| number.0).collect();
-            put_packed(&HeadExtras { subject, is_retained, is_halted, is_previous, joined }, &mut value);
-            commit.set(key(version, None), value);
+            let mut value = Vec::new();
+            head.write(&mut value);
+            put_packed(&StoredHead { head, joined }, &mut value);
+            commit.set(head_key(version), value);
         }
-        while let Some(at) = self.changed_chunks.pop_first() {
-            commit.set(key(at.0, Some(at.1)), self.chunks[&at].to_vec());
-        }
+        self.marks.save(commit);
     }
 
-    /// Forgets one unused version, if any is old or there are too many. Returns whether it did.
+    /// Forgets one unused version, if any is old or there are too many. Returns whether more may be due.
     pub(super) fn prune(&mut self, now_ms: u64, retention_ms: u64, commit: &mut Commit) -> bool {
-        let unused = self.iter().filter(|(_, head)| !head.is_in_use());
-        let due_ms = |head: Head| {
+        let due_ms = |head: &Head| {
             head.changed_ms + if head.is_rollout { retention_ms.max(GRACE_MS) } else { GRACE_MS }
         };
-        let unused = Vec::from_iter(unused.map(|(version, head)| (due_ms(head), version)));
-        let oldest = unused.iter().min().filter(|(due_ms, _)| *due_ms <= now_ms || unused.len() > UNUSED_MAX);
-        let Some(&(_, version)) = oldest else { return false };
-        self.save(commit);
-        self.heads.remove(&version);
-        self.joined.extract_if(all_devices(version), |_| true).for_each(drop);
-        commit.remove(key(version, None));
-        for ((_, index), _) in self.chunks.extract_if((version, 0)..=(version, u32::MAX), |_, _| true) {
-            commit.remove(key(version, Some(index)));
+        let unused = self.heads.iter().filter(|(_, head)| !head.is_in_use());
+        let mut unused = Vec::from_iter(unused.map(|(version, head)| (due_ms(head), *version)));
+        unused.sort_unstable();
+        let Some(&(oldest_ms, mut version)) = unused.first() else { return false };
+        if unused.len() > UNUSED_MAX {
+            let can_be_retried =
+                |it| self.heads[&it].has_completed && self.marks.with(it, Mark::Failed).next().is_some();
+            version = unused.iter().map(|(_, it)| *it).find(|it| !can_be_retried(*it)).unwrap_or(version);
+        } else if oldest_ms > now_ms {
+            return false;
+        } else if self.is_still_held(version) {
+            self.heads.entry(version).and_modify(|head| head.changed_ms = now_ms);
+            return true;
         }
+
+        if let Some(subject) = self.heads.remove(&version).and_then(|head| head.subject) {
+            self.by_key.remove(&(subject.key, subject.put_time, version));
+        }
+        self.changed_heads.remove(&version);
+        self.joined.extract_if(all_devices(version), |_| true).for_each(drop);
+        self.marks.remove(version, commit);
+        commit.remove(head_key(version));
         true
+    }
+
+    /// Returns whether a device holds a version in place of one that it should have.
+    fn is_still_held(&self, version: Version) -> bool {
+        let head = self.heads[&version];
+        let has_successor = |subject: Subject| self.in_use_with(subject.key, false).next().is_some();
+        (head.is_recalled || head.subject.is_some_and(has_successor))
+            && self.marks.with(version, Receipt::Held).next().is_some()
     }
 
     fn insert(&mut self, version: Version, head: Head) {
@@ -282,10 +363,13 @@ impl Versions {
         } else {
             self.running.remove(&(head.msg_id, version));
         }
-        match head.subject {
-            Some(subject) if head.is_in_use() => _ = self.in_use.insert((subject.key, version)),
-            Some(subject) => _ = self.in_use.remove(&(subject.key, version)),
-            None => {}
+        if let Some(Subject { key, put_time, .. }) = head.subject {
+            self.by_key.insert((key, put_time, version));
+            if head.is_in_use() {
+                self.in_use.insert((key, version));
+            } else {
+                self.in_use.remove(&(key, version));
+            }
         }
         self.heads.insert(version, head);
     }
@@ -293,26 +377,4 @@ impl Versions {
 
 fn all_devices(version: Version) -> RangeInclusive<(Version, DeviceNumber)> {
     (version, *DeviceNumber::ALL.start())..=(version, *DeviceNumber::ALL.end())
-}
-
-/// Iterates over the devices that have the mark [`Mark::Owed`] in a chunk.
-fn owed_in(index: u32, chunk: &Chunk) -> impl Iterator<Item = DeviceNumber> {
-    let has_any = chunk.iter().any(|byte| byte & byte >> 1 & 0b0101_0101 != 0);
-    let numbers =
-        (0..if has_any { CHUNK } else { 0 }).map(move |offset| DeviceNumber(index * CHUNK + offset));
-    numbers.filter(|number| {
-        let (byte, shift) = position(*number);
-        Mark::from_bits(chunk[byte] >> shift) == Mark::Owed
-    })
-}
-
-/// Returns the byte and the shift of a device's mark within its chunk.
-fn position(number: DeviceNumber) -> (usize, u32) {
-    ((number.0 % CHUNK / 4) as usize, number.0 % 4 * 2)
-}
-
-fn key(version: Version, chunk: Option<u32>) -> Vec<u8> {
-    let mut key = [keys::MARKS, &version.0.to_be_bytes()].concat();
-    key.extend(chunk.into_iter().flat_map(u32::to_be_bytes));
-    key
 }

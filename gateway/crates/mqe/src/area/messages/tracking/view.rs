@@ -301,7 +301,7 @@ impl DeliveryView {
                 *sum.failed.entry(text.clone()).or_default() += count;
             }
         }
-        if let Some(wave) = extras.wave.map(usize::from) {
+        if let Some(wave) = extras.wave.map(usize::from).filter(|_| extras.unreleased.is_none()) {
             self.waves.resize(self.waves.len().max(wave + 1), WaveCounts::default());
             // If a retry is dropped, the earlier failure counts again, unless that is in another store.
             let is_restored = matches!(extras.selection, Some(Selection::Failed));
@@ -370,16 +370,16 @@ impl Messages {
             .filter_map(|(at, ..)| self.copies(summary.msg_id, at).next())
     }
 
-    /// Counts the copies from `from` on that came from another member and were redirected, which [`Self::copies`] omits.
+    /// Counts the copies from `from` on that came from another member, and that [`Self::copies`] omits because they were redirected
+    /// or sent again.
     pub(crate) fn redirected_imports(&self, msg_id: MsgId, from: CopyRef) -> u64 {
         let records = &self.tracking.records;
-        let is_redirected = |(id, record): &(Id, &Record)| {
-            let copy = records.copy_at(CopyRef { record: *id, position: 0 });
-            record.origin == Origin::Imported
-                && !record.is_summarized()
-                && copy.is_some_and(|copy| copy.has_returned && copy.state == CopyState::Discarded)
-        };
-        records.with_msg_id(msg_id, from.record).filter(is_redirected).count() as u64
+        let imported = records
+            .with_msg_id(msg_id, from.record)
+            .filter(|(_, it)| it.origin == Origin::Imported && !it.is_summarized());
+        let copies = imported.flat_map(|(id, _)| records.all_copies(CopyRef::all_in(id)));
+        // The retry of a dead letter continues its record, and counts in its place.
+        copies.filter(|(.., copy)| copy.has_returned && copy.state != CopyState::DeadLettered).count() as u64
     }
 
     pub(crate) fn is_redundant(&self, id: Id) -> bool {

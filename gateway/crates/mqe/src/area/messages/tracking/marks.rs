@@ -1,0 +1,146 @@
+//! What each version is to each device, in four bits. They outlast the delivery records, and move with a device.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::Commit;
+
+use crate::area::common::{DeviceNumber, Version, keys};
+
+/// The number of devices that share one key.
+const CHUNK: u32 = 512;
+/// The index of the first chunk of receipts. Version 0.1.14 takes those for the marks of devices that cannot exist.
+const FIRST_RECEIPTS: u32 = 1 << 31;
+/// The lower bit of each pair in a byte.
+const LOW_BITS: u8 = 0b0101_0101;
+
+/// Two bits for each device.
+type Chunk = [u8; CHUNK as usize / 4];
+
+/// Whether a device has had its turn for a version. The order is part of the stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// It has not, or that turn no longer counts.
+    Unserved,
+    Served,
+    Failed,
+    /// It has had its turn, but its copy was dropped unsent. Version 0.1.14 reads this as `Served`.
+    Owed,
+}
+
+/// What has become of that turn. The order is part of the stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Receipt {
+    None,
+    /// It is the last version with its key that the device has confirmed.
+    Held,
+    /// The copy was refused, rejected or purged.
+    Stopped,
+    /// The device needs it again, and the new copy will stand for the earlier one.
+    Again,
+}
+
+/// A value of two bits that is stored for each version and device.
+pub(super) trait Bits: Copy {
+    const FIRST_CHUNK: u32;
+    const ALL: [Self; 4];
+
+    fn bits(self) -> u8;
+
+    fn from_bits(bits: u8) -> Self {
+        Self::ALL[usize::from(bits & 3)]
+    }
+}
+
+impl Bits for Mark {
+    const FIRST_CHUNK: u32 = 0;
+    const ALL: [Self; 4] = [Self::Unserved, Self::Served, Self::Failed, Self::Owed];
+
+    fn bits(self) -> u8 {
+        self as u8
+    }
+}
+
+impl Bits for Receipt {
+    const FIRST_CHUNK: u32 = FIRST_RECEIPTS;
+    const ALL: [Self; 4] = [Self::None, Self::Held, Self::Stopped, Self::Again];
+
+    fn bits(self) -> u8 {
+        self as u8
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Marks {
+    chunks: BTreeMap<(Version, u32), Box<Chunk>>,
+    changed: BTreeSet<(Version, u32)>,
+}
+
+impl Marks {
+    pub(super) fn recover(&mut self, version: Version, index: &[u8], value: &[u8]) -> Option<()> {
+        let index = u32::from_be_bytes(index.try_into().ok()?);
+        self.chunks.insert((version, index), Box::new(value.try_into().ok()?));
+        Some(())
+    }
+
+    pub(super) fn get<B: Bits>(&self, version: Version, number: DeviceNumber) -> B {
+        let chunk = self.chunks.get(&(version, B::FIRST_CHUNK + number.0 / CHUNK));
+        B::from_bits(chunk.map_or(0, |chunk| bits_in(chunk, number.0)))
+    }
+
+    pub(super) fn set<B: Bits>(&mut self, version: Version, number: DeviceNumber, value: B) {
+        if self.get::<B>(version, number).bits() == value.bits() {
+            return;
+        }
+        let key = (version, B::FIRST_CHUNK + number.0 / CHUNK);
+        let (byte, shift) = position(number.0);
+        let chunk = self.chunks.entry(key).or_insert_with(|| Box::new([0; _]));
+        chunk[byte] = chunk[byte] & !(3 << shift) | value.bits() << shift;
+        self.changed.insert(key);
+    }
+
+    /// Iterates over the devices that have a value other than the first, including removed ones.
+    pub(super) fn with<B: Bits>(&self, version: Version, value: B) -> impl Iterator<Item = DeviceNumber> {
+        let chunks =
+            self.chunks.range((version, B::FIRST_CHUNK)..=(version, B::FIRST_CHUNK + (FIRST_RECEIPTS - 1)));
+        let has_value = move |byte: &u8| {
+            let differences = byte ^ (value.bits() * LOW_BITS);
+            !(differences | differences >> 1) & LOW_BITS != 0
+        };
+        chunks.filter(move |(_, chunk)| chunk.iter().any(has_value)).flat_map(move |((_, index), chunk)| {
+            let first = (index - B::FIRST_CHUNK) * CHUNK;
+            let offsets = (0..CHUNK).filter(move |offset| bits_in(chunk, *offset) == value.bits());
+            offsets.map(move |offset| DeviceNumber(first + offset))
+        })
+    }
+
+    pub(super) fn save(&mut self, commit: &mut Commit) {
+        while let Some(at @ (version, index)) = self.changed.pop_first() {
+            commit.set(chunk_key(version, index), self.chunks[&at].to_vec());
+        }
+    }
+
+    pub(super) fn remove(&mut self, version: Version, commit: &mut Commit) {
+        for (at @ (_, index), _) in self.chunks.extract_if((version, 0)..=(version, u32::MAX), |_, _| true) {
+            self.changed.remove(&at);
+            commit.remove(chunk_key(version, index));
+        }
+    }
+}
+
+pub(super) fn head_key(version: Version) -> Vec<u8> {
+    [keys::MARKS, &version.0.to_be_bytes()].concat()
+}
+
+fn chunk_key(version: Version, index: u32) -> Vec<u8> {
+    [&head_key(version)[..], &index.to_be_bytes()].concat()
+}
+
+fn bits_in(chunk: &Chunk, number: u32) -> u8 {
+    let (byte, shift) = position(number);
+    chunk[byte] >> shift & 3
+}
+
+/// Returns the byte and the shift of a device's bits within its chunk.
+fn position(number: u32) -> (usize, u32) {
+    ((number % CHUNK / 4) as usize, number % 4 * 2)
+}

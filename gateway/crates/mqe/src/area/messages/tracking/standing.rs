@@ -1,0 +1,217 @@
+//! Compares the version that a device has with the one that it should have (rollouts.md#which-version-a-device-has).
+
+use std::collections::BTreeMap;
+
+use mq_wire::{MsgId, QName};
+
+use super::Tracking;
+use super::marks::{Mark, Receipt};
+use super::rank::PutTime;
+use super::record::{CopyState, FIRST_ID, Record};
+use super::replace::{Key, Slot};
+use super::versions::{Head, Subject};
+use crate::DeviceName;
+use crate::area::common::Version;
+use crate::area::registry::{Recipient, Registry};
+
+/// The number of a version's devices after which the search for those that are stuck stops.
+const EXAMINED_MAX: usize = 1_000;
+
+/// Returns whether a device is in a group.
+type IsMember<'a> = &'a dyn Fn(&DeviceName, &Recipient) -> bool;
+
+/// How a device's version differs from the one that it should have.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Difference {
+    /// A copy waits for it, or is about to be made.
+    Waiting,
+    /// Its copy was dropped, and it gets another once its queue is empty.
+    Dropped,
+    /// It has reported a failure, or no result in time.
+    Failed,
+    /// Its copy was refused, rejected or purged.
+    Stopped,
+    /// An exit has left it out.
+    Skipped,
+    /// Its version is halted or cancelled.
+    Withdrawn,
+    /// Its version was rolled back, and none is current.
+    Stranded,
+}
+
+/// A device's position for one queue and key.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct VersionStanding {
+    /// The queue and the key, unless all their records are gone.
+    pub subject: Option<(QName, Box<str>)>,
+    /// The last message that it has confirmed, if that is known.
+    pub has: Option<MsgId>,
+    /// The message that it should have.
+    pub wanted: Option<MsgId>,
+    /// `None` if it needs nothing.
+    pub difference: Option<Difference>,
+}
+
+/// The devices that do not reach the right version without an operator.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Stuck {
+    /// The current message that they lack or have failed, or else the one that was rolled back.
+    pub msg_id: MsgId,
+    /// Whether it is the latter.
+    pub is_recalled: bool,
+    /// Up to 1,000 of the devices.
+    pub devices: Vec<DeviceName>,
+}
+
+impl Tracking {
+    pub(crate) fn key_count(&self) -> usize {
+        self.versions.keys().count()
+    }
+
+    pub(crate) fn standings(&self, device: &Recipient, is_member: IsMember<'_>) -> Vec<VersionStanding> {
+        self.versions.keys().filter_map(|key| self.standing(device, key, is_member)).collect()
+    }
+
+    pub(crate) fn stuck(&self, registry: &Registry, is_member: IsMember<'_>) -> Vec<Stuck> {
+        let stuck_with = |(version, head): (Version, Head)| {
+            let key = head.subject.filter(|_| head.is_current || head.is_recalled)?.key;
+            let receipt = if head.is_recalled { Receipt::Held } else { Receipt::Stopped };
+            let failed = self.versions.devices_with(version, Mark::Failed).filter(|_| head.is_current);
+            let suspects = self.versions.devices_with(version, receipt).chain(failed);
+            let is_stuck = |device: &&Recipient| {
+                self.standing(device, key, is_member).is_some_and(|it| match it.difference {
+                    Some(Difference::Stopped | Difference::Failed) => it.wanted == Some(head.msg_id),
+                    difference => difference == Some(Difference::Stranded),
+                })
+            };
+            let present = suspects.filter_map(|number| registry.get(number)).take(EXAMINED_MAX);
+            let mut devices = Vec::from_iter(present.filter(is_stuck).map(|device| device.name));
+            devices.sort_unstable();
+            devices.dedup();
+            (!devices.is_empty()).then_some(Stuck {
+                msg_id: head.msg_id,
+                is_recalled: head.is_recalled,
+                devices,
+            })
+        };
+        self.versions.iter().filter_map(stuck_with).collect()
+    }
+
+    /// Counts the devices that hold a message, by the one that they get when it is rolled back.
+    pub(crate) fn holders(
+        &self,
+        msg_id: MsgId,
+        registry: &Registry,
+        is_member: IsMember<'_>,
+    ) -> BTreeMap<Option<MsgId>, u64> {
+        let mut counts = BTreeMap::new();
+        for (version, head) in self.versions.with_msg_id(msg_id) {
+            let Some(subject) = head.subject else { continue };
+            let takes_its_place = |it: &Head| {
+                head.is_current
+                    && it.is_previous
+                    && it.subject.is_some_and(|it| it.address == subject.address)
+            };
+            let holders =
+                self.versions.devices_with(version, Receipt::Held).filter_map(|it| registry.get(it));
+            for device in holders.filter(|device| device.belongs_here()) {
+                let others = self.versions.in_use_with(subject.key, false).filter(|(other, it)| {
+                    *other != version && (self.is_for(*other, it, device) || takes_its_place(it))
+                });
+                let wanted = latest_for(others, device, is_member);
+                *counts.entry(wanted.map(|(_, head)| head.msg_id)).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    /// Returns whether a version is current, or has been released to a device and continues.
+    fn is_for(&self, version: Version, head: &Head, device: &Recipient) -> bool {
+        head.is_current
+            || head.is_running
+                && !head.is_halted
+                && self.versions.mark(version, device.number) != Mark::Unserved
+    }
+
+    fn standing(&self, device: &Recipient, key: Key, is_member: IsMember<'_>) -> Option<VersionStanding> {
+        if !device.belongs_here() {
+            return None;
+        }
+        let number = device.number;
+        let offered =
+            self.versions.in_use_with(key, false).filter(|(it, head)| self.is_for(*it, head, device));
+        let wanted = latest_for(offered, device, is_member);
+        let held = self.versions.held(key, PutTime::default(), number);
+        let (_, head) = wanted.or(held)?;
+
+        // These copies include the messages that are neither retained nor released in waves.
+        let since = wanted.map(|(_, head)| head.put_time()).unwrap_or_default();
+        let latest = |is_selected: fn(CopyState) -> bool| {
+            let copies = self.records.replaceable.range(Slot::with_key(number, key).copies(false));
+            let selected =
+                copies.filter(|(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
+            selected.filter_map(|(_, at)| self.records.get(at.record)).max_by_key(|record| record.put_time())
+        };
+        let is_recent = |record: &&Record| record.put_time().compare(since).is_ge();
+        let confirmed = latest(|state| state == CopyState::Delivered);
+        let mut standing = VersionStanding {
+            subject: self
+                .records
+                .with_msg_id(head.msg_id, FIRST_ID)
+                .find_map(|(_, it)| Some((it.queue, it.key.clone()?))),
+            has: held.map(|(_, head)| head.msg_id).or(confirmed.map(|record| record.msg_id)),
+            wanted: wanted.map(|(_, head)| head.msg_id),
+            difference: None,
+        };
+
+        let counted = held.filter(|(version, head)| {
+            self.versions.mark(*version, number) != Mark::Unserved && head.put_time().compare(since).is_ge()
+        });
+        if let Some(pending) = latest(CopyState::is_pending).filter(is_recent).filter(|it| !it.is_cancelled) {
+            standing.wanted = Some(pending.msg_id);
+            standing.difference = Some(Difference::Waiting);
+        } else if let Some((version, head)) = counted {
+            let has_failed = self.versions.mark(version, number) == Mark::Failed;
+            if head.is_halted || head.is_cancelled {
+                standing.difference = Some(Difference::Withdrawn);
+            } else {
+                standing.wanted = standing.has;
+                standing.difference = has_failed.then_some(Difference::Failed);
+            }
+        } else if held.is_none() && confirmed.filter(is_recent).is_some() {
+            standing.wanted = standing.has;
+        } else if let Some((version, head)) = wanted {
+            let refused = latest(|state| !state.is_pending() && !state.has_lapsed());
+            let is_refused = refused.is_some_and(|record| record.put_time().compare(since).is_gt());
+            standing.difference =
+                match (self.versions.mark(version, number), self.versions.receipt(version, number)) {
+                    _ if self.held_record(head.msg_id, device.name).is_some() => Some(Difference::Waiting),
+                    (Mark::Unserved, _) => Some(Difference::Waiting),
+                    (Mark::Owed, _) if !is_refused => Some(Difference::Dropped),
+                    (Mark::Owed, _) | (_, Receipt::Stopped) => Some(Difference::Stopped),
+                    // Otherwise it has had a later message whose record is gone, or has come from a peer.
+                    _ => held.map(|_| Difference::Skipped),
+                };
+        } else {
+            standing.difference = head.is_recalled.then_some(Difference::Stranded);
+        }
+        Some(standing)
+    }
+}
+
+/// Returns the latest of the versions that are for a device's groups.
+fn latest_for(
+    versions: impl Iterator<Item = (Version, Head)>,
+    device: &Recipient,
+    is_member: IsMember<'_>,
+) -> Option<(Version, Head)> {
+    let is_own = |Subject { address, .. }| is_member(&address, device);
+    let own = versions.filter(|(_, head)| head.subject.is_some_and(is_own));
+    own.max_by_key(|(_, head)| (head.put_time(), head.is_running))
+}

@@ -1,0 +1,100 @@
+//! Which version each device has, and rollbacks (devices.md#versions).
+
+use std::collections::BTreeMap;
+
+use mq_wire::MsgId;
+use store::Batch;
+
+use crate::DeviceName;
+use crate::area::Area;
+use crate::area::common::{TrackingError, Version};
+use crate::area::messages::{Stuck, Transaction, VersionStanding};
+use crate::area::registry::Recipient;
+
+/// The number of pairs of a device and a key that one page examines.
+const PAGE_PAIRS_MAX: usize = 10_000;
+
+/// A part of the list of the devices that differ from the version that they should have.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct BehindPage {
+    /// The differences, in the order of the devices' names.
+    pub found: Vec<(DeviceName, VersionStanding)>,
+    /// The name after which the list continues.
+    pub next: Option<DeviceName>,
+}
+
+impl Area {
+    /// Sets whether a program may read this store, or another member's, that knows neither halts nor previous versions.
+    #[doc(hidden)]
+    pub fn set_older_reader(&mut self, is_present: bool) {
+        self.messages.set_older_reader(is_present);
+    }
+
+    /// Returns that setting.
+    #[doc(hidden)]
+    pub fn has_older_reader(&self) -> bool {
+        self.messages.tracking().has_older_reader()
+    }
+
+    /// Returns a device's position for each key of which it has, or should have, a version.
+    #[doc(hidden)]
+    pub fn standings(&self, device: &DeviceName) -> Vec<VersionStanding> {
+        self.registry.find(device).map(|device| self.standings_of(device)).unwrap_or_default()
+    }
+
+    /// Lists the next devices that differ. The page ends with the device that brings it to `max` entries.
+    #[doc(hidden)]
+    pub fn behind(&self, after: Option<DeviceName>, max: usize) -> BehindPage {
+        let mut page = BehindPage::default();
+        let Some(devices_max) = PAGE_PAIRS_MAX.checked_div(self.messages.tracking().key_count()) else {
+            return page;
+        };
+        for (examined, device) in (1..).zip(self.registry.iter_after(after.as_ref())) {
+            let differences = self.standings_of(device).into_iter().filter(|it| it.difference.is_some());
+            page.found.extend(differences.map(|standing| (device.name, standing)));
+            if examined >= devices_max || page.found.len() >= max {
+                page.next = Some(device.name);
+                break;
+            }
+        }
+        page
+    }
+
+    /// Returns the devices that do not reach the right version without an operator.
+    #[doc(hidden)]
+    pub fn stuck(&self) -> Vec<Stuck> {
+        self.messages.tracking().stuck(&self.registry, &|group, device| self.groups.has_now(group, device))
+    }
+
+    /// Counts the devices that hold a message, by the one that they get when it is rolled back. Fails if it cannot be.
+    #[doc(hidden)]
+    pub fn holders_of_version(&self, msg_id: MsgId) -> Result<BTreeMap<Option<MsgId>, u64>, TrackingError> {
+        let tracking = self.messages.tracking();
+        tracking.check_rollback(msg_id)?;
+        Ok(tracking.holders(msg_id, &self.registry, &|group, device| self.groups.has_now(group, device)))
+    }
+
+    /// Returns the devices that have had a new copy of a version, while another member counts their earlier one.
+    #[doc(hidden)]
+    pub fn take_repeated_elsewhere(&mut self) -> Vec<(Version, Vec<DeviceName>)> {
+        let name_of = |number| Some(self.registry.get(number)?.name);
+        let repeated = self.messages.take_repeated_elsewhere().into_iter();
+        repeated
+            .map(|(version, numbers)| (version, numbers.into_iter().filter_map(name_of).collect()))
+            .collect()
+    }
+
+    /// Stops counting the copies of a version that these devices have had before they left.
+    #[doc(hidden)]
+    pub fn uncount_departed(&mut self, version: Version, devices: &[DeviceName], batch: &mut Batch) {
+        let has_left = |number| self.registry.former_name(number).is_some_and(|name| devices.contains(&name));
+        self.messages.uncount_earlier(version, has_left);
+        self.messages.commit(Transaction::default(), batch);
+    }
+
+    fn standings_of(&self, device: &Recipient) -> Vec<VersionStanding> {
+        self.messages.tracking().standings(device, &|group, device| self.groups.has_now(group, device))
+    }
+}

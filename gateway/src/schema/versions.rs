@@ -1,0 +1,107 @@
+//! Which version of a message each device has, and which it should have.
+
+use std::collections::BTreeMap;
+
+use mqe::area::{Difference, VersionStanding};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::human;
+
+/// A device's position for one queue and replacement key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct VersionReport {
+    /// The queue.
+    pub(crate) queue: Option<String>,
+    /// Value of the property `mqe_replace`.
+    pub(crate) replace_key: Option<String>,
+    /// The MsgId of the last version that it has confirmed, if that is known.
+    pub(crate) has: Option<String>,
+    /// The MsgId of the version that it should have, if any.
+    pub(crate) should_have: Option<String>,
+    /// Unless it needs nothing: `waiting`, `dropped`, `failed`, `stopped`, `skipped`, `withdrawn` or `stranded`.
+    pub(crate) difference: Option<String>,
+    /// The same as a sentence.
+    pub(crate) why: Option<String>,
+}
+
+/// A device that differs from the version that it should have.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BehindReport {
+    /// Device name.
+    pub(crate) name: String,
+    /// The id with which the device logs in, if it differs from its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
+    /// The difference.
+    #[serde(flatten)]
+    pub(crate) version: VersionReport,
+}
+
+/// The devices whose last confirmed version is one message.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct HoldersReport {
+    /// The number of those that a rollback sends another version, by its MsgId.
+    pub(crate) returning: BTreeMap<String, u64>,
+    /// The number of those that have no version to return to.
+    pub(crate) stranded: u64,
+}
+
+impl From<VersionStanding> for VersionReport {
+    fn from(VersionStanding { subject, has, wanted, difference, .. }: VersionStanding) -> Self {
+        let (queue, replace_key) = subject.map(|(queue, key)| (queue.to_string(), key.into())).unzip();
+        let (difference, why) = difference.map(describe).map(|(name, why)| (name.into(), why.into())).unzip();
+        let has = has.map(|id| id.to_string());
+        Self { queue, replace_key, has, should_have: wanted.map(|id| id.to_string()), difference, why }
+    }
+}
+
+impl VersionReport {
+    /// Returns the queue and the key.
+    pub(crate) fn subject(&self) -> String {
+        let known = self.queue.as_ref().zip(self.replace_key.as_ref());
+        known.map_or_else(|| "(unknown)".to_owned(), |(queue, key)| format!("{queue} {key:?}"))
+    }
+}
+
+impl HoldersReport {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.stranded += other.stranded;
+        for (msg_id, count) in other.returning {
+            *self.returning.entry(msg_id).or_default() += count;
+        }
+    }
+
+    pub(crate) fn describe_rollback(&self, verb: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (earlier, count) in &self.returning {
+            lines.push(format!(
+                "message {earlier} {verb} sent in its place to {}",
+                human::count(*count, "device")
+            ));
+        }
+        if self.stranded > 0 {
+            let devices = human::count_with(self.stranded, "device has", "devices have");
+            lines.push(format!("{devices} it, and no version to return to; send a new one"));
+        } else if self.returning.is_empty() {
+            lines.push("no device has confirmed it as its latest version".to_owned());
+        }
+        lines
+    }
+}
+
+fn describe(difference: Difference) -> (&'static str, &'static str) {
+    match difference {
+        Difference::Dropped => ("dropped", "its copy was dropped; it gets another once its queue is empty"),
+        Difference::Failed => ("failed", "it has reported a failure, or no result in time"),
+        Difference::Stopped => {
+            ("stopped", "its copy was refused, rejected or purged; `deliveries resend` sends another")
+        }
+        Difference::Skipped => ("skipped", "an exit has left it out"),
+        Difference::Withdrawn => {
+            ("withdrawn", "its version is halted or cancelled; `deliveries rollback` takes that back")
+        }
+        Difference::Stranded => ("stranded", "its version was rolled back, and there is none to return to"),
+        _ => ("waiting", "its copy is waiting"),
+    }
+}

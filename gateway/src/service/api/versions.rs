@@ -1,0 +1,79 @@
+//! The routes that show which version each device has, and the operation that rolls one back.
+
+use mqe::DeviceName;
+
+use super::backend::Backend;
+use super::routes::Context;
+use super::{deliveries, gather, messages, operations};
+use crate::admin::ApiBuilder;
+use crate::admin::params::{DeliveryPath, NoParams};
+use crate::core::StateMutation;
+use crate::schema::{BehindReport, HoldersReport, Page, PageQuery, Problem, parse_msg_id};
+
+const PAGE_ITEMS: usize = 1_000;
+
+pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
+    api.get(
+        "/behind",
+        "behind",
+        "List the devices that differ from the version that they should have; a page has all entries of its last device",
+        behind,
+    );
+    api.get(
+        "/deliveries/{message_id}/holders",
+        "delivery-holders",
+        "Count the devices that hold a version, by what a rollback sends them",
+        holders,
+    );
+}
+
+/// Rolls a version back, and returns the counts from before that.
+pub(super) async fn roll_back(
+    backend: &Backend,
+    message_id: &str,
+    is_dry_run: bool,
+) -> Result<Vec<String>, Problem> {
+    let core = &backend.core.live_connection().await?;
+    let msg_id = deliveries::routed_msg_id(core, message_id).await?;
+    let own = core.query(move |core| core.check_rollback(msg_id)).await?.map_err(Problem::refused)?;
+    let has_whole_fleet = core.query(|core| core.placement.has_whole_fleet()).await?;
+    let counted = if has_whole_fleet { Ok(own) } else { gather::holders(backend.hub()?, msg_id).await };
+    if !is_dry_run {
+        operations::mutate(core, StateMutation::new(move |core, turn| core.roll_back(msg_id, turn))).await?;
+        gather::wait_for_routed_cancellations(core).await?;
+        deliveries::wait_for_cancellation(core, msg_id).await?;
+    }
+    let verb = if is_dry_run { "would be" } else { "is" };
+    let done = format!("message {msg_id} {verb} rolled back, and no further device gets it");
+    // A member that is down must not prevent it.
+    let counts = counted.map_or_else(
+        |problem| {
+            vec![format!("its devices cannot be counted: {problem}; a member applies it when it is back")]
+        },
+        |holders| holders.describe_rollback(verb),
+    );
+    Ok([vec![done], counts].concat())
+}
+
+async fn behind(context: Context, _: NoParams, query: PageQuery) -> Result<Page<BehindReport>, Problem> {
+    let after = query.after.as_deref().map(DeviceName::new).transpose();
+    let mut after = after.map_err(|_| deliveries::invalid_cursor())?;
+    let limit = query.limit.unwrap_or(PAGE_ITEMS).clamp(1, PAGE_ITEMS);
+    let core = context.backend.core.live_connection().await?;
+    let mut items = Vec::new();
+    loop {
+        let wanted = limit - items.len();
+        let found;
+        (found, after) = core.query(move |core| core.behind(after, wanted)).await?;
+        items.extend(found);
+        if after.is_none() || items.len() >= limit {
+            messages::wait_until_durable(&core).await?;
+            return Ok(Page { items, next: after.map(|name| name.to_string()) });
+        }
+    }
+}
+
+async fn holders(context: Context, path: DeliveryPath, _: NoParams) -> Result<HoldersReport, Problem> {
+    let msg_id = parse_msg_id(&path.message_id).map_err(Problem::malformed)?;
+    context.backend.core.query(move |core| core.holders(msg_id)).await?.map_err(Problem::not_found)
+}

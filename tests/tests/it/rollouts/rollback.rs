@@ -1,0 +1,156 @@
+//! A bad version can be taken back, and the gateway says which version each shop has.
+
+use super::stopping::with_and_without_member;
+use super::versions::{CURRENT, WAVES, put_version, received};
+use super::*;
+
+/// Returns each shop that is behind, with the version that it has, the one that it should have, and the difference.
+pub(crate) fn behind(hub: &Service) -> Value {
+    let list: Value = serde_json::from_str(&run_tool(hub, &["deliveries", "behind", "--json"])).unwrap();
+    let entry = |it: &Value| json!([it["name"], it["has"], it["should_have"], it["difference"]]);
+    list.as_array().unwrap().iter().map(entry).collect()
+}
+
+#[track_caller]
+fn wait_until_behind(hub: &Service, expected: &Value) {
+    let deadline = SystemTime::now() + Duration::from_secs(20);
+    wait::until("the list", TIMEOUT, || {
+        (behind(hub) == *expected || SystemTime::now() > deadline).then_some(())
+    });
+    assert_eq!(behind(hub), *expected);
+}
+
+#[test]
+fn rollback_returns_only_the_shops_that_have_the_version() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 4);
+        let good = put_version(hub, "/all", "good", CURRENT, 4);
+        for shop in ["SHOP1", "SHOP2", "SHOP3"] {
+            assert_eq!(received(owner, shop), ["good"]);
+        }
+        let bad = put_version(hub, "/all", "bad", CURRENT, 4);
+        assert_eq!(received(owner, "SHOP1"), ["bad"]);
+        // The second shop confirms it only after the rollback.
+        assert_eq!(http::call(owner, "GET /v1/devices/SHOP2/messages/next?wait=0", &[], "").body, "bad");
+
+        let counts = format!("message {good} would be sent in its place to 1 device");
+        succeeds(hub, &format!("deliveries rollback {bad} --dry-run"), &counts);
+        assert_eq!(received(owner, "SHOP1"), [""; 0]);
+        for _ in 0..2 {
+            succeeds(hub, &format!("deliveries rollback {bad} --yes"), "is rolled back");
+        }
+        succeeds(hub, "devices add SHOP5", "");
+        let all = ["SHOP1", "SHOP2", "SHOP3", "SHOP4", "SHOP5"].map(|shop| received(owner, shop).join(" "));
+        assert_eq!(all, ["good", "bad good", "", "good", "good"]);
+
+        wait_until_behind(hub, &json!([]));
+        let report = report(hub, &good);
+        assert_eq!([&report["copies"], &report["counts"]["delivered"]], [5, 5]);
+        succeeds(hub, "devices show SHOP1", &format!("PRICES \"list\": has {good}"));
+        assert_eq!(hub.problems(), "");
+    });
+}
+
+#[test]
+fn application_rolls_back_after_the_records_are_gone() {
+    with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
+        add_shops(hub, 3);
+        let good = put_version(hub, "/all", "good", CURRENT, 3);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+        let bad = put_version(hub, "/all", "bad", CURRENT, 3);
+        let special = put_version(hub, "SHOP2", "special", "", 1);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["bad"], ["special"]]);
+        for id in [&good, &special] {
+            wait::until("the deletion", TIMEOUT, || {
+                let (status, body) = hub.get(&format!("/deliveries/{id}"));
+                (status != 200 || body.contains("\"from_history\":true")).then_some(())
+            });
+        }
+
+        put(hub, "SYSTEM.MQE.ROLLBACK", &bad, "--reply-to DEV.QUEUE.1");
+        assert_eq!(replies(hub, 1)[0]["is_cancelled"], true);
+        let all = ["SHOP1", "SHOP2", "SHOP3"].map(|shop| received(owner, shop).join(" "));
+        assert_eq!(all, ["good", "", "good"]);
+    });
+}
+
+#[test]
+fn shops_without_a_version_to_return_to_are_named() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let plain = put(hub, "NEWS%/all", "news", "");
+        wait_for_report(hub, &plain, "/copies", 3);
+        fails(hub, &format!("deliveries rollback {plain} --yes"), "cannot be rolled back");
+        let bad = put_version(hub, "/all", "bad", WAVES, 2);
+        assert_eq!(received(owner, "SHOP1"), ["news", "bad"]);
+
+        succeeds(
+            hub,
+            &format!("deliveries rollback {bad} --yes"),
+            "1 device has it, and no version to return to",
+        );
+        hub.wait_until_problem("has no earlier version for 1 device (SHOP1)");
+        assert_eq!(behind(hub), json!([["SHOP1", bad, null, "stranded"]]));
+        put_version(hub, "/all", "good", CURRENT, 3);
+        assert_eq!(hub.problems(), "");
+    });
+}
+
+#[test]
+fn list_says_why_each_shop_differs() {
+    let mut gateway = start(&[LISTED, "messages_max = 1\nwhen_full = 'drop-oldest'\n"]);
+    add_shops(&gateway, 6);
+    let old = put_version(&gateway, "/all", "old", CURRENT, 6);
+    for number in 1..=5 {
+        assert_eq!(received(&gateway, &format!("SHOP{number}")), ["old"]);
+    }
+    let new = put_version(&gateway, "/all", "new", &format!("{CURRENT} {RESULT}"), 6);
+    for (shop, result) in [("SHOP1", "applied"), ("SHOP2", "failed: line 7")] {
+        assert_eq!(received(&gateway, shop), ["new"]);
+        assert_eq!(report_result(&gateway, shop, &new, result), 204);
+    }
+    succeeds(&gateway, "devices purge SHOP3 --yes", "");
+    put(&gateway, "NEWS%SHOP4", "news", "");
+    wait_for_report(&gateway, &new, "/counts/discarded", 2);
+    gateway.kill();
+    gateway.restart();
+
+    let expected = json!([
+        ["SHOP2", new, new, "failed"],
+        ["SHOP3", old, new, "stopped"],
+        ["SHOP4", old, new, "dropped"],
+        ["SHOP5", old, new, "waiting"],
+        ["SHOP6", null, new, "waiting"],
+    ]);
+    assert_eq!(behind(&gateway), expected);
+    succeeds(&gateway, "deliveries behind --limit 2 --csv | wc -l", "3");
+    succeeds(&gateway, "devices show SHOP3", &format!("has {old}, should have {new}; its copy was refused"));
+    gateway.wait_until_problem("2 devices (SHOP2, SHOP3)");
+
+    for shop in ["SHOP2", "SHOP3"] {
+        succeeds(&gateway, &format!("deliveries resend {shop}"), "again");
+        assert_eq!(received(&gateway, shop), ["new"]);
+        assert_eq!(report_result(&gateway, shop, &new, "applied"), 204);
+    }
+    let report = report(&gateway, &new);
+    assert_eq!([&report["copies"], &report["results"]["applied"], &report["results"]["failed"]], [6, 3, 0]);
+    assert_eq!(gateway.problems(), "");
+}
+
+#[test]
+fn shop_counts_once_although_it_gets_a_version_again_at_another_member() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let [hub, member] = [&shards[0], &shards[1]];
+    add_shops(hub, 2);
+    let good = put_version(hub, "/all", "good", CURRENT, 2);
+    assert_eq!(received(hub, "SHOP1"), ["good"]);
+    let bad = put_version(hub, "/all", "bad", CURRENT, 2);
+    assert_eq!(received(hub, "SHOP1"), ["bad"]);
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 1 device");
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(member, shop)), [["good"], ["good"]]);
+    wait_for_report(hub, &good, "/copies", 2);
+    assert_eq!(report(hub, &good)["counts"]["delivered"], 2);
+}

@@ -1,0 +1,120 @@
+//! Upgrades a single gateway, a pair and a sharded one in the order of the guide. `MQE_RELEASED` names the program of
+//! release 04cff139, which `.ci/soak` builds.
+
+use integration_tests::ha::{Node, Nodes, Role};
+use integration_tests::postgres::Cluster;
+use integration_tests::service::Service;
+use integration_tests::shards::{Layout, Shards};
+use integration_tests::wait;
+use serde_json::json;
+
+use crate::groups::{fails, succeeds};
+use crate::rollouts::rollback::behind;
+use crate::rollouts::versions::{CURRENT, put_version, received};
+use crate::rollouts::{LISTED, TIMEOUT, add_shops, wait_for_report};
+use crate::{GATEWAY, run_tool};
+
+fn released() -> String {
+    std::env::var("MQE_RELEASED").expect("MQE_RELEASED names the released program")
+}
+
+fn upgrade(node: &mut Node, role: Role) {
+    node.stop().assert_success();
+    node.set_program(GATEWAY);
+    node.start();
+    node.wait_until(role);
+}
+
+/// Gives SHOP1 a version, and returns its MsgId.
+fn deliver(hub: &Service, owner: &Service, text: &str) -> String {
+    let id = put_version(hub, "/all", text, CURRENT, 2);
+    assert_eq!(received(owner, "SHOP1"), [text]);
+    id
+}
+
+fn assert_rollback_works(hub: &Service, owner: &Service, current: &str) {
+    wait::until("the newer node's report", TIMEOUT, || {
+        let line = format!("gw deliveries rollback {current} --dry-run 2>&1 || true");
+        (!crate::inputs::assert_shell(hub, &line, true, "").contains("older program")).then_some(())
+    });
+    let bad = deliver(hub, owner, "bad");
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 1 device");
+    assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")], [["mixed"], ["mixed"]]);
+}
+
+#[suite::released]
+#[test]
+fn upgrade_sends_nothing_and_lists_the_shops_that_are_behind() {
+    let config = [LISTED, "messages_max = 1\nwhen_full = 'drop-oldest'\n"].concat();
+    let mut gateway = Service::prepare(&released()).with_protocols().with_config(&config);
+    gateway.restart();
+    add_shops(&gateway, 3);
+    let id = put_version(&gateway, "/all", "list", CURRENT, 3);
+    assert_eq!(received(&gateway, "SHOP1"), ["list"]);
+    succeeds(&gateway, "send SHOP2 NEWS --empty", "");
+    wait_for_report(&gateway, &id, "/counts/discarded", 1);
+    assert_eq!(received(&gateway, "SHOP2"), [""]);
+    gateway.stop().assert_success();
+    gateway.set_program(GATEWAY);
+    gateway.restart();
+
+    assert_eq!(behind(&gateway), json!([["SHOP2", null, id, "stopped"], ["SHOP3", null, id, "waiting"]]));
+    assert_eq!(["SHOP1", "SHOP2", "SHOP3"].map(|shop| received(&gateway, shop).concat()), ["", "", "list"]);
+    succeeds(&gateway, "devices show SHOP1", &format!("has {id}"));
+    succeeds(&gateway, "deliveries resend SHOP2", "again");
+    assert_eq!(received(&gateway, "SHOP2"), ["list"]);
+}
+
+#[suite::released]
+#[test]
+fn pair_stores_nothing_that_its_older_node_would_misread() {
+    let cluster = Cluster::start(0);
+    let mut nodes = Nodes::start(&released(), &cluster, 2, LISTED);
+    add_shops(&nodes[0], 2);
+    deliver(&nodes[0], &nodes[0], "first");
+    upgrade(&mut nodes[1], Role::Standby);
+    nodes[1].ha(&["switch"]).assert_success();
+    nodes[1].wait_until(Role::Active);
+    nodes[0].wait_until(Role::Standby);
+    assert!(nodes[1].ha(&["status"]).stdout.contains("node a runs an older program"));
+    let mixed = deliver(&nodes[1], &nodes[1], "mixed");
+    fails(&nodes[1], &format!("deliveries rollback {mixed} --yes"), "older program");
+
+    nodes[1].kill();
+    nodes[0].wait_until(Role::Active);
+    assert_eq!(run_tool(&nodes[0], &["deliveries", "list", "--current"]).lines().count(), 2);
+    nodes[1].start();
+    nodes[1].wait_until(Role::Standby);
+    nodes[1].ha(&["switch"]).assert_success();
+    nodes[1].wait_until(Role::Active);
+    upgrade(&mut nodes[0], Role::Standby);
+    assert_rollback_works(&nodes[1], &nodes[1], &mixed);
+}
+
+#[suite::released]
+#[test]
+fn hub_and_member_can_be_upgraded_in_either_order() {
+    for order in [[0, 1], [1, 0]] {
+        let mut shards =
+            Shards::start(&released(), Layout { members: 1, config: LISTED, ..Layout::default() });
+        shards.add(1);
+        shards.members("drain GATE1").assert_success();
+        add_shops(&shards[0], 2);
+        deliver(&shards[0], &shards[1], "first");
+        upgrade(&mut shards.gateways[order[0]], Role::Active);
+        wait::until("the member", TIMEOUT, || {
+            (shards.report()["members"][1]["responds"] == true).then_some(())
+        });
+        let mixed = deliver(&shards[0], &shards[1], "mixed");
+        if order[0] == 0 {
+            succeeds(&shards[0], "members list", "M1 has a node with version 0.1.14");
+            fails(&shards[0], &format!("deliveries rollback {mixed} --yes"), "older program");
+        }
+
+        upgrade(&mut shards.gateways[order[1]], Role::Active);
+        wait::until("the member", TIMEOUT, || {
+            shards.report()["members"][1]["version"].is_string().then_some(())
+        });
+        assert_rollback_works(&shards[0], &shards[1], &mixed);
+    }
+}
