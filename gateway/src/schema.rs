@@ -90,7 +90,7 @@ pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, HistogramReport, SegmentReport};
 pub(crate) use store::{BackupRequest, DirectoryIdentity, StoreReport};
-pub(crate) use versions::{BehindReport, HoldersReport, VersionReport};
+pub(crate) use versions::{BehindReport, RollbackReport, VersionReport};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mqe::area::{Difference, VersionStanding};
+use mqe::area::{Difference, RollbackCounts, VersionStanding};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub(crate) struct VersionReport {
     pub(crate) has: Option<String>,
     /// The MsgId of the version that it should have, if any.
     pub(crate) should_have: Option<String>,
-    /// Unless it needs nothing: `waiting`, `dropped`, `failed`, `stopped`, `skipped`, `withdrawn` or `stranded`.
+    /// Unless it needs nothing: `waiting`, `dropped`, `failed`, `stopped`, `skipped`, `withdrawn`, `uncovered` or `stranded`.
     pub(crate) difference: Option<String>,
     /// The same as a sentence.
     pub(crate) why: Option<String>,
@@ -38,12 +38,14 @@ pub(crate) struct BehindReport {
     pub(crate) version: VersionReport,
 }
 
-/// The devices whose last confirmed version is one message.
+/// The devices that a rollback concerns. One that has yet to confirm the version returns when it does.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct HoldersReport {
-    /// The number of those that a rollback sends another version, by its MsgId.
+pub(crate) struct RollbackReport {
+    /// The number of devices that get another version, by its MsgId.
     pub(crate) returning: BTreeMap<String, u64>,
-    /// The number of those that have no version to return to.
+    /// The number of devices at which each of those versions has failed.
+    pub(crate) failures: BTreeMap<String, u64>,
+    /// The number of devices that have it, and no version to return to.
     pub(crate) stranded: u64,
 }
 
@@ -64,20 +66,34 @@ impl VersionReport {
     }
 }
 
-impl HoldersReport {
+impl From<RollbackCounts> for RollbackReport {
+    fn from(RollbackCounts { returning, failures, stranded, .. }: RollbackCounts) -> Self {
+        let [returning, failures] = [returning, failures]
+            .map(|counts| counts.into_iter().map(|(id, count)| (id.to_string(), count)).collect());
+        Self { returning, failures, stranded }
+    }
+}
+
+impl RollbackReport {
     pub(crate) fn add(&mut self, other: Self) {
         self.stranded += other.stranded;
-        for (msg_id, count) in other.returning {
-            *self.returning.entry(msg_id).or_default() += count;
+        for (sum, counts) in [(&mut self.returning, other.returning), (&mut self.failures, other.failures)] {
+            counts.into_iter().for_each(|(msg_id, count)| *sum.entry(msg_id).or_default() += count);
         }
     }
 
-    pub(crate) fn describe_rollback(&self, verb: &str) -> Vec<String> {
+    pub(crate) fn describe(&self, verb: &str) -> Vec<String> {
         let mut lines = Vec::new();
         for (earlier, count) in &self.returning {
             lines.push(format!(
                 "message {earlier} {verb} sent in its place to {}",
                 human::count(*count, "device")
+            ));
+        }
+        for (earlier, count) in self.failures.iter().filter(|(_, count)| **count > 0) {
+            let devices = human::count(*count, "device");
+            lines.push(format!(
+                "warning: message {earlier} has failed at {devices}; to skip it, roll it back first"
             ));
         }
         if self.stranded > 0 {
@@ -92,16 +108,23 @@ impl HoldersReport {
 
 fn describe(difference: Difference) -> (&'static str, &'static str) {
     match difference {
-        Difference::Dropped => ("dropped", "its copy was dropped; it gets another once its queue is empty"),
+        Difference::Dropped => (
+            "dropped",
+            "its copy was dropped; it gets another once its queue is empty, or with the next wave",
+        ),
         Difference::Failed => ("failed", "it has reported a failure, or no result in time"),
-        Difference::Stopped => {
-            ("stopped", "its copy was refused, rejected or purged; `deliveries resend` sends another")
-        }
+        Difference::Stopped => (
+            "stopped",
+            "its copy was refused, rejected, purged or given up; `deliveries resend` sends another",
+        ),
         Difference::Skipped => ("skipped", "an exit has left it out"),
         Difference::Withdrawn => {
             ("withdrawn", "its version is halted or cancelled; `deliveries rollback` takes that back")
         }
         Difference::Stranded => ("stranded", "its version was rolled back, and there is none to return to"),
+        Difference::Uncovered => {
+            ("uncovered", "the version that had replaced its copy has ended, and none is current")
+        }
         _ => ("waiting", "its copy is waiting"),
     }
 }

@@ -93,7 +93,7 @@ fn violations(run: &Run, excuses: &mut Excuses) -> Vec<Violation> {
 
 /// Describes a violation with the run's configuration and the history of the messages concerned.
 fn explain(run: &Run, violation: &Violation) -> String {
-    const LINES_MAX: usize = 300;
+    const LINES_MAX: usize = 1_500;
     let scenario = &run.scenario;
     let mut text = format!("{}\n\nfeatures: {:?}\n", violation.text, scenario.features);
     for (index, device) in scenario.devices.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! Shows which version each device has, and rolls one back.
 
 use mq_wire::{Chars, MsgId, QName};
-use mqe::area::{ROLLBACK_QUEUE, Stuck, TrackingError};
+use mqe::area::{Difference, ROLLBACK_QUEUE, Stuck, TrackingError};
 use mqe::{DeviceMessage, DeviceName};
 
 use super::operate::OperationResult;
@@ -9,7 +9,7 @@ use crate::core::event_loop::Core;
 use crate::core::placement::sharding::empty_message;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
-use crate::schema::{BehindReport, HoldersReport, human};
+use crate::schema::{BehindReport, RollbackReport, human};
 
 /// The numbers of devices that a problem names, and of the versions that have a problem of their own.
 const NAMED_MAX: usize = 3;
@@ -31,23 +31,16 @@ impl Core {
         (reports.collect(), page.next)
     }
 
-    pub(crate) fn holders(&self, msg_id: MsgId) -> Result<HoldersReport, TrackingError> {
-        let mut report = HoldersReport::default();
-        for (earlier, count) in self.stores.area.holders_of_version(msg_id)? {
-            match earlier {
-                Some(earlier) => _ = report.returning.insert(earlier.to_string(), count),
-                None => report.stranded = count,
-            }
-        }
-        Ok(report)
+    pub(crate) fn predict_rollback(&self, msg_id: MsgId) -> Result<RollbackReport, TrackingError> {
+        self.stores.area.predict_rollback(msg_id).map(Into::into)
     }
 
-    /// Returns the holders in this store, if a message can be rolled back.
-    pub(crate) fn check_rollback(&self, msg_id: MsgId) -> Result<HoldersReport, TrackingError> {
+    /// Returns the counts for this store, if a message can be rolled back.
+    pub(crate) fn check_rollback(&self, msg_id: MsgId) -> Result<RollbackReport, TrackingError> {
         if self.stores.area.has_older_reader() {
             Err(TrackingError::OlderReader)
         } else {
-            self.holders(msg_id)
+            self.predict_rollback(msg_id)
         }
     }
 
@@ -64,19 +57,30 @@ impl Core {
     }
 
     pub(super) fn version_problems(&self) -> impl Iterator<Item = String> {
-        self.stores.area.stuck().into_iter().take(PROBLEMS_MAX).map(|Stuck { msg_id, is_recalled, devices, .. }| {
-            let names = devices.iter().take(NAMED_MAX).map(|name| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string()));
-            let mut names = Vec::from_iter(names).join(", ");
-            if devices.len() > NAMED_MAX {
-                names += " and others";
+        self.stores.area.stuck().into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck))
+    }
+
+    fn describe_stuck(&self, Stuck { msg_id, difference, devices, .. }: &Stuck) -> String {
+        let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
+        let names = Vec::from_iter(devices.iter().take(NAMED_MAX).map(id_of)).join(", ");
+        let others = if devices.len() > NAMED_MAX { " and others" } else { "" };
+        let devices = format!("{} ({names}{others})", human::count(devices.len() as u64, "device"));
+        let fact = match difference {
+            Difference::Stranded => {
+                format!(
+                    "message {msg_id} was rolled back, but has no earlier version for {devices}; send a new one"
+                )
             }
-            let subject = human::count_with(devices.len() as u64, "device", "devices");
-            let fact = if is_recalled {
-                format!("message {msg_id} was rolled back, but has no earlier version for {subject} ({names}); send a new one")
-            } else {
-                format!("the current message {msg_id} has failed at, or will not reach, {subject} ({names})")
-            };
-            format!("{fact}; see `mqe-gateway deliveries behind`")
-        })
+            Difference::Withdrawn => {
+                format!(
+                    "message {msg_id} was cancelled, but stays at {devices} where it has failed; roll it back, or send a new one"
+                )
+            }
+            Difference::Uncovered => format!(
+                "message {msg_id} has not reached {devices}, and its successor has ended; roll that back, or send a new one"
+            ),
+            _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),
+        };
+        format!("{fact}; see `mqe-gateway deliveries behind`")
     }
 }

@@ -27,7 +27,7 @@ use super::backend::Backend;
 use crate::admin::{BodyOptions, RelayedRequest};
 use crate::core::sharding::MemberName;
 use crate::erased::{Erased, boxed};
-use crate::schema::{BatchRequest, Grant, GroupReport, HoldersReport, Operation, Problem, Role, Scope};
+use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, RollbackReport, Scope};
 use crate::sharding::{Client, Shard};
 
 /// The number of times that a query is made while slots change their owners.
@@ -49,7 +49,7 @@ enum Route<'a> {
     Deliveries,
     Delivery(&'a str),
     Copies,
-    Holders,
+    Rollback,
     Behind,
     Parked,
     Trace,
@@ -74,7 +74,7 @@ impl<'a> Route<'a> {
             (false, ["deliveries"]) => Self::Deliveries,
             (false, ["deliveries", id]) => Self::Delivery(id),
             (false, ["deliveries", _, "devices"]) => Self::Copies,
-            (false, ["deliveries", _, "holders"]) => Self::Holders,
+            (false, ["deliveries", _, "rollback"]) => Self::Rollback,
             (false, ["behind"]) => Self::Behind,
             (false, ["park"]) => Self::Parked,
             (false, ["trace", _]) => Self::Trace,
@@ -120,7 +120,7 @@ pub(super) async fn answer(
         Route::Deliveries => json!(members.deliveries(members.query()?).await?),
         Route::Delivery(id) => json!(members.delivery(&percent_decode_str(id).decode_utf8_lossy()).await?),
         Route::Copies => json!(members.copies(members.query()?).await?),
-        Route::Holders => json!(members.holders().await?),
+        Route::Rollback => json!(members.rollback().await?),
         Route::Behind => json!(members.behind().await?),
         Route::Parked => json!(members.parked().await?),
         Route::Trace => json!(members.trace().await?),
@@ -154,10 +154,10 @@ pub(super) async fn group(shard: &Arc<Shard>, address: DeviceName) -> Result<Opt
     Members { shard: Arc::clone(shard), request: RelayedRequest::get(target) }.group().await
 }
 
-/// Counts the holders of a version at all members.
-pub(super) async fn holders(shard: &Arc<Shard>, msg_id: MsgId) -> Result<HoldersReport, Problem> {
-    let request = RelayedRequest::get(format!("/deliveries/{msg_id}/holders"));
-    Members { shard: Arc::clone(shard), request }.holders().await
+/// Counts the devices that a rollback concerns at all members.
+pub(super) async fn rollback(shard: &Arc<Shard>, msg_id: MsgId) -> Result<RollbackReport, Problem> {
+    let request = RelayedRequest::get(format!("/deliveries/{msg_id}/rollback"));
+    Members { shard: Arc::clone(shard), request }.rollback().await
 }
 
 /// Returns whether a device is in a scope at the member that has it.

@@ -8,7 +8,7 @@ use super::{deliveries, gather, messages, operations};
 use crate::admin::ApiBuilder;
 use crate::admin::params::{DeliveryPath, NoParams};
 use crate::core::StateMutation;
-use crate::schema::{BehindReport, HoldersReport, Page, PageQuery, Problem, parse_msg_id};
+use crate::schema::{BehindReport, Page, PageQuery, Problem, RollbackReport, parse_msg_id};
 
 const PAGE_ITEMS: usize = 1_000;
 
@@ -20,10 +20,10 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
         behind,
     );
     api.get(
-        "/deliveries/{message_id}/holders",
-        "delivery-holders",
-        "Count the devices that hold a version, by what a rollback sends them",
-        holders,
+        "/deliveries/{message_id}/rollback",
+        "delivery-rollback",
+        "Count the devices that a rollback of a version would concern",
+        rollback,
     );
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn roll_back(
     let msg_id = deliveries::routed_msg_id(core, message_id).await?;
     let own = core.query(move |core| core.check_rollback(msg_id)).await?.map_err(Problem::refused)?;
     let has_whole_fleet = core.query(|core| core.placement.has_whole_fleet()).await?;
-    let counted = if has_whole_fleet { Ok(own) } else { gather::holders(backend.hub()?, msg_id).await };
+    let counted = if has_whole_fleet { Ok(own) } else { gather::rollback(backend.hub()?, msg_id).await };
     if !is_dry_run {
         operations::mutate(core, StateMutation::new(move |core, turn| core.roll_back(msg_id, turn))).await?;
         gather::wait_for_routed_cancellations(core).await?;
@@ -50,7 +50,7 @@ pub(super) async fn roll_back(
         |problem| {
             vec![format!("its devices cannot be counted: {problem}; a member applies it when it is back")]
         },
-        |holders| holders.describe_rollback(verb),
+        |report| report.describe(verb),
     );
     Ok([vec![done], counts].concat())
 }
@@ -73,7 +73,7 @@ async fn behind(context: Context, _: NoParams, query: PageQuery) -> Result<Page<
     }
 }
 
-async fn holders(context: Context, path: DeliveryPath, _: NoParams) -> Result<HoldersReport, Problem> {
+async fn rollback(context: Context, path: DeliveryPath, _: NoParams) -> Result<RollbackReport, Problem> {
     let msg_id = parse_msg_id(&path.message_id).map_err(Problem::malformed)?;
-    context.backend.core.query(move |core| core.holders(msg_id)).await?.map_err(Problem::not_found)
+    context.backend.core.query(move |core| core.predict_rollback(msg_id)).await?.map_err(Problem::not_found)
 }

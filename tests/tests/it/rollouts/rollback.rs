@@ -33,7 +33,7 @@ fn rollback_returns_only_the_shops_that_have_the_version() {
         // The second shop confirms it only after the rollback.
         assert_eq!(http::call(owner, "GET /v1/devices/SHOP2/messages/next?wait=0", &[], "").body, "bad");
 
-        let counts = format!("message {good} would be sent in its place to 1 device");
+        let counts = format!("message {good} would be sent in its place to 2 devices");
         succeeds(hub, &format!("deliveries rollback {bad} --dry-run"), &counts);
         assert_eq!(received(owner, "SHOP1"), [""; 0]);
         for _ in 0..2 {
@@ -149,8 +149,65 @@ fn shop_counts_once_although_it_gets_a_version_again_at_another_member() {
     shards.add(1);
     shards.members("drain GATE1").assert_success();
 
-    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 1 device");
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 2 devices");
     assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(member, shop)), [["good"], ["good"]]);
     wait_for_report(hub, &good, "/copies", 2);
     assert_eq!(report(hub, &good)["counts"]["delivered"], 2);
+}
+
+#[test]
+fn bad_correction_does_not_push_out_the_last_good_version() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        put_version(hub, "/all", "good", CURRENT, 2);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+        let [bad, worse] = ["bad", "worse"].map(|text| {
+            let id = put_version(hub, "/all", text, &format!("{CURRENT} {RESULT}"), 2);
+            assert_eq!(received(owner, "SHOP1"), [text]);
+            assert_eq!(report_result(owner, "SHOP1", &id, "failed"), 204);
+            id
+        });
+
+        let warning = format!("to 2 devices\nwarning: message {bad} has failed at 1 device");
+        succeeds(hub, &format!("deliveries rollback {worse} --dry-run"), &warning);
+        for id in [bad, worse] {
+            succeeds(hub, &format!("deliveries rollback {id} --yes"), "");
+        }
+        assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")].concat(), ["good"]);
+        assert_eq!(hub.problems(), "");
+    });
+}
+
+#[test]
+fn cancellation_names_the_shops_that_it_leaves_behind_until_the_rollback() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        let good = put_version(hub, "/all", "good", CURRENT, 2);
+        let bad = put_version(hub, "/all", "bad", &format!("{CURRENT} {RESULT}"), 2);
+        assert_eq!(received(owner, "SHOP1"), ["bad"]);
+        assert_eq!(report_result(owner, "SHOP1", &bad, "failed"), 204);
+        succeeds(hub, &format!("deliveries cancel {bad} --yes"), "");
+        hub.wait_until_problem(&format!("message {bad} was cancelled, but stays at 1 device (SHOP1)"));
+        hub.wait_until_problem(&format!("message {good} has not reached 1 device (SHOP2)"));
+
+        succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 2 devices");
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+        assert_eq!(hub.problems(), "");
+    });
+}
+
+#[test]
+fn pilot_gets_its_copy_again_when_the_list_that_replaced_it_is_rolled_back() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        succeeds(hub, "groups add north SHOP1 SHOP3", "");
+        let rollout = put_version(hub, "/north", "north", WAVES, 1);
+        let bad = put_version(hub, "/all", "bad", CURRENT, 3);
+        hub.wait_until_problem("wave 1 has no devices");
+        succeeds(hub, &format!("deliveries rollback {bad} --yes"), "");
+        wait_until_waiting(hub, &rollout, &["SHOP1"]);
+        assert_eq!(received(owner, "SHOP3"), [""; 0]);
+        assert_eq!(received(owner, "SHOP1"), ["north"]);
+        wait_until_waiting(hub, &rollout, &["SHOP3"]);
+    });
 }

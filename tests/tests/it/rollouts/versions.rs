@@ -182,16 +182,21 @@ fn shop_that_changes_its_zone_gets_the_version_of_the_new_one() {
     });
 }
 
-/// Puts a current version with the put time of a wrong clock.
-fn put_at_time(hub: &Service, to: &str, text: &str, date: &str) -> String {
+fn keyed(text: &str, is_retained: bool, mut md: Mqmd) -> (Mqmd, bytes::Bytes) {
     let mut properties = Properties::default();
     properties.set("mqe_replace", "list".into()).unwrap();
-    properties.set("mqe_retain", "true".into()).unwrap();
-    let mut md =
-        Mqmd { put_date: Chars::truncated(date), put_time: Chars::truncated("12000000"), ..mq::persistent() };
+    properties.set("mqe_retain", is_retained.to_string().as_str().into()).unwrap();
     let (description, data) =
         prepend_properties(&properties, DataDescription::from_md(&md), &text.to_owned().into());
     description.apply_to(&mut md);
+    (md, data)
+}
+
+/// Puts a current version with the put time of a wrong clock.
+fn put_at_time(hub: &Service, to: &str, text: &str, date: &str) -> String {
+    let md =
+        Mqmd { put_date: Chars::truncated(date), put_time: Chars::truncated("12000000"), ..mq::persistent() };
+    let (md, data) = keyed(text, true, md);
     let mut sender = app(hub);
     let queue =
         sender.open(&format!("PRICES%{to}"), "GATE1", OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT);
@@ -252,4 +257,24 @@ fn shop_takes_a_version_that_it_is_owed_along_to_a_peer() {
     assert_eq!(http::receive(old, "SHOP1"), "one");
     peers.move_device(0, "SHOP1 --to GATE2").assert_success();
     assert_eq!(received(new, "SHOP1"), ["list", "two"]);
+}
+
+#[test]
+fn list_that_is_overtaken_at_its_source_does_not_follow_the_later_one() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        succeeds(hub, "sources stop local", "");
+        let [direct, group, _] =
+            [("SHOP1", "old", 1), ("/all", "old", 1), ("/all", "new", 8)].map(|(to, text, priority)| {
+                let (md, data) = keyed(text, false, Mqmd { priority, ..mq::persistent() });
+                let later = SystemTime::now() + Duration::from_millis(20);
+                wait::until("a later put time", TIMEOUT, || (SystemTime::now() > later).then_some(()));
+                app(hub).put_md(&format!("PRICES%{to}"), "GATE1", md, data).unwrap().msg_id.to_string()
+            });
+        succeeds(hub, "sources start local", "");
+        wait_for_report(hub, &direct, "/counts/replaced", 1);
+        wait_for_report(hub, &group, "/counts/replaced", 2);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["new"], ["new"]]);
+        hub.wait_until_problem("has an earlier put time");
+    });
 }

@@ -38,7 +38,7 @@ fn assert_rollback_works(hub: &Service, owner: &Service, current: &str) {
         (!crate::inputs::assert_shell(hub, &line, true, "").contains("older program")).then_some(())
     });
     let bad = deliver(hub, owner, "bad");
-    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 1 device");
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 2 devices");
     assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")], [["mixed"], ["mixed"]]);
 }
 

@@ -80,7 +80,8 @@ pub use totals::Usage;
 use tracking::Tracking;
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DueSummary, KeptMessage, KeptStats,
-    ResultCounts, ResultState, Scheduled, Stuck, TrackingRules, TrackingStats, Treatment, VersionStanding,
+    ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, TrackingRules, TrackingStats, Treatment,
+    VersionStanding,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Selection};
 use transaction::Changes;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Members, with_query};
 use crate::schema::{
     BehindReport, CopyQuery, CopyReport, DeliveryQuery, DeliveryReport, DeviceOrder, DevicePage, DeviceQuery,
-    DeviceReport, GroupMember, GroupReport, HoldersReport, Page, PageQuery, ParkedReport, Problem,
+    DeviceReport, GroupMember, GroupReport, Page, PageQuery, ParkedReport, Problem, RollbackReport,
     SelectedDevice, parse_msg_id,
 };
 
@@ -76,9 +76,9 @@ impl Members {
         Ok(first_page(items, page_limit(query.limit), has_more, |member| member.name.clone()))
     }
 
-    pub(super) async fn holders(&self) -> Result<HoldersReport, Problem> {
+    pub(super) async fn rollback(&self) -> Result<RollbackReport, Problem> {
         let reports = self.get_all(&self.request.target).await?;
-        Ok(merge_by(reports, |_| (), HoldersReport::add).pop().unwrap_or_default())
+        Ok(merge_by(reports, |_| (), RollbackReport::add).pop().unwrap_or_default())
     }
 
     /// A page ends where that of the first member does, so that it has all entries of its last device.

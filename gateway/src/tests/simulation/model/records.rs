@@ -70,7 +70,7 @@ impl Model<'_> {
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
         let is_tracked = message.key.is_some() || message.wants_summary || message.result_seconds.is_some();
         let has_successor = self.has_successor(message, device);
-        let may_stay_withdrawn = self.may_be_halted(message) && has_successor;
+        let may_stay_withdrawn = self.may_be_halted(message) && (has_successor || self.may_expire(message));
         let is_only_copy = self.repeats_at(message, device) == 0;
         let faults = [
             (
@@ -99,7 +99,11 @@ impl Model<'_> {
                 "its record claims a delivery",
             ),
             (
-                is_tracked && is_stored && !is("delivered") && !self.may_stay_unconfirmed(message, device),
+                is_tracked
+                    && is_stored
+                    && is_only_copy
+                    && !is("delivered")
+                    && !self.may_stay_unconfirmed(message, device),
                 "its record lacks a delivery",
             ),
         ];

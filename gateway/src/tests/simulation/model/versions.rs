@@ -57,8 +57,7 @@ impl<'a> Model<'a> {
         if let Some(last) = stored.filter(|_| is_exact) {
             let is_known = has.is_none_or(|has| has == last.number);
             self.require(last, is_known, format!("device {device} has it, but is said to have {has:?}"));
-            let is_named =
-                difference.as_deref() == Some("stranded") || difference.as_deref() == Some("stopped");
+            let is_named = matches!(difference.as_deref(), Some("stranded" | "stopped" | "uncovered"));
             let is_taken_back = self.count(last, &Event::RolledBack) > 0;
             self.require(
                 last,
@@ -76,20 +75,18 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Checks that a till gets no retained message or rollout after a later message with its key, unless someone asked for that.
+    /// Checks that a till gets no message after a later one with its key, unless someone asked for that.
     fn check_never_goes_back(&mut self, device: usize) {
         let mut read = self.read_versions(device);
         let mut seen = BTreeSet::new();
         read.retain(|message| seen.insert(message.number));
         for (position, older) in read.iter().enumerate() {
-            let is_version = older.route == Route::ToTills && (older.is_retained || older.has_waves);
             let is_later = |later: &&&Message| {
                 self.is_certainly_before(older, later)
                     && older.due + PUT_TIME_PRECISION < later.due
                     && self.count(later, &Event::Stored { device }) > 0
             };
-            if is_version
-                && self.repeats_at(older, device) == 0
+            if self.repeats_at(older, device) == 0
                 && !self.may_lose_its_place(older, Stream::ToDevice(device))
                 && let Some(later) = read[..position].iter().find(is_later)
             {

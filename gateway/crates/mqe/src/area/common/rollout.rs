@@ -79,6 +79,8 @@ struct Progress {
     was_paused_by_request: bool,
     owes_report: bool,
     owes_retry: bool,
+    /// Whether a message that may have replaced some of its copies has been withdrawn.
+    owes_repeat: bool,
     /// Whether the rollout resumes automatically once enough of the retried devices have succeeded.
     is_retrying: bool,
     /// The failures in the waves before the latest, when they were last judged.
@@ -415,6 +417,17 @@ impl Rollout {
         }
     }
 
+    /// Has the copies made again that its devices are owed. A wave that had lost all its devices then continues.
+    pub(crate) fn repeat_owed(&mut self) {
+        if self.progress.released > 0 && self.progress.ending.is_none() && !self.progress.is_halted {
+            self.progress.owes_repeat = true;
+        }
+    }
+
+    pub(crate) fn owes_repeat(&self) -> bool {
+        self.progress.owes_repeat
+    }
+
     /// Ends the rollout early. One that has completed can no longer be retried.
     pub(crate) fn end(&mut self, ending: Ending) {
         if !self.progress.has_ended {
@@ -425,6 +438,7 @@ impl Rollout {
         }
         self.progress.pause = None;
         self.progress.owes_retry = false;
+        self.progress.owes_repeat = false;
         self.progress.is_retrying = false;
         self.progress.awaits_counts = false;
     }
@@ -456,7 +470,7 @@ impl Rollout {
             counts_as_put: None,
             deferral: None,
         };
-        if ending.is_none() && release.is_halted != self.progress.is_halted {
+        if ending.is_none() && (release.is_halted != self.progress.is_halted || self.progress.owes_repeat) {
             release.audience = if release.is_halted { Audience::Nobody } else { Audience::Percent(0) };
             release.is_running = true;
         } else if owes_report && pause.is_some() && !self.progress.awaits_counts {
@@ -508,7 +522,14 @@ impl Rollout {
                 is_running: true,
                 is_halted,
                 ..
-            }) => progress.is_halted = *is_halted,
+            }) => {
+                progress.is_halted = *is_halted;
+                if std::mem::take(&mut progress.owes_repeat)
+                    && progress.pause.take_if(|pause| matches!(pause, Pause::NoDevices { .. })).is_some()
+                {
+                    progress.wave_began_ms = now_ms;
+                }
+            }
             RolloutStep::Release(Release { is_running: true, .. }) => {
                 progress.released += 1;
                 progress.wave_began_ms = now_ms;

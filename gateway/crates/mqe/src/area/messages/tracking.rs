@@ -15,6 +15,7 @@ mod marks;
 mod moved;
 mod options;
 mod overflow;
+mod previous;
 mod rank;
 mod reconcile;
 mod record;
@@ -52,6 +53,7 @@ use kept::KeptIndex;
 pub use kept::{KeptMessage, KeptStats};
 pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
+use rank::PutTimes;
 use reconcile::RepeatedCopies;
 pub(super) use record::LAST_ID;
 use record::Record;
@@ -64,7 +66,7 @@ pub use results::ResultState;
 use results::StoredResult;
 use retention::Retention;
 pub use schedule::Scheduled;
-pub use standing::{Difference, Stuck, VersionStanding};
+pub use standing::{Difference, RollbackCounts, Stuck, VersionStanding};
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
@@ -103,6 +105,7 @@ pub(crate) struct Tracking {
     retention: Retention,
     kept: KeptIndex,
     versions: Versions,
+    put_times: PutTimes,
     /// The next copy of each version whose waiting copies are being withdrawn. After a restart it begins again.
     halting: BTreeMap<Version, CopyRef>,
     repeated: RepeatedCopies,
@@ -139,6 +142,7 @@ impl Tracking {
         for (id, record) in self.records.iter_mut() {
             self.kept.insert(id, record);
             self.versions.recover_subject(record);
+            self.put_times.recover(record);
         }
         self.versions.finish_recovery();
         self.derive_receipts();
@@ -169,7 +173,7 @@ impl Tracking {
                 copy.state = state;
                 copy.is_uncollected = is_uncollected;
             });
-            self.restore_retried(at.record, number, state);
+            self.restore_retried(at, number, state);
             if state == CopyState::Delivered && !self.versions.is_empty() {
                 self.on_delivered(at.record, number);
             }

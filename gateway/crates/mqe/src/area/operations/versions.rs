@@ -1,14 +1,12 @@
 //! Which version each device has, and rollbacks (devices.md#versions).
 
-use std::collections::BTreeMap;
-
 use mq_wire::MsgId;
 use store::Batch;
 
 use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{TrackingError, Version};
-use crate::area::messages::{Stuck, Transaction, VersionStanding};
+use crate::area::messages::{RollbackCounts, Stuck, Transaction, VersionStanding};
 use crate::area::registry::Recipient;
 
 /// The number of pairs of a device and a key that one page examines.
@@ -68,12 +66,13 @@ impl Area {
         self.messages.tracking().stuck(&self.registry, &|group, device| self.groups.has_now(group, device))
     }
 
-    /// Counts the devices that hold a message, by the one that they get when it is rolled back. Fails if it cannot be.
+    /// Counts the devices that a rollback concerns. Fails if the message cannot be rolled back.
     #[doc(hidden)]
-    pub fn holders_of_version(&self, msg_id: MsgId) -> Result<BTreeMap<Option<MsgId>, u64>, TrackingError> {
+    pub fn predict_rollback(&self, msg_id: MsgId) -> Result<RollbackCounts, TrackingError> {
         let tracking = self.messages.tracking();
         tracking.check_rollback(msg_id)?;
-        Ok(tracking.holders(msg_id, &self.registry, &|group, device| self.groups.has_now(group, device)))
+        Ok(tracking
+            .predict_rollback(msg_id, &self.registry, &|group, device| self.groups.has_now(group, device)))
     }
 
     /// Returns the devices that have had a new copy of a version, while another member counts their earlier one.

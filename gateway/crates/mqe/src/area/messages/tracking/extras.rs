@@ -36,6 +36,9 @@ pub(super) struct Extras {
     /// Whether it is a version that was a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retried_letter: bool,
+    /// Whether it is a new put that a later one from another source, or with another priority, has overtaken.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_overtaken: bool,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,

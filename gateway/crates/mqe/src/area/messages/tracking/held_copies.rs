@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use store::Id;
 
 use super::Tracking;
+use super::marks::Receipt;
 use super::record::{CopyState, DeviceCopy, Record};
 use crate::DeviceName;
 use crate::area::common::DeviceNumber;
@@ -107,6 +108,9 @@ impl Tracking {
             && self.staged_extras().all(|staged| staged.copy_of != Some(link))
         {
             self.records.append(id, None, DeviceCopy { number: DeviceNumber(link.number), ..outcome });
+            if let Some(version) = self.records.get(link.original()).and_then(Record::version) {
+                self.versions.set_receipt_unless_held(version, DeviceNumber(link.number), Receipt::Stopped);
+            }
         }
     }
 }

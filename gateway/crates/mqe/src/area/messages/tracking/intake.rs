@@ -1,7 +1,7 @@
 //! Creates the records of new messages. They are staged with their unit, and take effect in its commit.
 
 use bytes::{Buf, BufMut, Bytes};
-use mq_wire::{MsgId, Reason};
+use mq_wire::{MsgId, QMgrName, Reason};
 use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
 
 use super::Tracking;
@@ -37,6 +37,8 @@ pub(crate) struct NewRecord {
     pub(super) record: Record,
     /// The envelope for its summary, or nothing.
     pub(super) reply: Bytes,
+    /// The queue manager from which the message has come, unless it has been here before. Not stored.
+    pub(super) source: Option<QMgrName>,
     /// Whether the message is a copy that was dead-lettered or moved away before. Not stored.
     pub(crate) is_returning: bool,
     /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
@@ -84,6 +86,7 @@ impl NewRecord {
         Self {
             record,
             reply,
+            source: None,
             is_returning: false,
             is_outdated: false,
             is_overflow: false,
@@ -378,7 +381,9 @@ impl Messages {
             || to.is_group()
             || self.is_newest_only(to, &message.queue);
         Ok(is_needed.then(|| {
-            let wants_summary = options.wants_summary && origin == Origin::Local;
+            // A held copy counts in its group's summary, if that is still to be sent.
+            let wants_summary =
+                options.wants_summary && origin == Origin::Local && held.and_then(Record::copy_of).is_none();
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
             let mut record = Record::new(to.name, message, options, origin, now.wall_ms);
             if let Some(held) = held
@@ -390,7 +395,12 @@ impl Messages {
             if is_retry && (record.key.is_some() || self.is_newest_only(to, &message.queue)) {
                 record.extras.get_or_insert_default().is_retried_letter = true;
             }
+            if held.and_then(|held| held.extras.as_ref()).is_some_and(|extras| extras.is_overtaken) {
+                record.extras.get_or_insert_default().is_overtaken = true;
+            }
             self.tracking.set_held_as(&mut record);
+            let source = (origin == Origin::Local && !is_retry && !is_returning && !was_held)
+                .then_some(message.origin_qmgr);
             let is_outdated = is_retry
                 && (self.is_outranked(to, (LAST_ID, &record))
                     || self
@@ -398,6 +408,7 @@ impl Messages {
                         .departed_copy(registry, to.number, &record)
                         .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
             Box::new(NewRecord {
+                source,
                 is_returning,
                 is_outdated,
                 is_overflow: route.is_overflow(),
@@ -415,7 +426,7 @@ impl Messages {
         }
         for change in changes {
             match change {
-                Staged::Message { id, number, new, .. }
+                Staged::Message { id, number, mut new, .. }
                     if new.record.extras.as_ref().is_some_and(|it| it.is_held()) =>
                 {
                     let Some(held) = registry.get(number).and_then(|to| self.take_uncommitted(to, id, unit))
@@ -423,6 +434,7 @@ impl Messages {
                         continue;
                     };
                     self.finish(held, Outcome::Copying, tx);
+                    self.tracking.put_times.note(&mut new.record, new.source);
                     let is_cancelled = self.tracking.on_held_again(registry, &new.record);
                     let addressee = number_of(new.record.address, registry);
                     self.tracking.insert_record(id, *new, tx);
@@ -435,6 +447,7 @@ impl Messages {
                 Staged::Message { id, number, length, mut new } => {
                     // A salvaged store may lack the device.
                     let Some(to) = registry.get(number) else { continue };
+                    self.tracking.put_times.note(&mut new.record, new.source);
                     if new.record.version().is_some() {
                         self.make_current(&mut new.record);
                     } else if new.record.is_copying {
@@ -491,6 +504,9 @@ impl Messages {
             DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
         if let Some(outcome) = obsolete {
+            if is_new {
+                self.note_if_outranked_on_arrival(to, record);
+            }
             // A move has not seen the retried letter yet, so it cannot claim it.
             let letter =
                 if is_outdated { tx.unit.and_then(|unit| self.take_uncommitted(to, id, unit)) } else { None };
@@ -512,9 +528,13 @@ impl Messages {
         _: &mut Transaction,
     ) {
         let state = outcome.copy_state().unwrap_or(CopyState::Discarded);
-        self.tracking.records.append(original, None, DeviceCopy { number, state, ..DeviceCopy::default() });
+        let at = self.tracking.records.append(
+            original,
+            None,
+            DeviceCopy { number, state, ..DeviceCopy::default() },
+        );
         self.tracking.withdrawn[state] += 1;
-        self.tracking.restore_retried(original, number, state);
+        at.into_iter().for_each(|at| self.tracking.restore_retried(at, number, state));
     }
 
     /// Deletes a group's original after its last copy. If the group has no members, or has been removed from the

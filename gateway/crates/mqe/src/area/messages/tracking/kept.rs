@@ -9,6 +9,7 @@ use store::{Id, Location};
 use super::Tracking;
 use super::extras::{Extras, Kept};
 use super::record::{CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
+use super::replace::are_versions;
 use super::schedule::{Schedule, Scheduled};
 use crate::area::common::{
     DeviceNumber, Ending, Release, Rollout, RolloutRequest, RolloutStep, TrackingError, Version, WaveCounts,
@@ -30,7 +31,7 @@ pub(super) struct KeptIndex {
     pub(super) rollouts: BTreeSet<Id>,
     pub(super) current: BTreeSet<Id>,
     pub(super) previous: BTreeSet<Id>,
-    previous_bytes: u64,
+    pub(super) previous_bytes: u64,
     by_address: BTreeSet<(MsgId, DeviceName, Id)>,
     bytes: u64,
     /// The part of them that counts towards the limit.
@@ -83,7 +84,10 @@ pub struct KeptStats {
 
 impl KeptIndex {
     pub(super) fn is_empty(&self) -> bool {
-        self.scheduled.is_empty() && self.rollouts.is_empty() && self.current.is_empty()
+        self.scheduled.is_empty()
+            && self.rollouts.is_empty()
+            && self.current.is_empty()
+            && self.previous.is_empty()
     }
 
     pub(super) fn ids_for(&self, msg_id: MsgId, to: DeviceName) -> impl Iterator<Item = Id> {
@@ -116,7 +120,7 @@ impl KeptIndex {
         }
     }
 
-    fn remove(&mut self, id: Id, record: &Record) {
+    pub(super) fn remove(&mut self, id: Id, record: &Record) {
         let Some((extras, kept)) = record.extras.as_ref().zip(record.kept()) else { return };
         self.by_address.remove(&(record.msg_id, record.address, id));
         self.bytes -= kept.bytes;
@@ -208,7 +212,8 @@ impl Tracking {
     pub(crate) fn rollout_step(&self, id: Id, now_ms: u64) -> Option<RolloutStep> {
         let record = self.records.get(id).filter(|record| !self.requests.is_cancelling(record.msg_id))?;
         let extras = record.extras.as_ref().filter(|extras| extras.kept.is_some())?;
-        let rollout = extras.rollout.as_ref()?;
+        let rollout =
+            extras.rollout.as_ref().filter(|it| !(it.owes_repeat() && self.requests.is_cancelling_any()))?;
         match rollout.next_step(extras.version?, !self.has_older_reader)? {
             RolloutStep::Release(_) if extras.not_before_ms > Some(now_ms) && rollout.ending().is_none() => {
                 None
@@ -252,6 +257,19 @@ impl Tracking {
             && let Some(id) = self.kept.rollouts.iter().copied().find(is_own)
         {
             self.change_rollout(id, |rollout| rollout.inherit_absences(&old));
+        }
+    }
+
+    /// Has the running rollouts with a message's key release the copies again that it has replaced, because it is withdrawn.
+    pub(super) fn repeat_uncovered(&mut self, msg_id: MsgId) {
+        let is_uncovered = |id: &Id| {
+            self.records.get(*id).is_some_and(|rollout| {
+                let mut withdrawn = self.records.with_msg_id(msg_id, FIRST_ID);
+                rollout.msg_id != msg_id && withdrawn.any(|(_, it)| are_versions(rollout, it, false))
+            })
+        };
+        for id in Vec::from_iter(self.kept.rollouts.iter().copied().filter(is_uncovered)) {
+            self.change_rollout(id, Rollout::repeat_owed);
         }
     }
 
@@ -346,47 +364,10 @@ impl Messages {
 
     /// Stops keeping a message. A rollout first tells the stores, in its last step.
     pub(super) fn withdraw_kept(&mut self, id: Id, ending: Ending, tx: &mut Transaction) {
-        if self.tracking.is_current(id) {
-            self.drop_previous(id, tx);
-        }
         self.tracking.change_rollout(id, |rollout| rollout.end(ending));
         if self.tracking.rollout(id).is_none_or(Rollout::has_ended) {
             self.stop_keeping(id, tx);
         }
-    }
-
-    /// Keeps a current message that is replaced, in case its successor is halted or rolled back.
-    pub(super) fn keep_as_previous(&mut self, current: Id, tx: &mut Transaction) {
-        self.drop_previous(current, tx);
-        self.tracking.set_previous(current, true, self.now.wall_ms);
-    }
-
-    /// Makes the previous message current in place of a halted version, which can become current again.
-    pub(super) fn restore_previous(&mut self, halted: Version, tx: &mut Transaction) {
-        let Tracking { kept, records, versions, .. } = &mut self.tracking;
-        let mut current = kept.current.iter().filter_map(|id| Some((*id, records.get(*id)?)));
-        let Some((id, record)) = current.find(|(_, record)| record.version() == Some(halted)) else { return };
-        versions.update(halted, record.msg_id, self.now.wall_ms, |head| head.was_current = false);
-        if let Some(previous) = self.tracking.previous_of(id) {
-            self.tracking.set_previous(previous, false, self.now.wall_ms);
-        }
-        self.stop_keeping(id, tx);
-    }
-
-    fn drop_previous(&mut self, current: Id, tx: &mut Transaction) {
-        if let Some(previous) = self.tracking.previous_of(current) {
-            self.forget_previous(previous, tx);
-        }
-    }
-
-    /// Stops keeping a previous message, and its completed rollout.
-    fn forget_previous(&mut self, id: Id, tx: &mut Transaction) {
-        let version_of = |id: &Id| self.tracking.records.get(*id).and_then(Record::version);
-        let rollout = self.tracking.kept.rollouts.iter().find(|it| version_of(it) == version_of(&id));
-        if let Some(rollout) = rollout.copied() {
-            self.withdraw_kept(rollout, Ending::Replaced, tx);
-        }
-        self.stop_keeping(id, tx);
     }
 
     /// Keeps a message whose copying has ended or is not needed, if its record says so. Returns whether it does.
@@ -433,12 +414,7 @@ impl Messages {
 
         // Previous messages only use the space that the limit leaves.
         let bytes_max = BYTES_MAX.min(self.settings.total_bytes_max);
-        while let KeptIndex { previous, previous_bytes, limited_bytes, .. } = &self.tracking.kept
-            && previous_bytes + limited_bytes > bytes_max
-            && let Some(oldest) = previous.first().copied()
-        {
-            self.forget_previous(oldest, tx);
-        }
+        self.limit_previous(bytes_max, tx);
     }
 
     pub(super) fn stop_keeping(&mut self, id: Id, tx: &mut Transaction) {
@@ -454,29 +430,6 @@ impl Messages {
 }
 
 impl Tracking {
-    fn previous_of(&self, current: Id) -> Option<Id> {
-        let record = self.records.get(current)?;
-        let has_subject = |id: &Id| self.records.get(*id).is_some_and(|other| other.has_subject_of(record));
-        self.kept.previous.iter().copied().find(has_subject)
-    }
-
-    /// Makes a current message the previous one, or the reverse.
-    fn set_previous(&mut self, id: Id, is_previous: bool, now_ms: u64) {
-        let Some((record, version)) = self.records.get(id).and_then(|it| Some((it, it.version()?))) else {
-            return;
-        };
-        self.versions.update(version, record.msg_id, now_ms, |head| {
-            head.is_current = !is_previous;
-            head.is_previous = is_previous;
-        });
-        self.kept.remove(id, record);
-        self.records
-            .change_extras(id, |extras| extras.kept.iter_mut().for_each(|it| it.is_previous = is_previous));
-        if let Some(record) = self.records.get(id) {
-            self.kept.insert(id, record);
-        }
-    }
-
     /// Records that a message is no longer kept. Returns whether it was.
     pub(super) fn forget_kept(&mut self, id: Id, now_ms: u64) -> bool {
         let Some(record) = self.records.get(id) else { return false };

@@ -1,11 +1,16 @@
 //! The one order among the versions of a message (devices.md#versions).
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
+use mq_wire::QMgrName;
 use serde::{Deserialize, Serialize};
 use store::Id;
 
 use super::record::{Origin, Record};
+
+/// The number of pairs of a source and a priority whose put times are remembered.
+const STREAMS_MAX: usize = 1_000;
 
 /// A record with its id, which gives the order of arrival.
 pub(super) type Ranked<'a> = (Id, &'a Record);
@@ -17,6 +22,49 @@ pub(super) struct PutTime {
     effective: u64,
     /// The put time of a scheduled message, which orders those for the same time.
     before_schedule: Option<u64>,
+}
+
+/// The latest put times of the messages with a key.
+#[derive(Debug, Default)]
+pub(super) struct PutTimes {
+    latest: u64,
+    /// Each source delivers the messages of one priority in order, whatever their senders' clocks say. Not stored.
+    by_stream: BTreeMap<(QMgrName, u8), u64>,
+}
+
+impl PutTimes {
+    pub(super) fn recover(&mut self, record: &Record) {
+        let is_held = record.extras.as_ref().is_some_and(|extras| extras.is_held());
+        if record.key.is_some() && record.totals.next_position > 0 && !is_held {
+            self.latest = self.latest.max(record.put_time().effective);
+        }
+    }
+
+    /// Records a message's time. Marks it as overtaken if that is in order in its own stream, but earlier than another's.
+    pub(super) fn note(&mut self, record: &mut Record, source: Option<QMgrName>) {
+        if record.key.is_none() || record.origin != Origin::Local {
+            return;
+        }
+        let PutTime { effective, before_schedule } = record.put_time();
+        let is_earlier = effective < self.latest;
+        if !record.extras.as_ref().is_some_and(|extras| extras.is_held()) {
+            self.latest = self.latest.max(effective);
+        }
+        if self.by_stream.len() >= STREAMS_MAX {
+            self.by_stream.clear();
+        }
+
+        let put = before_schedule.unwrap_or(effective);
+        let is_in_order = source.is_some_and(|source| {
+            let in_stream = self.by_stream.entry((source, record.priority)).or_default();
+            *in_stream = put.max(*in_stream);
+            put == *in_stream
+        });
+        // A scheduled time does not depend on the sender's clock.
+        if is_earlier && (is_in_order || put < effective) {
+            record.extras.get_or_insert_default().is_overtaken = true;
+        }
+    }
 }
 
 impl PutTime {
@@ -43,10 +91,10 @@ impl Record {
         }
     }
 
-    /// Returns whether it is a version whose arrival here should agree with its put time.
+    /// Returns whether it is a new put whose arrival here should agree with its put time, and does not decide its place.
     pub(super) fn has_known_arrival(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| {
-            extras.version.is_some()
+            (extras.version.is_some() || extras.is_overtaken)
                 && extras.not_before_ms.is_none()
                 && (extras.wave.is_none() || extras.held_as.is_some())
         })
@@ -55,12 +103,14 @@ impl Record {
     /// Returns whether its id may be later than those of messages that were put after it.
     pub(super) fn has_late_id(&self) -> bool {
         self.origin != Origin::Local
-            || self.extras.as_ref().is_some_and(|extras| extras.version.is_some() || extras.is_retried_letter)
+            || self.extras.as_ref().is_some_and(|extras| {
+                extras.version.is_some() || extras.is_retried_letter || extras.is_overtaken
+            })
     }
 }
 
-/// Returns whether a message is certainly newer than another. If two puts arrive in another order than their times say, as
-/// with a wrong clock, neither is.
+/// Returns whether a message is certainly newer than another. If two puts of one source and priority arrive in another order
+/// than their times say, as with a wrong clock, neither is.
 pub(super) fn is_newer((id, record): Ranked<'_>, (other_id, other): Ranked<'_>) -> bool {
     match record.put_time().compare(other.put_time()) {
         Ordering::Less => false,

@@ -232,7 +232,10 @@ impl Messages {
             kept.is_follower = is_follower;
         }
         plan.expiry_ms = 0;
-        plan.record = Some(Box::new(NewRecord::new(record, reply)));
+        plan.record = Some(Box::new(NewRecord {
+            source: Some(plan.message.origin_qmgr),
+            ..NewRecord::new(record, reply)
+        }));
     }
 
     /// Returns the record of a release, or of an ordinary message to a group.
@@ -261,7 +264,8 @@ impl Messages {
             extras.kept = release.is_retained.then(|| Kept { deferral, ..kept(message, true) });
         }
         self.tracking.set_held_as(&mut record);
-        Box::new(NewRecord::new(record, reply))
+        let source = record.wave().is_none().then_some(message.origin_qmgr);
+        Box::new(NewRecord { source, ..NewRecord::new(record, reply) })
     }
 
     pub(crate) fn stage_release(&mut self, record: Box<NewRecord>, release: Option<Release>, unit: UnitId) {
@@ -294,6 +298,7 @@ impl Messages {
             if is_halted {
                 self.tracking.halting.insert(version, CopyRef::MIN);
                 self.restore_previous(version, tx);
+                self.tracking.repeat_uncovered(record.msg_id);
             }
             self.tracking.requests.on_record_changed(record.msg_id);
         }
@@ -303,7 +308,9 @@ impl Messages {
         let replaces_current = release.is_none_or(|release| release.replaces_current);
         let replaces_rollouts = replaces_current || release.is_some_and(|release| release.is_running);
         let Tracking { kept, records, .. } = &self.tracking;
-        let current = kept.current.iter().filter(|_| replaces_current);
+        let keeps_previous = release.is_some_and(|release| release.keeps_previous);
+        let previous = kept.previous.iter().filter(|_| !keeps_previous);
+        let current = kept.current.iter().chain(previous).filter(|_| replaces_current);
         let is_replaced = |id: &Id| {
             let Some(old) = records.get(*id).filter(|old| old.has_subject_of(record)) else { return false };
             let is_unstarted = self.tracking.rollout(*id).is_some_and(|rollout| rollout.released() == 0);
@@ -313,10 +320,9 @@ impl Messages {
             old.version() != record.version() && !is_later
         };
         // A completed rollout is judged for as long as devices can get it.
-        let keeps_previous = release.is_some_and(|release| release.keeps_previous);
         let can_end = |id: &&Id| {
-            let stays_in_use =
-                keeps_previous && self.tracking.head_with_id(**id).is_some_and(|it| it.is_current);
+            let stays_in_use = keeps_previous
+                && self.tracking.head_with_id(**id).is_some_and(|it| it.is_current || it.is_previous);
             replaces_current && !stays_in_use || self.tracking.rollout(**id).is_some_and(|it| !it.has_ended())
         };
         let rollouts = kept.rollouts.iter().filter(|_| replaces_rollouts).filter(can_end);

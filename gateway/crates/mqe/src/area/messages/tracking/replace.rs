@@ -118,7 +118,11 @@ impl Messages {
 
     /// Reports a version that a device does not get because of one that was there when it arrived, as after a put by a slow clock.
     pub(crate) fn note_if_outranked_on_arrival(&mut self, to: &Recipient, id: Id) {
-        let Some(record) = self.tracking.records.get(id).filter(|it| it.is_copying && it.has_known_arrival())
+        let Some(record) = self
+            .tracking
+            .records
+            .get(id)
+            .filter(|it| (it.is_copying || !it.address.is_class()) && it.has_known_arrival())
         else {
             return;
         };

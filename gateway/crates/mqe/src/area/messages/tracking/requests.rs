@@ -95,6 +95,10 @@ impl Requests {
         self.cursors.range(RequestKey::all_about(msg_id)).next().is_some()
     }
 
+    pub(super) fn is_cancelling_any(&self) -> bool {
+        !self.cursors.is_empty()
+    }
+
     pub(super) fn next_step(&self, now: Instant) -> Option<Instant> {
         (!self.cursors.is_empty()).then(|| self.next_step.unwrap_or(now))
     }
@@ -236,6 +240,7 @@ impl Messages {
                 head.is_cancelled = true;
             });
         }
+        self.tracking.repeat_uncovered(msg_id);
         self.cancellation_step(now, registry, key, tx);
     }
 

@@ -160,15 +160,16 @@ impl Tracking {
     }
 
     /// Counts a device's earlier copy again, if the retry that stood for it has ended without a delivery.
-    pub(super) fn restore_retried(&mut self, retry: Id, number: DeviceNumber, state: CopyState) {
-        if matches!(self.selection(retry), Some((_, Selection::Failed)))
+    pub(super) fn restore_retried(&mut self, retry: CopyRef, number: DeviceNumber, state: CopyState) {
+        if matches!(self.selection(retry.record), Some((_, Selection::Failed)))
             && !matches!(state, CopyState::Delivered | CopyState::Moved)
-            && let Some(msg_id) = self.records.get(retry).map(|record| record.msg_id)
+            && let Some(msg_id) = self.records.get(retry.record).map(|record| record.msg_id)
             && let Some((at, copy)) =
                 { self.reporting_copies(number, msg_id).find(|(_, copy)| copy.result != StoredResult::NONE) }
         {
             self.records.update(at, |copy| copy.has_returned = false);
             self.store_result(at, number, copy.result);
+            self.records.update(retry, |copy| copy.has_returned |= state != CopyState::DeadLettered);
         }
     }
 

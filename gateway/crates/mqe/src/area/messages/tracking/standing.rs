@@ -37,6 +37,8 @@ pub enum Difference {
     Skipped,
     /// Its version is halted or cancelled.
     Withdrawn,
+    /// The version that had replaced its copy was cancelled or has expired, and none is current.
+    Uncovered,
     /// Its version was rolled back, and none is current.
     Stranded,
 }
@@ -61,12 +63,25 @@ pub struct VersionStanding {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Stuck {
-    /// The current message that they lack or have failed, or else the one that was rolled back.
+    /// The version that they lack, have failed or should not have.
     pub msg_id: MsgId,
-    /// Whether it is the latter.
-    pub is_recalled: bool,
+    /// The difference. [`Difference::Stopped`] also stands for failures.
+    pub difference: Difference,
     /// Up to 1,000 of the devices.
     pub devices: Vec<DeviceName>,
+}
+
+/// The effect of a rollback on the devices of one store.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RollbackCounts {
+    /// The number of devices that get each version in its place.
+    pub returning: BTreeMap<MsgId, u64>,
+    /// The number of devices at which each of those versions has failed.
+    pub failures: BTreeMap<MsgId, u64>,
+    /// The number of devices that have it, and no version to return to.
+    pub stranded: u64,
 }
 
 impl Tracking {
@@ -80,52 +95,74 @@ impl Tracking {
 
     pub(crate) fn stuck(&self, registry: &Registry, is_member: IsMember<'_>) -> Vec<Stuck> {
         let stuck_with = |(version, head): (Version, Head)| {
-            let key = head.subject.filter(|_| head.is_current || head.is_recalled)?.key;
-            let receipt = if head.is_recalled { Receipt::Held } else { Receipt::Stopped };
-            let failed = self.versions.devices_with(version, Mark::Failed).filter(|_| head.is_current);
-            let suspects = self.versions.devices_with(version, receipt).chain(failed);
+            let key = head.subject?.key;
+            let (difference, mark, receipt) = match head {
+                Head { is_current: true, .. } => {
+                    (Difference::Stopped, Some(Mark::Failed), Some(Receipt::Stopped))
+                }
+                Head { is_recalled: true, .. } => (Difference::Stranded, None, Some(Receipt::Held)),
+                Head { is_cancelled: true, .. } => (Difference::Withdrawn, Some(Mark::Failed), None),
+                Head { is_previous: true, .. } => (Difference::Uncovered, Some(Mark::Owed), None),
+                _ => return None,
+            };
+            let marked = mark.into_iter().flat_map(|mark| self.versions.devices_with(version, mark));
+            let suspects =
+                marked.chain(receipt.into_iter().flat_map(|it| self.versions.devices_with(version, it)));
             let is_stuck = |device: &&Recipient| {
                 self.standing(device, key, is_member).is_some_and(|it| match it.difference {
-                    Some(Difference::Stopped | Difference::Failed) => it.wanted == Some(head.msg_id),
-                    difference => difference == Some(Difference::Stranded),
+                    Some(Difference::Stopped | Difference::Failed) => {
+                        head.is_current && it.wanted == Some(head.msg_id)
+                    }
+                    Some(Difference::Withdrawn) => {
+                        difference == Difference::Withdrawn && it.has == Some(head.msg_id)
+                    }
+                    found => found == Some(difference),
                 })
             };
             let present = suspects.filter_map(|number| registry.get(number)).take(EXAMINED_MAX);
             let mut devices = Vec::from_iter(present.filter(is_stuck).map(|device| device.name));
             devices.sort_unstable();
             devices.dedup();
-            (!devices.is_empty()).then_some(Stuck {
-                msg_id: head.msg_id,
-                is_recalled: head.is_recalled,
-                devices,
-            })
+            (!devices.is_empty()).then_some(Stuck { msg_id: head.msg_id, difference, devices })
         };
         self.versions.iter().filter_map(stuck_with).collect()
     }
 
-    /// Counts the devices that hold a message, by the one that they get when it is rolled back.
-    pub(crate) fn holders(
+    /// Counts the devices that get another version, or keep this one, if a message is rolled back.
+    pub(crate) fn predict_rollback(
         &self,
         msg_id: MsgId,
         registry: &Registry,
         is_member: IsMember<'_>,
-    ) -> BTreeMap<Option<MsgId>, u64> {
-        let mut counts = BTreeMap::new();
+    ) -> RollbackCounts {
+        let mut counts = RollbackCounts::default();
         for (version, head) in self.versions.with_msg_id(msg_id) {
-            let Some(subject) = head.subject else { continue };
-            let takes_its_place = |it: &Head| {
-                head.is_current
-                    && it.is_previous
-                    && it.subject.is_some_and(|it| it.address == subject.address)
-            };
-            let holders =
-                self.versions.devices_with(version, Receipt::Held).filter_map(|it| registry.get(it));
-            for device in holders.filter(|device| device.belongs_here()) {
-                let others = self.versions.in_use_with(subject.key, false).filter(|(other, it)| {
-                    *other != version && (self.is_for(*other, it, device) || takes_its_place(it))
+            let Some(Subject { key, put_time, address }) = head.subject else { continue };
+            let restored = self.restored_in_place_of(version).and_then(|id| self.records.get(id)?.version());
+            for device in registry.iter().filter(|device| device.belongs_here()) {
+                let held = self.versions.held(key, PutTime::default(), device.number);
+                let holds_it = held.is_some_and(|(held, _)| held == version);
+                let others = self.versions.in_use_with(key, false).filter(|(other, it)| {
+                    *other != version && (self.is_for(*other, it, device) || Some(*other) == restored)
                 });
                 let wanted = latest_for(others, device, is_member);
-                *counts.entry(wanted.map(|(_, head)| head.msg_id)).or_default() += 1;
+                // Its copy of that version has made way for this one, or it has joined since.
+                let is_uncovered = |(other, it): (Version, Head)| {
+                    matches!(self.versions.mark(other, device.number), Mark::Owed | Mark::Unserved)
+                        && it.put_time() <= put_time
+                        && held.is_none_or(|(_, held)| held.put_time() < it.put_time())
+                        && is_member(&address, device)
+                };
+                match wanted {
+                    Some((other, it)) if holds_it || is_uncovered((other, it)) => {
+                        *counts.returning.entry(it.msg_id).or_default() += 1;
+                        counts.failures.entry(it.msg_id).or_insert_with(|| {
+                            self.versions.devices_with(other, Mark::Failed).count() as u64
+                        });
+                    }
+                    Some(_) => {}
+                    None => counts.stranded += u64::from(holds_it),
+                }
             }
         }
         counts
@@ -148,18 +185,31 @@ impl Tracking {
             self.versions.in_use_with(key, false).filter(|(it, head)| self.is_for(*it, head, device));
         let wanted = latest_for(offered, device, is_member);
         let held = self.versions.held(key, PutTime::default(), number);
-        let (_, head) = wanted.or(held)?;
+        let previous = || {
+            let previous = self.versions.in_use_with(key, false).filter(|(_, head)| head.is_previous);
+            latest_for(
+                previous.filter(|(it, _)| self.versions.mark(*it, number) == Mark::Owed),
+                device,
+                is_member,
+            )
+        };
+        let missed = if wanted.is_none() { previous() } else { None };
+        let (_, head) = wanted.or(held).or(missed)?;
 
         // These copies include the messages that are neither retained nor released in waves.
-        let since = wanted.map(|(_, head)| head.put_time()).unwrap_or_default();
-        let latest = |is_selected: fn(CopyState) -> bool| {
+        let since = wanted.or(missed).map(|(_, head)| head.put_time()).unwrap_or_default();
+        let copies = |is_selected: fn(CopyState) -> bool| {
             let copies = self.records.replaceable.range(Slot::with_key(number, key).copies(false));
-            let selected =
-                copies.filter(|(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
-            selected.filter_map(|(_, at)| self.records.get(at.record)).max_by_key(|record| record.put_time())
+            let selected = copies
+                .filter(move |(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
+            selected.filter_map(|(_, at)| Some((*at, self.records.get(at.record)?)))
         };
+        let latest =
+            |is_selected| copies(is_selected).map(|(_, record)| record).max_by_key(|it| it.put_time());
         let is_recent = |record: &&Record| record.put_time().compare(since).is_ge();
-        let confirmed = latest(|state| state == CopyState::Delivered);
+        // A put by a slow clock can arrive last.
+        let last = copies(|state| state == CopyState::Delivered).max_by_key(|(at, _)| *at);
+        let confirmed = last.map(|(_, record)| record);
         let mut standing = VersionStanding {
             subject: self
                 .records
@@ -199,7 +249,8 @@ impl Tracking {
                     _ => held.map(|_| Difference::Skipped),
                 };
         } else {
-            standing.difference = head.is_recalled.then_some(Difference::Stranded);
+            standing.difference =
+                missed.map(|_| Difference::Uncovered).or(head.is_recalled.then_some(Difference::Stranded));
         }
         Some(standing)
     }
