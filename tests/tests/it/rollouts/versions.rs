@@ -192,11 +192,17 @@ fn keyed(text: &str, is_retained: bool, mut md: Mqmd) -> (Mqmd, bytes::Bytes) {
     (md, data)
 }
 
+fn put_on(date: &str) -> Mqmd {
+    Mqmd { put_date: Chars::truncated(date), put_time: Chars::truncated("12000000"), ..mq::persistent() }
+}
+
 /// Puts a current version with the put time of a wrong clock.
 fn put_at_time(hub: &Service, to: &str, text: &str, date: &str) -> String {
-    let md =
-        Mqmd { put_date: Chars::truncated(date), put_time: Chars::truncated("12000000"), ..mq::persistent() };
-    let (md, data) = keyed(text, true, md);
+    let (md, data) = keyed(text, true, put_on(date));
+    put_with_context(hub, to, md, data)
+}
+
+fn put_with_context(hub: &Service, to: &str, md: Mqmd, data: bytes::Bytes) -> String {
     let mut sender = app(hub);
     let queue =
         sender.open(&format!("PRICES%{to}"), "GATE1", OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT);
@@ -277,4 +283,30 @@ fn list_that_is_overtaken_at_its_source_does_not_follow_the_later_one() {
         assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["new"], ["new"]]);
         hub.wait_until_problem("has an earlier put time");
     });
+}
+
+#[test]
+fn overtaken_list_does_not_follow_the_later_one_to_another_member() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let put_plain = |hub: &Service, to: &str, text: &str, date: &str, priority: i32| {
+        let (md, data) = keyed(text, false, Mqmd { priority, ..put_on(date) });
+        put_with_context(hub, to, md, data)
+    };
+    add_shops(&shards[0], 2);
+    put_plain(&shards[0], "SHOP1", "new", "20240102", 8);
+    put_plain(&shards[0], "/all", "new", "20240102", 8);
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(&shards[0], shop)), [["new"], ["new"]]);
+    put_plain(&shards[0], "SHOP1", "special", "20240104", 8);
+    assert_eq!(received(&shards[0], "SHOP1"), ["special"]);
+
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    shards.gateways[1].kill();
+    shards.restart(1);
+    let oldest = put_plain(&shards[0], "/all", "oldest", "20240101", 1);
+    wait_for_report(&shards[0], &oldest, "/counts/replaced", 2);
+    let between = put_plain(&shards[0], "/all", "between", "20240103", 1);
+    wait_for_report(&shards[0], &between, "/copies", 2);
+    assert_eq!(received(&shards[1], "SHOP1"), [""; 0]);
+    assert_eq!(received(&shards[1], "SHOP2"), ["between"]);
 }

@@ -89,7 +89,7 @@ fn with_property(number: u32, name: &str, value: Value) -> DeviceMessage {
     let mut message = message(number, 0);
     let md = &mut message.descriptor;
     (md.msg_id, md.user_identifier) = (msg_id(number), UserId::truncated("pricing"));
-    (md.put_date, md.put_time) = (Chars::truncated("20260101"), Chars::truncated(&format!("{number:08}")));
+    (md.put_date, md.put_time) = (Chars::truncated("19700101"), Chars::truncated(&format!("{number:08}")));
     message.properties.set(name, value).unwrap();
     message
 }

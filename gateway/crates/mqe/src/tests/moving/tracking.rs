@@ -21,6 +21,26 @@ fn move_after_steps(steps: usize) -> World {
 }
 
 #[test]
+fn newest_version_of_a_fast_clock_wins_at_the_new_gateway() {
+    let from_future = |number| {
+        let mut message = version(number, "a");
+        message.descriptor.put_date = Chars::truncated("20260101");
+        message
+    };
+    for steps in 0..=ENDED {
+        let mut world = World::new();
+        world.gateways.iter_mut().for_each(|gateway| gateway.track(|_| {}));
+        world.gateways[A].send(device_name(0), &[from_future(1)]);
+        world.start_move(A, B).unwrap();
+        world.gateways[A].sync_all();
+        world.steps(A, B, steps);
+        world.gateways[B].send(device_name(0), &[from_future(2)]);
+        world.finish();
+        assert_eq!(world.gateways[B].loaded_queue(0), [2], "{steps}");
+    }
+}
+
+#[test]
 fn newest_version_wins_at_either_gateway() {
     for (steps, at) in (0..=ENDED).flat_map(|steps| [(steps, A), (steps, B)]) {
         let mut world = move_after_steps(steps);

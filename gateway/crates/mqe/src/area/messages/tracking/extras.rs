@@ -21,7 +21,7 @@ pub(super) struct Extras {
     pub(super) failures: Vec<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) not_before_ms: Option<u64>,
-    /// The digits of a scheduled message's own put time.
+    /// The digits of its own put time, if it is scheduled or that was in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) put_before_schedule: Option<u64>,
     /// The digits that stand for its put time, if that was in the future when it arrived. 0 if that was at another store.

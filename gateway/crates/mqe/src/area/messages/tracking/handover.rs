@@ -5,9 +5,11 @@ use bytes::{Buf, BufMut, Bytes};
 use store::{Batch, Id, NewMessage};
 
 use super::Tracking;
+use super::extras::Extras;
 use super::intake::NewRecord;
 use super::marks::{Bits, Mark, Receipt};
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
+use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
 use super::versions::Head;
 use crate::area::common::{DeviceNumber, Version};
@@ -19,13 +21,16 @@ use crate::area::registry::{Recipient, Registry};
 const AWAITED_MAX: usize = 1_000;
 /// The maximum number of other results that move, so that the device can correct or repeat them.
 const SETTLED_MAX: usize = 16;
+/// The maximum number of keys whose last confirmed message moves, so that no older one follows it.
+const CONFIRMED_MAX: usize = 100;
 /// The bits that follow those of a mark. Version 0.1.14 ignores them, and sets none.
 const RECEIPT_SHIFT: u32 = 2;
 const HAS_RECEIPT: u8 = 1 << 4;
 const IS_RECALLED: u8 = 1 << 5;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
-/// A result that does not count at the new gateway, which needs it only to accept a repeat.
+/// A copy that does not count at the new gateway. That needs it to accept a repeat of its result, or if it has none, to withhold
+/// older versions.
 const UNCOUNTED_RESULT: u8 = 2;
 
 /// A device's state in the delivery records of its previous gateway.
@@ -48,6 +53,7 @@ impl ImportedDeliveries {
                     state: CopyState::Delivered,
                     result,
                     has_returned: kind == UNCOUNTED_RESULT,
+                    is_replaceable: result == StoredResult::NONE,
                     ..DeviceCopy::default()
                 };
                 imported.results.push((read_moving_record(&mut bytes)?, copy));
@@ -73,6 +79,46 @@ impl Tracking {
         extras.continues_retry = record.is_retry() && is_in_fleet;
         NewRecord::new(moved, reply.cloned().unwrap_or_default())
     }
+
+    /// Returns the confirmed copies that another member needs in order to withhold older ones, oldest first. It knows retained
+    /// messages and rollouts from their receipts, and a pending copy moves by itself.
+    fn last_confirmed(&self, number: DeviceNumber) -> Vec<CopyRef> {
+        let records = &self.records;
+        let is_pending = |at: CopyRef| records.copy_at(at).is_some_and(|copy| copy.state.is_pending());
+        let is_needed = |(slot, at): &&(Slot, CopyRef)| {
+            self.is_sharded
+                && records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
+                && records.get(at.record).is_some_and(|record| record.version().is_none())
+                && !records.replaceable.range(slot.copies(false)).any(|(_, other)| is_pending(*other))
+        };
+        let own = records.replaceable.range(Slot::all_of(number));
+        let mut copies = Vec::from_iter(own.filter(is_needed).map(|(_, at)| *at));
+        copies.sort_unstable();
+        copies.split_off(copies.len().saturating_sub(CONFIRMED_MAX))
+    }
+
+    /// Takes over one of those, unless the device had confirmed it here.
+    fn import_confirmed(
+        &mut self,
+        new: NewRecord,
+        copy: DeviceCopy,
+        tx: &mut Transaction,
+        batch: &mut Batch,
+    ) {
+        let slot = Slot::new(copy.number, &new.record);
+        let identity = |record: &Record| (record.msg_id, record.put_time());
+        let is_same = |at: &CopyRef| self.records.get(at.record).map(identity) == Some(identity(&new.record));
+        if self.records.replaceable.range(slot.copies(false)).any(|(_, at)| is_same(at)) {
+            return;
+        }
+
+        self.put_times.note_confirmed(&new.record);
+        let id = unused_id(copy.number, tx, batch);
+        let record = self.join_or_insert_record(id, new, tx);
+        if let Some(at) = self.records.append(record, None, copy) {
+            self.records.set_replaceable(slot, at, true);
+        }
+    }
 }
 
 impl Messages {
@@ -90,6 +136,15 @@ impl Messages {
                 let recalled = if head.is_recalled { IS_RECALLED } else { 0 };
                 out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | recalled);
             }
+        }
+        for at in tracking.last_confirmed(number) {
+            let Some(record) = tracking.records.get(at.record) else { continue };
+            let mut moving = tracking.moving_record(at, record, false);
+            // Its result, if it has one, moves separately.
+            moving.record.extras = Some(Box::new(Extras { is_summarized: true, ..record.put_time_extras() }));
+            out.put_u8(UNCOUNTED_RESULT);
+            out.put_u32(StoredResult::NONE.0);
+            write_moving_record(&moving, &mut out);
         }
         for (at, copy) in self.moving_results(number).into_iter().rev() {
             let Some(record) = tracking.records.get(at.record) else { continue };
@@ -138,6 +193,10 @@ impl Messages {
             self.tracking.take_back_if_recalled(version, to.number);
         }
         for (mut new, mut copy) in imported.results {
+            if copy.is_replaceable {
+                self.tracking.import_confirmed(new, DeviceCopy { number: to.number, ..copy }, tx, batch);
+                continue;
+            }
             let is_known = |(_, own): (CopyRef, DeviceCopy)| own.result.state() == copy.result.state();
             if copy.has_returned && self.tracking.reporting_copies(to.number, new.record.msg_id).any(is_known)
             {

@@ -7,6 +7,7 @@ use mq_wire::QMgrName;
 use serde::{Deserialize, Serialize};
 use store::Id;
 
+use super::extras::Extras;
 use super::record::{Origin, Record};
 
 /// The number of pairs of a source and a priority whose put times are remembered.
@@ -20,7 +21,7 @@ pub(super) type Ranked<'a> = (Id, &'a Record);
 pub(super) struct PutTime {
     /// The later of its put time and its scheduled time, or 0 if it has neither.
     effective: u64,
-    /// The put time of a scheduled message, which orders those for the same time.
+    /// Its own put time, if it is scheduled or that was in the future. It decides where the other does not.
     before_schedule: Option<u64>,
 }
 
@@ -36,8 +37,13 @@ impl PutTimes {
     pub(super) fn recover(&mut self, record: &Record) {
         let is_held = record.extras.as_ref().is_some_and(|extras| extras.is_held());
         if record.key.is_some() && record.totals.next_position > 0 && !is_held {
-            self.latest = self.latest.max(record.put_time().effective);
+            self.note_confirmed(record);
         }
+    }
+
+    /// Records the time of a message that a device may already have.
+    pub(super) fn note_confirmed(&mut self, record: &Record) {
+        self.latest = self.latest.max(record.put_time().effective);
     }
 
     /// Records a message's time. Marks it as overtaken if that is in order in its own stream, but earlier than another's.
@@ -54,7 +60,7 @@ impl PutTimes {
             self.by_stream.clear();
         }
 
-        let put = before_schedule.unwrap_or(effective);
+        let put = before_schedule.unwrap_or(effective).min(effective);
         let is_in_order = source.is_some_and(|source| {
             let in_stream = self.by_stream.entry((source, record.priority)).or_default();
             *in_stream = put.max(*in_stream);
@@ -72,11 +78,12 @@ impl PutTime {
 
     /// Times that are unknown count as equal.
     pub(super) fn compare(self, other: Self) -> Ordering {
+        let own_times = self.before_schedule.zip(other.before_schedule);
+        let by_own_times = own_times.map_or(Ordering::Equal, |(a, b)| a.cmp(&b));
         if self.effective == 0 || other.effective == 0 {
-            return Ordering::Equal;
+            return by_own_times;
         }
-        let earlier_times = self.before_schedule.zip(other.before_schedule);
-        self.effective.cmp(&other.effective).then(earlier_times.map_or(Ordering::Equal, |(a, b)| a.cmp(&b)))
+        self.effective.cmp(&other.effective).then(by_own_times)
     }
 }
 
@@ -89,6 +96,12 @@ impl Record {
             effective: extras.counts_as_put.unwrap_or(self.put_at),
             before_schedule: extras.put_before_schedule,
         }
+    }
+
+    /// Returns only the extras on which [`Self::put_time`] depends.
+    pub(super) fn put_time_extras(&self) -> Extras {
+        let PutTime { effective, before_schedule } = self.put_time();
+        Extras { counts_as_put: Some(effective), put_before_schedule: before_schedule, ..Extras::default() }
     }
 
     /// Returns whether it is a new put whose arrival here should agree with its put time, and does not decide its place.

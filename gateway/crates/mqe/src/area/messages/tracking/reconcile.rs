@@ -212,7 +212,7 @@ impl Messages {
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
         match outcome {
             Outcome::Replaced | Outcome::Cancelled if is_waiting => {
-                tracking.on_copy_dropped(at.record, number, outcome)
+                tracking.on_copy_dropped(at.record, number, outcome);
             }
             // A new copy of one that its device has deferred would start the count for the delivery limit again.
             Outcome::Expired | Outcome::Displaced if is_waiting && entry.deliveries() == 0 => {

@@ -173,7 +173,7 @@ impl Record {
         let counts_as_put =
             is_from_future.then(|| time_digits(counted_ms).filter(|_| origin == Origin::Local).unwrap_or(0));
         let has_extras = result_s.is_some() || not_before_ms.is_some() || is_from_future;
-        let put_before_schedule = not_before_ms.and_then(|_| put_at(message));
+        let put_before_schedule = put_at(message).filter(|_| not_before_ms.is_some() || is_from_future);
         Self {
             msg_id: message.descriptor.msg_id,
             address,

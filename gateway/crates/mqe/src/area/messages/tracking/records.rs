@@ -8,7 +8,7 @@ use store::{Commit, Id};
 
 use super::extras::Extras;
 use super::overflow::Overflow;
-use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record, read_id};
+use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record, read_id};
 use super::replace::Slot;
 use crate::area::common::{DeviceNumber, keys};
 use crate::slots::SlotSet;
@@ -71,7 +71,12 @@ impl Records {
     pub(super) fn rebuild_replaceable(&mut self) {
         let mut replaceable = BTreeSet::<(Slot, CopyRef)>::new();
         for (id, record) in self.all.iter().rev() {
-            for (at, _, copy) in self.copies(CopyRef::all_in(*id)).filter(|(.., copy)| copy.is_replaceable) {
+            let has_come_with_device =
+                |copy: &DeviceCopy| record.origin == Origin::Imported && copy.state == CopyState::Delivered;
+            let is_relevant =
+                |copy: &DeviceCopy| copy.is_replaceable && (!copy.has_returned || has_come_with_device(copy));
+            for (at, _, copy) in self.all_copies(CopyRef::all_in(*id)).filter(|(.., copy)| is_relevant(copy))
+            {
                 let slot = Slot::new(copy.number, record);
                 // A later copy that has lapsed has uncovered this one.
                 let has_lapsed = |at| self.copy_at(at).is_some_and(|later| later.state.has_lapsed());

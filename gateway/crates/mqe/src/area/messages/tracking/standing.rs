@@ -1,4 +1,4 @@
-//! Compares the version that a device has with the one that it should have (rollouts.md#which-version-a-device-has).
+//! Compares the version that a device has with the one that it should have (versions.md#which-version-a-device-has).
 
 use std::collections::BTreeMap;
 
