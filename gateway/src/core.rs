@@ -61,7 +61,7 @@ pub(crate) use channels::{ChannelCommand, ChannelStarterRequest};
 pub(crate) use clients::{MqReply, MqResponse};
 pub(crate) use command::{ChannelSettings, Command, StateMutation};
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
-pub(crate) use copies::{SharedChain, apply_copy_changes, copy_for_exits};
+pub(crate) use copies::{apply_copy_changes, copy_for_exits};
 pub(crate) use devices::downloads::{DownloadCommand, DownloadReport, DownloadSource};
 pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::logins::DeviceLogin;
@@ -76,6 +76,7 @@ pub(crate) use exit_state::{ExitAttempt, KeyRange, MovingKeys, StateUse};
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard, write_body_file};
 pub(crate) use incidents::IncidentKind;
 pub(crate) use jms::JmsCommand;
+pub(crate) use jobs::SharedChain;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use merge::{MergeProgress, MergeReport, Merger, predict_merge};
 pub(crate) use messages::{

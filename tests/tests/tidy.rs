@@ -40,7 +40,7 @@ fn gate_and_workflow_run_every_suite() {
     let used = files.iter().flat_map(|file| words(&file.path, "\n#[suite::", ']')).collect();
     let suites = words(".cargo/config.toml", "\ntest-", ' ');
     assert_eq!(suites, used);
-    assert_eq!(&suites - &gate, BTreeSet::from(["patroni"]), "only `.ci/soak` runs Patroni");
+    assert_eq!(&suites - &gate, BTreeSet::from(["patroni", "released"]), "only `.ci/soak` runs these");
 }
 
 /// Checks that `exactly-once.md` names no test that was removed or renamed, because readers rely on its table

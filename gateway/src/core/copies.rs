@@ -4,7 +4,7 @@
 //! until a step commits its copies. After a crash, the exits are called again for the remaining members.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mq_wire::{Mqmd, Mqxqh, PropertyValue, Reason};
@@ -14,7 +14,7 @@ use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin, StableId, S
 use store::{Id, Record, ShareableRecord};
 
 use crate::clock;
-use crate::core::jobs::Jobs;
+use crate::core::jobs::{Jobs, SharedChain};
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
 use crate::core::undelivered::explanation::{EXPLANATION_PROPERTY, explanation_value};
@@ -73,9 +73,6 @@ pub(super) struct GroupMessage {
     pub(super) message: DeviceMessage,
     pub(super) record: Record,
 }
-
-/// The exit chain, once the service has started it.
-pub(crate) type SharedChain = Arc<OnceLock<Weak<Chain>>>;
 
 impl Copies {
     pub(super) fn new(chain: Option<SharedChain>, jobs: Arc<Jobs<ProcessedPage>>) -> Self {

@@ -2,13 +2,18 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
+
+use mqe_exits::Chain;
 
 use crate::core::bodies::BodyBudget;
 use crate::core::lanes::{Lane, LaneSender};
 use crate::supervisor::Supervisor;
 
 type Sending = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The exit chain, once the service has started it.
+pub(crate) type SharedChain = Arc<OnceLock<Weak<Chain>>>;
 
 /// Starts the jobs whose results have the type `T`.
 pub(super) struct Jobs<T> {

@@ -20,7 +20,7 @@ use mqe_exits::STOPPED_BY_MSG_EXIT;
 use store::{Batch, Commit, Recovered};
 
 use super::Devices;
-use crate::core::SharedChain;
+use crate::core::jobs::SharedChain;
 use crate::core::messages::DevicePutOptions;
 use crate::core::turn::Turn;
 use crate::core::unit::stores::Stores;

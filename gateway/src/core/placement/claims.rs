@@ -198,7 +198,7 @@ impl Placement {
             }
             Stay::Group { slots } => risks.group_slots = Some(slots),
             Stay::Transit | Stay::Routed(_) | Stay::GroupTransit { .. } => {
-                risks.expiry_ms = message.expiry_ms
+                risks.expiry_ms = message.expiry_ms;
             }
             Stay::Put(QueueAddress { queue, q_mgr }) => {
                 if let RouteOutcome::Remote { .. } =
