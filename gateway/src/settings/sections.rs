@@ -170,7 +170,7 @@ section! {
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
         /// Users that may send to a group, a class or all devices; * matches any characters.
         group_senders: Vec<UserId> = vec![UserId::truncated("*")];
-        /// Users that may cancel other users' messages with a control message; * matches any characters.
+        /// Users that may cancel or roll back other users' messages by a control message; * matches any characters.
         cancel_users: Vec<UserId> = Vec::new();
         /// Successes that each wave of a rollout but the last needs, as a number or a percentage.
         wave_minimum: mqe::area::WaveMinimum = mqe::area::WaveMinimum::default();
