@@ -138,6 +138,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         Event::ResultRefused { .. } => Some("ResultRefused".to_owned()),
         Event::Stall { blocks, .. } => Some(format!("Stall({blocks:?})")),
         Event::Remedy(command) => Some(format!("Remedy({command})")),
+        Event::Stopped { is_cancelled, .. } => Some(format!("Stopped(is_cancelled: {is_cancelled})")),
         Event::Restart { .. } => Some("Restart".to_owned()),
         event @ (Event::Accepted
         | Event::Refused

@@ -230,6 +230,11 @@ pub(super) enum Event {
     /// The operator asked to roll the version back, and was told that it is done.
     RollbackRequested,
     RolledBack,
+    /// The gateway shows a version as cancelled, or as paused for its failures, and these devices as able to have it.
+    Stopped {
+        is_cancelled: bool,
+        too_late: Vec<usize>,
+    },
     /// A summary lists a device as missing.
     ListedAsMissing {
         device: usize,

@@ -14,7 +14,8 @@
 //! 10. However a message returns, each exit changes it once, and nothing that an exit emitted is repeated.
 //! 11. A scheduled message counts as put at its due time, and until then belongs to its device's backlog.
 //! 12. Of two messages with one key, a device gets at most one, and neither is discarded for one that did not arrive.
-//! 13. A till ends on the version that it should have or is named, goes back only on request, and is counted once.
+//! 13. A till ends on the version that it should have or is named, goes back only on request, gets none that was stopped,
+//!     and is counted once.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.

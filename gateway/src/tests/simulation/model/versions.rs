@@ -17,13 +17,12 @@ impl<'a> Model<'a> {
                 let has_read = self.count(version, &Event::Read { device }) > 0;
                 self.require(version, has_read, format!("it is current, but device {device} never got it"));
             }
-            if !self.scenario.may_roam(device) {
-                self.check_standing(device);
-                self.check_never_goes_back(device);
-            }
+            self.check_standing(device);
+            self.check_never_goes_back(device);
         }
         for version in self.scenario.versions() {
             self.check_counted_once(version);
+            self.check_stays_stopped(version);
         }
     }
 
@@ -48,6 +47,10 @@ impl<'a> Model<'a> {
             }
             _ => None,
         });
+        // Only a device that has stayed at the peer is not this gateway's.
+        if standing.is_none() && self.scenario.may_roam(device) {
+            return;
+        }
         let (has, difference) = standing.clone().unwrap_or_default();
         let read = self.read_versions(device);
         let is_exact = self.guarantee(device) != Guarantee::AtMostOnce
@@ -57,7 +60,8 @@ impl<'a> Model<'a> {
         if let Some(last) = stored.filter(|_| is_exact) {
             let is_known = has.is_none_or(|has| has == last.number);
             self.require(last, is_known, format!("device {device} has it, but is said to have {has:?}"));
-            let is_named = matches!(difference.as_deref(), Some("stranded" | "stopped" | "uncovered"));
+            let is_named =
+                matches!(difference.as_deref(), Some("stranded" | "stopped" | "uncovered" | "moved"));
             let is_taken_back = self.count(last, &Event::RolledBack) > 0;
             self.require(
                 last,
@@ -91,6 +95,31 @@ impl<'a> Model<'a> {
                 && let Some(later) = read[..position].iter().find(is_later)
             {
                 self.require(older, false, format!("device {device} got it after message {}", later.number));
+            }
+        }
+    }
+
+    /// Checks that no further till gets a version after its cancellation, or while it has too many failures.
+    fn check_stays_stopped(&mut self, version: &Message) {
+        let mut holders = BTreeSet::new();
+        let mut stop: Option<(bool, &[usize])> = None;
+        for event in self.events[version.number].clone() {
+            match event {
+                Event::Stopped { is_cancelled, too_late } => {
+                    stop = stop.filter(|(it, _)| it == is_cancelled).or(Some((*is_cancelled, too_late)))
+                }
+                Event::ResumeRequested
+                | Event::RepeatRequested { .. }
+                | Event::RetryStarted { .. }
+                | Event::ResultSent { is_applied: true, .. } => {
+                    _ = stop.take_if(|(is_cancelled, _)| !*is_cancelled)
+                }
+                Event::Read { device } if holders.insert(*device) && !self.scenario.may_roam(*device) => {
+                    let is_allowed = stop.is_none_or(|(_, too_late)| too_late.contains(device))
+                        || self.guarantee(*device) == Guarantee::AtMostOnce;
+                    self.require(version, is_allowed, format!("device {device} got it after it was stopped"));
+                }
+                _ => {}
             }
         }
     }

@@ -1,12 +1,18 @@
 //! The operator's work on the tills and their rollouts.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use mq_wire::MsgId;
+use mqe::area::{CopyRef, Pause, Rollout};
 
 use super::Operator;
-use crate::schema::{Operation, VersionReport};
+use crate::admin::{AdminService, RelayedRequest};
+use crate::core::{CopyScan, Core, scan_copies};
+use crate::schema::{CopyFilter, CopyReport, Operation, Page, VersionReport};
 use crate::tests::simulation::application::id;
 use crate::tests::simulation::context::{pick, random_below};
-use crate::tests::simulation::feature::Feature::Rollbacks;
+use crate::tests::simulation::feature::Feature::{OperatorActions, Rollbacks, Sharding};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::run::Status;
 use crate::tests::simulation::scenario::{TILLS, device_name};
@@ -18,12 +24,23 @@ fn message_id(message: &Message) -> String {
     MsgId(id(b'M', message.number)).to_string()
 }
 
+/// Returns whether a version is cancelled, if it is that or has too many failures, and every member knows of it.
+fn stop_of(core: &Core, msg_id: MsgId) -> Option<bool> {
+    let view = core.delivery(msg_id).ok()?;
+    let has_failed = matches!(view.rollout.as_ref().and_then(Rollout::pause), Some(Pause::Failures { .. }));
+    let is_under_way = view.is_cancelling
+        || core.placement.is_routing(msg_id)
+        || core.placement.has_routed_cancellations(&core.stores);
+    ((view.is_cancelled || has_failed) && !is_under_way).then_some(view.is_cancelled)
+}
+
 impl Operator<'_> {
     pub(super) async fn steer_at_random(&self) {
         let run = &self.host.run;
         if run.scenario.versions().next().is_none() {
             return;
         }
+        self.observe_stops().await;
         let device = pick(&Vec::from_iter(TILLS));
         let latest = run.scenario.versions().filter(|version| version.due <= run.now()).last();
         match (random_below(12), latest) {
@@ -56,6 +73,7 @@ impl Operator<'_> {
     pub(super) async fn finish_rollouts(&self, status: &Status) -> bool {
         let run = &self.host.run;
         let is_settled = run.is_settled();
+        self.observe_stops().await;
         for device in run.missing_tills() {
             self.add_till(device).await;
         }
@@ -88,6 +106,49 @@ impl Operator<'_> {
             }
         }
         standings
+    }
+
+    /// Records the versions that the gateway has stopped at every member, with the tills for which that was too late.
+    async fn observe_stops(&self) {
+        let run = &self.host.run;
+        for version in run.scenario.versions().filter(|_| run.scenario.has(Rollbacks)) {
+            let msg_id = MsgId(id(b'M', version.number));
+            let is_cancelled = |event: &Event| matches!(event, Event::Stopped { is_cancelled: true, .. });
+            if run.history().events_for_message(version.number).any(is_cancelled) {
+                continue;
+            }
+            let stop = || self.admin.core.query(move |core| stop_of(core, msg_id));
+            let Ok(Some(is_cancelled)) = stop().await else { continue };
+            let Some(copies) = self.list_copies(msg_id).await else { continue };
+            if stop().await.ok().flatten() != Some(is_cancelled) {
+                continue;
+            }
+
+            let may_be_held = run.scenario.has(Sharding) || run.scenario.has(OperatorActions);
+            let is_too_late = |copy: &&CopyReport| match copy.state.as_str() {
+                "waiting" => may_be_held,
+                state => ["in_doubt", "delivered", "moved", "dead_lettered"].contains(&state),
+            };
+            let names =
+                Vec::from_iter(copies.iter().filter(is_too_late).filter_map(|copy| copy.name.clone()));
+            let too_late = TILLS.filter(|device| names.contains(&device_name(*device))).collect();
+            run.record(version.number, Event::Stopped { is_cancelled, too_late });
+        }
+    }
+
+    async fn list_copies(&self, msg_id: MsgId) -> Option<Vec<CopyReport>> {
+        if self.admin.hub().is_ok() {
+            let request = RelayedRequest::get(format!("/deliveries/{msg_id}/devices"));
+            if let Some(page) = Arc::clone(&self.admin).gather(request, Bytes::new()).await.ok()? {
+                return serde_json::from_value(page).ok().map(|page: Page<CopyReport>| page.items);
+            }
+        }
+        let scan = move || CopyScan::new(msg_id, CopyRef::MIN, Some((CopyFilter::All, usize::MAX)));
+        self.admin
+            .core
+            .query(move |core| scan_copies(scan(), &core.placement, &core.stores).listed)
+            .await
+            .ok()
     }
 
     async fn roll_back(&self, version: &Message) {
