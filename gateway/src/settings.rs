@@ -69,7 +69,7 @@ pub use topics::{DeliveryRule, Route};
 pub(crate) use topics::{TOPIC_BYTES_MAX, TemplatePart, filter_matches, is_topic_filter};
 pub use values::{
     Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, DeviceProtocol,
-    IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern,
+    IdentitySource, LogFormat, LogLevel, MessageContext, OnLeave, Onboarding, PutsWhenStopped, QueuePattern,
     Replication, SegmentMode, Segments, Separator, TopicStyle, WhenFull,
 };
 

@@ -9,8 +9,13 @@ use sha2::{Digest, Sha256};
 use crate::settings::{Config, section_values};
 
 /// The keys that version 0.1.14 lacks, with the values at which a node behaves as that version does.
-const NEWER_DEFAULTS: [(&str, &str); 3] =
-    [("convert_text", "true"), ("segment_wait_seconds_max", "600"), ("wave_minimum", "1")];
+const NEWER_DEFAULTS: [(&str, &str); 5] = [
+    ("convert_text", "true"),
+    ("on_leave", "keep"),
+    ("resend_on_reset", "false"),
+    ("segment_wait_seconds_max", "600"),
+    ("wave_minimum", "1"),
+];
 
 /// Returns a short digest of each part of the configuration. Omits settings that may differ between nodes:
 /// listen addresses, paths, resource limits and each node's own certificates.

@@ -19,7 +19,7 @@ pub(crate) struct VersionReport {
     pub(crate) has: Option<String>,
     /// The MsgId of the version that it should have, if any.
     pub(crate) should_have: Option<String>,
-    /// Unless it needs nothing: `waiting`, `dropped`, `failed`, `stopped`, `skipped`, `withdrawn`, `uncovered` or `stranded`.
+    /// Unless it needs nothing: `waiting`, `dropped`, `failed`, `stopped`, `skipped`, `moved`, `withdrawn`, `uncovered` or `stranded`.
     pub(crate) difference: Option<String>,
     /// The same as a sentence.
     pub(crate) why: Option<String>,
@@ -38,7 +38,7 @@ pub(crate) struct BehindReport {
     pub(crate) version: VersionReport,
 }
 
-/// The devices that a rollback concerns. One that has yet to confirm the version returns when it does.
+/// The devices that a rollback concerns. One that has yet to confirm the version counts as having it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct RollbackReport {
     /// The number of devices that get another version, by its MsgId.
@@ -118,6 +118,10 @@ fn describe(difference: Difference) -> (&'static str, &'static str) {
             "its copy was refused, rejected, purged or given up; `deliveries resend` sends another",
         ),
         Difference::Skipped => ("skipped", "an exit has left it out"),
+        Difference::Moved => (
+            "moved",
+            "it has come from a peer, where it may have got another; `deliveries resend` sends this one",
+        ),
         Difference::Withdrawn => {
             ("withdrawn", "its version is halted or cancelled; `deliveries rollback` takes that back")
         }

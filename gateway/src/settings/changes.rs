@@ -12,9 +12,9 @@ use super::class::DeviceQueues;
 use super::protocols::BaseUrl;
 use super::{
     Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, DeliveryRule, Destinations,
-    DevicePattern, DeviceProtocol, Devices, IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding,
-    PutsWhenStopped, QueueAddress, QueuePattern, Replication, Route, Section, SegmentMode, Separator,
-    TopicStyle, WhenFull,
+    DevicePattern, DeviceProtocol, Devices, IdentitySource, LogFormat, LogLevel, MessageContext, OnLeave,
+    Onboarding, PutsWhenStopped, QueueAddress, QueuePattern, Replication, Route, Section, SegmentMode,
+    Separator, TopicStyle, WhenFull,
 };
 
 /// The maximum number of bytes shown of a value, because `listed` can hold thousands of names.
@@ -177,7 +177,7 @@ macro_rules! impl_display_setting {
 impl_display_setting! {
     BaseUrl
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
-    MessageContext Onboarding PutsWhenStopped SegmentMode Separator WhenFull CertificateName Sni Route TopicStyle
+    MessageContext OnLeave Onboarding PutsWhenStopped SegmentMode Separator WhenFull CertificateName Sni Route TopicStyle
     Replication Servers QueueAddress DeliveryRule DeviceProtocol IdentitySource IpNet mqe::area::WaveMinimum
 }
 

@@ -7,7 +7,7 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use super::section::{read_with_defaults, section};
-use super::{Config, DevicePattern, Setting, Source};
+use super::{Config, DevicePattern, OnLeave, Setting, Source};
 
 section! {
     /// A group of devices that one message can address.
@@ -18,6 +18,8 @@ section! {
         pattern: Option<DevicePattern> = None;
         /// Users that may send to the group. The default is `[devices] group_senders`.
         senders: Vec<UserId> = vec![UserId::truncated("*")];
+        /// Whether a device that leaves keeps the group's versions, or gets those of its other groups.
+        on_leave: OnLeave = OnLeave::Keep;
     }
 }
 
@@ -72,10 +74,13 @@ impl Config {
     pub(crate) fn group_rules(&self) -> GroupRules {
         let mut rules = GroupRules::default();
         rules.senders = Some(self.devices.group_senders.clone());
-        for GroupSection { name, pattern, senders } in &self.groups {
+        rules.resends_on_reset = self.devices.resend_on_reset;
+        for GroupSection { name, pattern, senders, on_leave } in &self.groups {
             let Ok(address) = DeviceName::of_class(name) else { continue };
             let rule = rules.groups.entry(address).or_default();
-            (rule.pattern, rule.senders) = (pattern.as_ref().map(ToString::to_string), senders.clone());
+            rule.pattern = pattern.as_ref().map(ToString::to_string);
+            rule.senders.clone_from(senders);
+            rule.follows_on_leave = *on_leave == OnLeave::Follow;
         }
         rules
     }

@@ -174,6 +174,8 @@ section! {
         cancel_users: Vec<UserId> = Vec::new();
         /// Successes that each wave of a rollout but the last needs, as a number or a percentage.
         wave_minimum: mqe::area::WaveMinimum = mqe::area::WaveMinimum::default();
+        /// Whether a device gets its current versions again after `devices reset`, and when it connects with a new store.
+        resend_on_reset: bool = false;
         /// Queues on which each message replaces the waiting ones; * matches any characters.
         newest_only: Vec<DeviceQueues> = Vec::new();
         /// Seconds for which a delivery record is kept after its last copy has an outcome.

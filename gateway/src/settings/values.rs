@@ -119,6 +119,16 @@ words! {
 }
 
 words! {
+    /// What becomes of a device's versions when it leaves a group.
+    pub enum OnLeave, "\"keep\" or \"follow\"" {
+        /// It keeps them until a later version arrives.
+        Keep = "keep";
+        /// It gets the current versions of its other groups.
+        Follow = "follow";
+    }
+}
+
+words! {
     /// The certificate field that holds a device's name.
     pub enum CertificateName, "\"cn\" or \"san\"" {
         /// The subject's common name.

@@ -33,7 +33,7 @@ fn rollback_returns_only_the_shops_that_have_the_version() {
         // The second shop confirms it only after the rollback.
         assert_eq!(http::call(owner, "GET /v1/devices/SHOP2/messages/next?wait=0", &[], "").body, "bad");
 
-        let counts = format!("message {good} would be sent in its place to 2 devices");
+        let counts = format!("message {good} would be sent in its place to 3 devices");
         succeeds(hub, &format!("deliveries rollback {bad} --dry-run"), &counts);
         assert_eq!(received(owner, "SHOP1"), [""; 0]);
         for _ in 0..2 {
@@ -209,5 +209,84 @@ fn pilot_gets_its_copy_again_when_the_list_that_replaced_it_is_rolled_back() {
         assert_eq!(received(owner, "SHOP3"), [""; 0]);
         assert_eq!(received(owner, "SHOP1"), ["north"]);
         wait_until_waiting(hub, &rollout, &["SHOP3"]);
+    });
+}
+
+#[test]
+fn rollback_past_a_special_list_survives_a_restart() {
+    let mut gateway = start(&[LISTED]);
+    add_shops(&gateway, 2);
+    let send = |to, text, options, copies| {
+        let id = put_version(&gateway, to, text, options, copies);
+        assert_eq!(received(&gateway, "SHOP1"), [text]);
+        id
+    };
+    let good = send("/all", "good", CURRENT, 2);
+    send("SHOP1", "special", "", 1);
+    let bad = send("/all", "bad", CURRENT, 2);
+    succeeds(&gateway, &format!("deliveries rollback {bad} --yes"), "");
+    wait_until_waiting(&gateway, &good, &["SHOP1"]);
+    gateway.kill();
+    gateway.restart();
+
+    assert_eq!(received(&gateway, "SHOP1"), ["good"]);
+}
+
+#[test]
+fn application_rolls_back_a_version_that_was_stopped_before_its_shops_moved_to_a_new_member() {
+    for options in [CURRENT, WAVES] {
+        let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        let [hub, member] = [&shards[0], &shards[1]];
+        add_shops(hub, 2);
+        let good = put_version(hub, "/all", "good", CURRENT, 2);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(hub, shop)), [["good"], ["good"]]);
+        let bad = put_version(hub, "/all", "bad", options, 2);
+        assert_eq!(received(hub, "SHOP1"), ["bad"]);
+        succeeds(hub, &format!("deliveries cancel {bad} --yes"), "");
+        shards.add(1);
+        shards.members("drain GATE1").assert_success();
+
+        succeeds(hub, "devices show SHOP1", &format!("has {bad}"));
+        succeeds(hub, "devices add SHOP3", "");
+        let newcomer = received(member, "SHOP3");
+        assert_eq!(newcomer.is_empty(), options == CURRENT);
+        put(hub, "SYSTEM.MQE.ROLLBACK", &bad, "--reply-to DEV.QUEUE.1");
+        assert_eq!(replies(hub, 1)[0]["is_cancelled"], true);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(member, shop).concat()), ["good", ""]);
+        assert_eq!([newcomer, received(member, "SHOP3")].concat(), ["good"]);
+        succeeds(hub, "devices show SHOP1", &format!("has {good}"));
+    }
+}
+
+#[test]
+fn shop_that_has_rejected_a_version_counts_once_and_gets_it_once_after_a_resend() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 3);
+        for shop in ["SHOP1", "SHOP2"] {
+            let messages = format!("/v1/devices/{shop}/messages");
+            let next = http::call(owner, &format!("GET {messages}/next"), &[], "");
+            http::call(
+                owner,
+                &format!("POST {messages}/{}/reject?reason=2085", next.header("mq-uid")),
+                &[],
+                "",
+            );
+        }
+        wait::until("the letters", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
+        succeeds(hub, "deliveries resend SHOP1 && gw deliveries resend SHOP2", "again");
+        assert_eq!(received(owner, "SHOP1"), ["list"]);
+        wait_for_report(hub, &id, "/counts/waiting", 2);
+        succeeds(hub, "dead-letters retry --all --yes", "");
+        let last = put(hub, "NEWS%/all", "news", "");
+        wait_for_report(hub, &last, "/copies", 3);
+
+        let all = ["SHOP1", "SHOP2", "SHOP3"].map(|shop| received(owner, shop).join(" "));
+        assert_eq!(all, ["news", "list news", "list news"]);
+        let summary = replies(hub, 1).remove(0);
+        assert_eq!(
+            [&summary["copies"], &summary["counts"]["delivered"], &summary["missing"]],
+            [&json!(3), &json!(3), &json!([])]
+        );
     });
 }

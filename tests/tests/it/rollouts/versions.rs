@@ -3,6 +3,7 @@
 use integration_tests::mq;
 use mq_wire::{Chars, DataDescription, Mqmd, OpenOptions, Properties, PutOptions, prepend_properties};
 
+use super::rollback::behind;
 use super::stopping::with_and_without_member;
 use super::*;
 
@@ -263,6 +264,29 @@ fn shop_takes_a_version_that_it_is_owed_along_to_a_peer() {
     assert_eq!(http::receive(old, "SHOP1"), "one");
     peers.move_device(0, "SHOP1 --to GATE2").assert_success();
     assert_eq!(received(new, "SHOP1"), ["list", "two"]);
+}
+
+#[test]
+fn shop_that_comes_from_a_peer_is_listed_and_named_if_it_has_missed_a_version() {
+    let peers = Peers::start(GATEWAY);
+    let [home, peer] = &peers.gateways;
+    add_shops(home, 2);
+    let monday = put_version(home, "/all", "monday", CURRENT, 2);
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(home, shop)), [["monday"], ["monday"]]);
+    succeeds(peer, "devices add SHOP9", "");
+    peers.move_device(0, "SHOP1 --to GATE2").assert_success();
+    peers.move_device(1, "SHOP9 --to GATE1").assert_success();
+    assert_eq!(behind(home), json!([["SHOP9", null, monday, "moved"]]));
+    assert_eq!(home.problems(), "");
+
+    let tuesday = put_version(home, "/all", "tuesday", CURRENT, 2);
+    assert_eq!(["SHOP2", "SHOP9"].map(|shop| received(home, shop)), [["tuesday"], ["tuesday"]]);
+    peers.move_device(1, "SHOP1 --to GATE1").assert_success();
+    assert_eq!(behind(home), json!([["SHOP1", monday, tuesday, "moved"]]));
+    home.wait_until_problem("will not reach, 1 device (SHOP1)");
+    succeeds(home, "deliveries resend SHOP1", "again");
+    assert_eq!(received(home, "SHOP1"), ["tuesday"]);
+    assert_eq!(home.problems(), "");
 }
 
 #[test]

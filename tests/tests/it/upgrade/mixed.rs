@@ -38,6 +38,7 @@ fn assert_rollback_works(hub: &Service, owner: &Service, current: &str) {
         (!crate::inputs::assert_shell(hub, &line, true, "").contains("older program")).then_some(())
     });
     let bad = deliver(hub, owner, "bad");
+    assert_eq!(received(owner, "SHOP2"), ["bad"]);
     succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 2 devices");
     assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")], [["mixed"], ["mixed"]]);
 }
@@ -83,10 +84,13 @@ fn pair_stores_nothing_that_its_older_node_would_misread() {
     nodes[1].kill();
     nodes[0].wait_until(Role::Active);
     assert_eq!(run_tool(&nodes[0], &["deliveries", "list", "--current"]).lines().count(), 2);
+    assert_eq!(received(&nodes[0], "SHOP2"), ["mixed"]);
     nodes[1].start();
     nodes[1].wait_until(Role::Standby);
     nodes[1].ha(&["switch"]).assert_success();
     nodes[1].wait_until(Role::Active);
+    succeeds(&nodes[1], "devices show SHOP2", &format!("has {mixed}"));
+    assert_eq!(behind(&nodes[1]), json!([]));
     upgrade(&mut nodes[0], Role::Standby);
     assert_rollback_works(&nodes[1], &nodes[1], &mixed);
 }

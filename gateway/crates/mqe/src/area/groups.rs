@@ -5,6 +5,7 @@
 
 mod copying;
 mod early;
+mod going_back;
 mod joins;
 mod members;
 mod schedule;
@@ -38,6 +39,8 @@ pub struct GroupRules {
     pub groups: BTreeMap<DeviceName, GroupRule>,
     /// Patterns for the users that may send to an address without a rule, or `None` for everyone.
     pub senders: Option<Vec<UserId>>,
+    /// Whether a device gets its current messages again after a reset, and when it connects with a new store.
+    pub resends_on_reset: bool,
 }
 
 /// The configuration of one group.
@@ -49,6 +52,8 @@ pub struct GroupRule {
     pub pattern: Option<String>,
     /// Patterns for the users that may send to the group.
     pub senders: Vec<UserId>,
+    /// Whether a device that leaves gets the current versions of its other groups, even if they are older.
+    pub follows_on_leave: bool,
 }
 
 /// A checked change to a group's members. Apply it before any other change to the area.

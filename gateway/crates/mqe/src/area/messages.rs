@@ -83,7 +83,7 @@ pub use tracking::{
     ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, TrackingRules, TrackingStats, Treatment,
     VersionStanding,
 };
-pub(crate) use tracking::{ImportedDeliveries, Mark, Selection};
+pub(crate) use tracking::{ImportedDeliveries, Mark, Need, Selection};
 use transaction::Changes;
 pub(crate) use transaction::Transaction;
 use units::OpenUnit;

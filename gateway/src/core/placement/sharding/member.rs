@@ -269,6 +269,10 @@ impl Placement {
                 self.watch_if_unknown(device, *due_ms, trail, unit);
                 return Ok(Disposition::Moved);
             }
+            (Delivery::Queue { message }, Routed::Versions) => {
+                unit.stores.area.accept_versions(message.payload.clone(), unit.id);
+                return Ok(Disposition::Moved);
+            }
             (_, Routed::Repeated { version, devices }) => {
                 unit.stores.area.uncount_departed(*version, devices, &mut unit.turn.batch);
                 return Ok(Disposition::Moved);

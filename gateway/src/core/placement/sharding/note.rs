@@ -63,6 +63,8 @@ pub(crate) enum Routed {
     Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
     /// Devices that have had a new copy of a version, at another member than their earlier one.
     Repeated { version: Version, devices: Vec<DeviceName> },
+    /// The versions that the hub remembers, as the entry's data.
+    Versions,
     /// A part of a message group that the hub holds.
     ScheduledPart(ScheduledPart),
     /// The keys of parked messages that other messages have taken.
@@ -167,6 +169,7 @@ impl Routed {
             Self::FreeClaims { .. }
                 | Self::KeepForRecipients { .. }
                 | Self::RecipientsKeys
+                | Self::Versions
                 | Self::Repeated { .. }
                 | Self::Duplicate { .. }
                 | Self::Scheduled { .. }
@@ -199,6 +202,7 @@ impl Routed {
             | Self::FreeClaims { .. }
             | Self::KeepForRecipients { .. }
             | Self::RecipientsKeys
+            | Self::Versions
             | Self::Repeated { .. }
             | Self::Duplicate { .. }
             | Self::Scheduled { .. }

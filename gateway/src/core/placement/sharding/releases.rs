@@ -26,10 +26,10 @@ use crate::core::unit::stores::Stores;
 use crate::schema::{DeliveryReport, WaveReport};
 
 impl Placement {
-    /// Returns whether any message is held or current, or about to be. Members without slots then need to know of
-    /// replacements and cancellations too.
+    /// Returns whether any message is held or current, is about to be, or can be rolled back. Members without slots then need to
+    /// know of replacements and cancellations too.
     pub(super) fn keeps_messages(&self, stores: &Stores) -> bool {
-        stores.area.has_kept() || self.is_hub_behind(|_, ticket| ticket.is_kept)
+        stores.area.has_kept() || stores.area.has_versions() || self.is_hub_behind(|_, ticket| ticket.is_kept)
     }
 
     /// Returns the members that get a cancellation.
@@ -141,17 +141,20 @@ impl Placement {
     /// Returns whether the hub's own store has yet to apply an entry that may cancel or replace a kept message. The other
     /// members may have applied theirs, so a release would come after it.
     pub(in crate::core) fn may_change_soon(&self, kept: &KeptMessage, stores: &Stores) -> bool {
-        let has_cancellation = |(hub, _): Destination| {
-            stores
-                .outbox
-                .lanes(&Queue::To(hub).name())
-                .any(|key| Lane::from_key(key).content == LaneContent::Cancellations)
-        };
-        self.own_queue().is_some_and(has_cancellation)
+        self.has_own_cancellation(stores)
             || self.is_hub_behind(|subject, ticket| {
                 subject == Subject(kept.msg_id)
                     || (kept.version.is_some() && ticket.key.is_some() && ticket.key == kept.subject)
             })
+    }
+
+    fn has_own_cancellation(&self, stores: &Stores) -> bool {
+        self.own_queue().is_some_and(|(hub, _)| {
+            stores
+                .outbox
+                .lanes(&Queue::To(hub).name())
+                .any(|key| Lane::from_key(key).content == LaneContent::Cancellations)
+        })
     }
 
     /// Iterates over the last status of each member other than the hub, if it has responded.
@@ -218,7 +221,7 @@ impl Placement {
         );
     }
 
-    /// Lets a member take slots once it has been sent every current message.
+    /// Lets a member take slots once it has been sent every current message, and the other versions that devices may hold.
     pub(in crate::core) fn finish_supply(
         &mut self,
         presence: &mut Presence,
@@ -228,7 +231,13 @@ impl Placement {
         if let Some(name) = self.member_to_supply()
             && self.next_supply(stores).is_none()
             && !self.is_hub_behind(|_, ticket| ticket.is_kept)
+            && !self.has_own_cancellation(stores)
         {
+            let versions = DeviceMessage { payload: stores.area.export_versions().into(), ..empty_message() };
+            let mut unit = Unit::begin(stores, turn);
+            self.add_routed((name, false), &to_entry(None, &versions), &Routed::Versions, &mut unit);
+            unit.commit(self);
+
             let mut topology = Topology::clone(&self.topology());
             topology.member_mut(name).into_iter().for_each(|member| member.lacks_current = false);
             self.publish(topology, presence, stores, turn);

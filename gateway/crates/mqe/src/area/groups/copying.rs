@@ -195,7 +195,7 @@ impl Groups {
 
     fn owes_early_copy(&self, group: DeviceNumber, member: &Recipient, step: &CopyStep<'_>) -> bool {
         let CopyStep { original, address, registry, .. } = *step;
-        self.unmet_mark((original, address), member, registry, step.messages).is_some()
+        self.need((original, address), member, registry, step.messages).is_some()
             || (!step.messages.reports().is_kept(original)
                 && !self.early.is_served(original, member.number)
                 && self.owes_copy(registry, group, original, member)

@@ -13,7 +13,7 @@ use store::{Commit, Id};
 
 use super::Groups;
 use crate::area::common::{AreaEffect, DeviceNumber, PendingReport, keys};
-use crate::area::messages::{Entry, Messages};
+use crate::area::messages::{Entry, Messages, Need};
 use crate::area::registry::{Recipient, Registry, Role};
 
 /// The time after which a step that the caller has not performed is requested again.
@@ -163,7 +163,9 @@ impl Groups {
             originals.extend(messages.mailbox(*group).queue.heads(is_skipped));
         }
         for current @ (id, _) in messages.tracking().current() {
-            if self.owes_current(current, device, registry, messages) && self.keeps_order(id, messages) {
+            if self.need(current, device, registry, messages) == Some(Need::Now)
+                && self.keeps_order(id, messages)
+            {
                 originals.push((messages.tracking().priority(id), id));
             }
         }

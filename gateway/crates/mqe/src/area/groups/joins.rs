@@ -5,12 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use store::Id;
+use store::{Batch, Id};
 
-use super::{Groups, MemberChange};
+use super::Groups;
 use crate::DeviceName;
-use crate::area::common::{Audience, DeviceNumber, Release, Version};
-use crate::area::messages::{Mark, Messages, Selection, Transaction};
+use crate::area::common::{Audience, DeviceNumber, Release};
+use crate::area::messages::{Mark, Messages, Need, Selection, Transaction};
 use crate::area::registry::{Recipient, Registry};
 use crate::slots::SlotSet;
 
@@ -118,30 +118,18 @@ impl Groups {
         messages.tracking().current().filter(move |(_, address)| is_member(address)).map(|(id, _)| id)
     }
 
-    /// Returns whether a device has never had its turn for a message that is current for this group, and is a member.
-    pub(super) fn owes_current(
-        &self,
-        current: (Id, DeviceName),
-        device: &Recipient,
-        registry: &Registry,
-        messages: &Messages,
-    ) -> bool {
-        self.unmet_mark(current, device, registry, messages) == Some(Mark::Unserved)
-    }
-
-    /// Returns the mark of a member that lacks a message which is current for this group.
-    pub(super) fn unmet_mark(
+    /// Returns whether a device has yet to get a message that is current for a group, and is a member.
+    pub(super) fn need(
         &self,
         (id, address): (Id, DeviceName),
         device: &Recipient,
         registry: &Registry,
         messages: &Messages,
-    ) -> Option<Mark> {
-        let mark = messages.tracking().unmet_mark(id, device, registry)?;
-        (!device.is_retiring() && self.has_now(&address, device)).then_some(mark)
+    ) -> Option<Need> {
+        messages.need(id, device, registry).filter(|_| self.has_now(&address, device))
     }
 
-    /// Returns a current message that a device lacks, if the device's queue is empty. A new copy then displaces nothing.
+    /// Returns a current message that a device lacks, if the device's queue is empty.
     pub(crate) fn next_owed(
         &self,
         device: &Recipient,
@@ -153,54 +141,12 @@ impl Groups {
         {
             return None;
         }
-        let is_owed = |current: &(Id, DeviceName)| {
-            let mark = self.unmet_mark(*current, device, registry, messages);
-            (mark == Some(Mark::Owed) || mark.is_some() && messages.reports().is_kept(current.0))
-                && self.keeps_order(current.0, messages)
-                && messages.is_worth_copying(current.0, device)
+        let is_lacking = |current @ &(id, _): &(Id, DeviceName)| {
+            self.need(*current, device, registry, messages)
+                .is_some_and(|need| need == Need::WhenIdle || messages.reports().is_kept(id))
+                && self.keeps_order(id, messages)
         };
-        messages
-            .tracking()
-            .latest_of_first_key(messages.tracking().current().filter(is_owed).map(|(id, _)| id))
-    }
-
-    /// Gives the devices that have left one group for another the other's versions, whichever of the two changes this is.
-    pub(crate) fn change_zones(
-        &mut self,
-        change: &MemberChange,
-        registry: &Registry,
-        messages: &mut Messages,
-        tx: &mut Transaction,
-    ) {
-        for (version, address) in messages.tracking().contested_versions() {
-            let current = messages
-                .tracking()
-                .current()
-                .map(|(id, _)| id)
-                .find(|id| messages.tracking().selection(*id).is_some_and(|(other, _)| other == version));
-            for device in change.numbers.iter().filter_map(|number| registry.get(*number)) {
-                if change.is_member && address == change.group {
-                    messages.note_join(version, device.number);
-                }
-                if !messages.has_joined(version, device.number) || !self.has_now(&address, device) {
-                    continue;
-                }
-                self.change_zone(version, device, messages, tx);
-                if let Some(id) = current.filter(|_| !messages.has_joined(version, device.number)) {
-                    self.early.request(id, device.number, false, messages.now().instant);
-                }
-            }
-        }
-    }
-
-    pub(super) fn change_zone(
-        &self,
-        version: Version,
-        device: &Recipient,
-        messages: &mut Messages,
-        tx: &mut Transaction,
-    ) {
-        messages.change_zone(version, device, |address| self.has_now(address, device), tx);
+        messages.choose_copy(device, messages.tracking().current().filter(is_lacking).map(|(id, _)| id))
     }
 
     pub(crate) fn has_now(&self, address: &DeviceName, device: &Recipient) -> bool {
@@ -233,7 +179,12 @@ impl Groups {
     }
 
     /// Requests the copies for some of the devices that have joined a group.
-    pub(crate) fn check_joins(&mut self, registry: &mut Registry, messages: &mut Messages) {
+    pub(crate) fn check_joins(
+        &mut self,
+        registry: &mut Registry,
+        messages: &mut Messages,
+        batch: &mut Batch,
+    ) {
         let now = messages.now().instant;
         if self.next_join_check(registry, messages).is_none_or(|at| at > now) {
             return;
@@ -256,6 +207,13 @@ impl Groups {
                 self.get(&kept.address).map(|group| group.members(registry, None, after, STEP_MAX))
         {
             let members = page.members.iter().map(|(_, number)| DeviceNumber(*number));
+            // A changed pattern may also have removed them from another group.
+            if let Some(version) = kept.version.filter(|_| self.has_follow_rule()) {
+                let mut tx = Transaction::default();
+                let devices = members.clone().filter_map(|number| registry.get(number));
+                self.follow(version, devices, messages, &mut tx);
+                messages.commit(tx, batch);
+            }
             self.request_lacking((id, kept.address), members, registry, messages);
             self.joins.cursor = page.next.map(|next| (id, Some(next)));
         }
@@ -270,7 +228,7 @@ impl Groups {
         messages: &Messages,
     ) {
         for device in numbers.filter_map(|number| registry.get(number)) {
-            if self.owes_current(current, device, registry, messages) {
+            if self.need(current, device, registry, messages) == Some(Need::Now) {
                 self.early.request(current.0, device.number, false, messages.now().instant);
             }
         }

@@ -6,7 +6,6 @@ mod discarded;
 mod extras;
 mod handover;
 mod held_copies;
-mod holdings;
 mod intake;
 mod kept;
 mod kept_limits;
@@ -27,7 +26,6 @@ mod requests;
 mod results;
 mod retention;
 mod schedule;
-mod standing;
 mod travelling;
 mod versions;
 mod view;
@@ -54,7 +52,9 @@ pub use kept::{KeptMessage, KeptStats};
 pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
 use rank::PutTimes;
+pub(crate) use reconcile::Need;
 use reconcile::RepeatedCopies;
+pub use reconcile::{Difference, RollbackCounts, Stuck, VersionStanding};
 pub(super) use record::LAST_ID;
 use record::Record;
 pub use record::{CopyCounts, CopyRef, CopyState};
@@ -66,7 +66,6 @@ pub use results::ResultState;
 use results::StoredResult;
 use retention::Retention;
 pub use schedule::Scheduled;
-pub use standing::{Difference, RollbackCounts, Stuck, VersionStanding};
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
@@ -146,6 +145,7 @@ impl Tracking {
         }
         self.versions.finish_recovery();
         self.derive_receipts();
+        self.complete_receipts();
         let halted = self.versions.iter().filter(|(_, head)| head.is_halted);
         self.halting.extend(halted.map(|(version, _)| (version, CopyRef::MIN)));
     }

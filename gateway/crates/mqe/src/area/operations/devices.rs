@@ -76,6 +76,7 @@ impl Area {
     /// (exactly-once.md#gateway-to-device).
     pub fn reset_device(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<(), OnboardError> {
         let number = self.served(device)?.number;
+        self.groups.on_reset(&self.registry[number], &mut self.messages);
         self.exchange().update_device(number, batch, |device| device.is_reset = true);
         Ok(())
     }

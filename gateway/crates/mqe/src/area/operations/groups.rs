@@ -108,10 +108,9 @@ impl Area {
     #[doc(hidden)]
     pub fn next_recipients(&self, id: Id, address: &DeviceName, max: usize) -> Vec<DeviceName> {
         let mut names = self.groups.next_recipients(&self.registry, id, address, max);
-        let tracking = self.messages.tracking();
         let is_recipient = |device| {
             self.groups.is_for(id, device, &self.messages)
-                || tracking.unmet_mark(id, device, &self.registry).is_some()
+                || self.messages.need(id, device, &self.registry).is_some()
         };
         names.retain(|name| self.registry.find(name).is_some_and(is_recipient));
         names

@@ -265,7 +265,7 @@ impl Area {
         // A move is not a join. Only the members of a sharded gateway have the same versions, and know which it has had.
         if !self.messages.is_sharded() {
             for current in Vec::from_iter(self.groups.current_for(device, &self.messages)) {
-                self.messages.mark_served(current, number, None);
+                self.messages.skip_for_arrival(current, number);
             }
         }
         if let Some(session) = session {

@@ -36,7 +36,7 @@ impl Area {
             if !self.messages.is_sharded() {
                 let device = &self.registry[number];
                 for current in Vec::from_iter(self.groups.current_for(device, &self.messages)) {
-                    self.messages.expedite_owed(current, device);
+                    self.messages.expedite(current, device, &self.registry);
                 }
                 self.groups.check_for_joins(&[number]);
             }

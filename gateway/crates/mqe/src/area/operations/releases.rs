@@ -350,16 +350,7 @@ impl Area {
     ) -> Result<Vec<Resend>, OnboardError> {
         let planned = self.plan_resend(device, only)?;
         let device = &self.registry[self.served(device)?.number];
-        let rollouts = self.messages.held_rollouts(device);
-        for resend in planned.iter().filter(|resend| !resend.is_waiting) {
-            self.messages.forget_served(device, resend.message.id);
-        }
-        // With a MsgId, that concerns only the rollouts that have its key.
-        let still_held = self.messages.held_rollouts(device);
-        for (_, version) in rollouts.into_iter().filter(|it| only.is_none() || !still_held.contains(it)) {
-            self.messages.owe_again(device, version);
-        }
-        self.groups.check_for_joins(&[device.number]);
+        self.groups.resend(device, only, &mut self.messages);
         self.messages.commit(Transaction::default(), batch);
         Ok(planned)
     }

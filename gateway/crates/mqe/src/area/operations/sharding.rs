@@ -224,7 +224,7 @@ impl Area {
     pub fn accept_operators_cancellation(&mut self, msg_id: MsgId, request: &DeviceMessage, unit: UnitId) {
         let applies = match self.check_cancellation(msg_id, request, Some(unit)) {
             Ok(()) | Err(TrackingError::NotSender(_)) => true,
-            // A device may have brought the version from another member.
+            // A version from 0.1.14 has no known sender.
             Err(TrackingError::NoRecord(_)) => request.is_rollback(),
             Err(_) => false,
         };

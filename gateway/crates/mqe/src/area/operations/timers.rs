@@ -46,7 +46,7 @@ impl Area {
         self.sweep_slots(now, batch, out);
         self.messages.continue_tracking(now, &self.registry, batch);
         self.groups.advance(&self.registry, &mut self.messages, batch);
-        self.groups.check_joins(&mut self.registry, &mut self.messages);
+        self.groups.check_joins(&mut self.registry, &mut self.messages, batch);
         self.messages.remove_obsolete_marks(batch);
         self.messages.evict_idle_devices(now, &self.registry);
         self.expire_parked(now, batch);

@@ -1,12 +1,13 @@
 //! Which version each device has, and rollbacks (devices.md#versions).
 
+use bytes::Bytes;
 use mq_wire::MsgId;
-use store::Batch;
+use store::{Batch, UnitId};
 
 use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{TrackingError, Version};
-use crate::area::messages::{RollbackCounts, Stuck, Transaction, VersionStanding};
+use crate::area::messages::{CopyRef, CopyState, RollbackCounts, Stuck, Transaction, VersionStanding};
 use crate::area::registry::Recipient;
 
 /// The number of pairs of a device and a key that one page examines.
@@ -71,8 +72,10 @@ impl Area {
     pub fn predict_rollback(&self, msg_id: MsgId) -> Result<RollbackCounts, TrackingError> {
         let tracking = self.messages.tracking();
         tracking.check_rollback(msg_id)?;
-        Ok(tracking
-            .predict_rollback(msg_id, &self.registry, &|group, device| self.groups.has_now(group, device)))
+        let in_doubt = self.copies(msg_id, CopyRef::MIN).filter(|copy| copy.state == CopyState::InDoubt);
+        let in_doubt = in_doubt.map(|copy| copy.number).collect();
+        let is_member = |group: &_, device: &_| self.groups.has_now(group, device);
+        Ok(tracking.predict_rollback(msg_id, &in_doubt, &self.registry, &is_member))
     }
 
     /// Returns the devices that have had a new copy of a version, while another member counts their earlier one.
@@ -91,6 +94,24 @@ impl Area {
         let has_left = |number| self.registry.former_name(number).is_some_and(|name| devices.contains(&name));
         self.messages.uncount_earlier(version, has_left);
         self.messages.commit(Transaction::default(), batch);
+    }
+
+    /// Returns whether any retained message or rollout is remembered.
+    #[doc(hidden)]
+    pub fn has_versions(&self) -> bool {
+        self.messages.tracking().has_versions()
+    }
+
+    /// Encodes what a new member must know of the versions that its devices may hold.
+    #[doc(hidden)]
+    pub fn export_versions(&self) -> Vec<u8> {
+        self.messages.export_versions()
+    }
+
+    /// Takes that over as part of `unit`, after the current messages in it.
+    #[doc(hidden)]
+    pub fn accept_versions(&mut self, bytes: Bytes, unit: UnitId) {
+        self.messages.stage_versions(bytes, unit);
     }
 
     fn standings_of(&self, device: &Recipient) -> Vec<VersionStanding> {

@@ -247,6 +247,9 @@ impl Exchange<'_> {
         let has_new_store = incarnation != active_incarnation || had_slots;
         let resumption = Resumption { is_hosted: false, has_new_store, is_in_flight: &|_| false };
         self.messages.requeue_unsettled(device, resumption, &mut tx, self.notices);
+        if incarnation != active_incarnation && active_incarnation.0 != 0 {
+            self.groups.on_reset(device, self.messages);
+        }
         self.moves.on_resumed(number, self.messages, &mut tx);
         self.messages.commit(tx, batch);
         self.respond(number, (conn, request), Frame::Resumed { ended }, out);

@@ -11,7 +11,7 @@ use super::marks::{Bits, Mark, Receipt};
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
-use super::versions::Head;
+use super::versions::{Head, StoredHead};
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::transaction::Transaction;
@@ -26,7 +26,6 @@ const CONFIRMED_MAX: usize = 100;
 /// The bits that follow those of a mark. Version 0.1.14 ignores them, and sets none.
 const RECEIPT_SHIFT: u32 = 2;
 const HAS_RECEIPT: u8 = 1 << 4;
-const IS_RECALLED: u8 = 1 << 5;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
 /// A copy that does not count at the new gateway. That needs it to accept a repeat of its result, or if it has none, to withhold
@@ -122,6 +121,35 @@ impl Tracking {
 }
 
 impl Messages {
+    /// Encodes the versions with a key for a new member, whose devices may hold those that it has never been sent.
+    pub(crate) fn export_versions(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for (version, head) in self.tracking.versions.iter().filter(|(_, head)| head.subject.is_some()) {
+            out.put_u64(version.0);
+            StoredHead { head, joined: Vec::new() }.write(&mut out);
+        }
+        out
+    }
+
+    /// Takes over those versions, after the current and previous messages.
+    pub(super) fn import_versions(&mut self, mut bytes: &[u8]) {
+        while let Ok(version) = bytes.try_get_u64().map(Version)
+            && let Some(StoredHead { head: theirs, .. }) = StoredHead::read(&mut bytes)
+        {
+            self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
+                if head.subject.is_none() {
+                    *head = Head { is_current: false, is_previous: false, held_as: None, ..theirs };
+                }
+                head.is_cancelled |= theirs.is_cancelled;
+                head.is_recalled |= theirs.is_recalled;
+            });
+            // A previous message has arrived as a current one, and has stayed that if its successor was cancelled.
+            if let Some(id) = self.tracking.current_of(version).filter(|_| theirs.is_previous) {
+                self.tracking.set_previous(id, true, self.now.wall_ms);
+            }
+        }
+    }
+
     /// Encodes a device's state. The result is empty if it has none.
     pub(crate) fn export_deliveries(&self, number: DeviceNumber) -> Vec<u8> {
         let tracking = &self.tracking;
@@ -133,8 +161,7 @@ impl Messages {
                 out.put_u8(MARK);
                 out.put_u64(version.0);
                 head.write(&mut out);
-                let recalled = if head.is_recalled { IS_RECALLED } else { 0 };
-                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | recalled);
+                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT);
             }
         }
         for at in tracking.last_confirmed(number) {
@@ -181,7 +208,6 @@ impl Messages {
                 self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
                     head.is_rollout = theirs.is_rollout;
                     head.is_running = theirs.is_running;
-                    head.is_recalled = bits & IS_RECALLED != 0;
                 });
             }
             let is_assumed = bits & HAS_RECEIPT == 0 && theirs.is_current;

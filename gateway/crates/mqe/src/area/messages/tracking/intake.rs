@@ -1,7 +1,7 @@
 //! Creates the records of new messages. They are staged with their unit, and take effect in its commit.
 
 use bytes::{Buf, BufMut, Bytes};
-use mq_wire::{MsgId, QMgrName, Reason};
+use mq_wire::{MsgId, QMgrName, Reason, UserId};
 use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
 
 use super::Tracking;
@@ -43,6 +43,8 @@ pub(crate) struct NewRecord {
     pub(crate) is_returning: bool,
     /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
     pub(crate) is_outdated: bool,
+    /// Whether another copy counts in its place. Not stored.
+    pub(super) is_superseded: bool,
     /// Whether it is stored beyond the limits. Its unit is never prepared, so this is not stored.
     pub(super) is_overflow: bool,
     /// The result that a moving device has reported before its confirmation. Not stored.
@@ -77,6 +79,8 @@ pub(super) enum Staged {
         release: Option<Box<Release>>,
     },
     Request(MsgId, RolloutRequest),
+    /// See [`Messages::export_versions`].
+    Versions(Bytes),
     /// The unit of a device's put is never prepared, so this is not stored.
     Result(CopyRef, DeviceResult),
 }
@@ -89,6 +93,7 @@ impl NewRecord {
             source: None,
             is_returning: false,
             is_outdated: false,
+            is_superseded: false,
             is_overflow: false,
             early_result: None,
         }
@@ -109,7 +114,7 @@ impl Staged {
     fn write(&self, out: &mut Vec<u8>) {
         let reply = match self {
             Self::Message { new, .. } => &new.reply,
-            Self::Cancellation { reply, .. } => reply,
+            Self::Cancellation { reply, .. } | Self::Versions(reply) => reply,
             Self::Release { .. } | Self::Request(..) => &Bytes::new(),
             Self::Result(..) => return,
         };
@@ -137,6 +142,7 @@ impl Staged {
                 out.put_slice(&msg_id.0);
                 put_packed(request, out);
             }
+            Self::Versions(_) => out.put_u8(5),
             Self::Result(..) => {}
         }
     }
@@ -159,6 +165,7 @@ impl Staged {
             }),
             2 => Some(Self::Release { record: Box::new(Record::read(bytes)?), release: read_packed(bytes)? }),
             3 => Some(Self::Request(read_msg_id(bytes)?, read_packed(bytes)?)),
+            5 => Some(Self::Versions(reply)),
             _ => None,
         }
     }
@@ -251,7 +258,11 @@ impl Tracking {
         let stored = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
         let staged =
             self.staged_messages(unit).map(|(.., record)| record).filter(|record| record.msg_id == msg_id);
-        let is_sender = stored.chain(staged).map(|record| record.user == user && !user.is_blank()).min();
+        let senders = stored.chain(staged).map(|record| record.user);
+        // A version can be rolled back where it has no record.
+        let versions = request.is_rollback().then(|| self.versions.with_msg_id(msg_id)).into_iter().flatten();
+        let senders = senders.chain(versions.filter_map(|(_, head)| head.sender.map(UserId::from_bytes)));
+        let is_sender = senders.map(|sender| sender == user && !user.is_blank()).min();
         let is_sender = is_sender.ok_or_else(|| self.missing_record(msg_id))?;
         let mut allowed = self.rules.iter().flat_map(|rules| &rules.cancel_users);
         if !is_sender && !allowed.any(|pattern| matches(pattern.trimmed(), user.trimmed())) {
@@ -324,6 +335,10 @@ impl Messages {
 
     pub(crate) fn stage_request(&mut self, (msg_id, request): (MsgId, RolloutRequest), unit: UnitId) {
         self.tracking.stage(Staged::Request(msg_id, request), unit);
+    }
+
+    pub(crate) fn stage_versions(&mut self, bytes: Bytes, unit: UnitId) {
+        self.tracking.stage(Staged::Versions(bytes), unit);
     }
 
     pub(crate) fn stage_result(&mut self, at: CopyRef, result: DeviceResult, unit: UnitId) {
@@ -401,16 +416,22 @@ impl Messages {
             self.tracking.set_held_as(&mut record);
             let source = (origin == Origin::Local && !is_retry && !is_returning && !was_held)
                 .then_some(message.origin_qmgr);
-            let is_outdated = is_retry
-                && (self.is_outranked(to, (LAST_ID, &record))
-                    || self
-                        .tracking
-                        .departed_copy(registry, to.number, &record)
-                        .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
+            let departed = is_retry.then(|| self.tracking.departed_copy(registry, to.number, &record));
+            let departed = departed.flatten().map(|(at, _)| at);
+            let superseding = (is_retry && departed.is_none())
+                .then(|| self.tracking.superseding_version(to.number, &record))
+                .flatten();
+            record.is_cancelled |= superseding.is_some_and(|head| head.is_cancelled);
+            let is_superseded = superseding.is_some();
+            let is_outdated = is_superseded
+                || is_retry && self.is_outranked(to, (LAST_ID, &record))
+                || departed.is_some_and(|at| self.obsolete_outcome(to, at.record).is_some());
+            let reply = if is_superseded { Bytes::new() } else { reply };
             Box::new(NewRecord {
                 source,
                 is_returning,
                 is_outdated,
+                is_superseded,
                 is_overflow: route.is_overflow(),
                 ..NewRecord::new(record, reply)
             })
@@ -460,12 +481,15 @@ impl Messages {
                     let is_travelling = to.is_held() && new.record.is_early();
                     let replaces = !is_expired && !is_travelling;
                     let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
-                    let is_overflow = new.is_overflow;
+                    let NewRecord { is_overflow, is_superseded, .. } = *new;
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
                         if is_overflow {
                             self.tracking.mark_overflow(record);
                         }
                         self.add_copy(to, record, (id, length), rules, tx);
+                        if is_superseded {
+                            self.uncount_copy(id);
+                        }
                         if let Some((result, at)) = early_result.zip(self.tracking.records.find(id)) {
                             self.tracking.set_result(at, &result);
                         }
@@ -479,6 +503,7 @@ impl Messages {
                 }
                 Staged::Release { record, release } => self.apply_release(&record, release.as_deref(), tx),
                 Staged::Request(msg_id, request) => self.apply_request(msg_id, request),
+                Staged::Versions(bytes) => self.import_versions(&bytes),
                 Staged::Result(at, result) => self.tracking.set_result(at, &result),
             }
         }

@@ -35,7 +35,8 @@ pub(super) enum Receipt {
     Held,
     /// The copy was refused, rejected or purged.
     Stopped,
-    /// The device needs it again, and the new copy will stand for the earlier one.
+    /// The device needs it again, and the new copy will stand for the earlier one. With [`Mark::Served`], it gets none unasked,
+    /// because it has been at a peer and may have the version.
     Again,
 }
 

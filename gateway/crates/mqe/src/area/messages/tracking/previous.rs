@@ -30,8 +30,7 @@ impl Messages {
     pub(super) fn restore_previous(&mut self, version: Version, tx: &mut Transaction) {
         let Some(head) = self.tracking.versions.get(version) else { return };
         let previous = self.tracking.restored_in_place_of(version);
-        let is_own = |id: &Id| self.tracking.records.get(*id).and_then(Record::version) == Some(version);
-        if let Some(id) = self.tracking.kept.current.iter().copied().find(is_own) {
+        if let Some(id) = self.tracking.current_of(version) {
             self.tracking
                 .versions
                 .update(version, head.msg_id, self.now.wall_ms, |it| it.was_current = false);
@@ -64,6 +63,12 @@ impl Messages {
 }
 
 impl Tracking {
+    /// Returns the message of a version that is current.
+    pub(crate) fn current_of(&self, version: Version) -> Option<Id> {
+        let is_own = |id: &Id| self.records.get(*id).and_then(Record::version) == Some(version);
+        self.kept.current.iter().copied().find(is_own)
+    }
+
     /// Returns the previous message that becomes current if a version is halted or rolled back. That needs the version to be
     /// current, or to have left none current.
     pub(super) fn restored_in_place_of(&self, version: Version) -> Option<Id> {
@@ -87,7 +92,7 @@ impl Tracking {
     }
 
     /// Makes a current message a previous one, or the reverse.
-    fn set_previous(&mut self, id: Id, is_previous: bool, now_ms: u64) {
+    pub(super) fn set_previous(&mut self, id: Id, is_previous: bool, now_ms: u64) {
         let Some((record, version)) = self.records.get(id).and_then(|it| Some((it, it.version()?))) else {
             return;
         };

@@ -1,7 +1,4 @@
-//! Plans the messages that are held or released, applies a release to the versions and kept messages, and decides which
-//! devices a version is still owed to (devices.md#releases).
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Plans the messages that are held or released, and applies a release to the versions and kept messages (devices.md#releases).
 
 use bytes::Bytes;
 use mq_wire::MsgId;
@@ -10,13 +7,11 @@ use store::{Id, UnitId};
 use super::Tracking;
 use super::extras::{Kept, Selection};
 use super::intake::{NewRecord, Staged};
-use super::marks::{Mark, Receipt};
+use super::marks::Mark;
 use super::options::{Options, is_wave_option};
 use super::rank::was_put_after;
-use super::record::{CopyRef, FIRST_ID, LAST_ID, Origin, Record};
-use super::replace::Slot;
+use super::record::{CopyRef, LAST_ID, Origin, Record};
 use super::requests::reply_envelope;
-use super::results::ResultState;
 use super::versions::Subject;
 use crate::area::common::{
     Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
@@ -24,7 +19,6 @@ use crate::area::common::{
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Plan;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::Recipient;
 use crate::{DeviceMessage, DeviceName, Now};
 
 /// How far ahead a message can be scheduled.
@@ -123,46 +117,6 @@ impl Tracking {
         let later = self.records.with_msg_id(record.msg_id, original).skip(1);
         let mut releases = later.filter(|(_, other)| other.wave() == record.wave()).map(|(id, _)| id);
         releases.find(|id| self.selection(*id).map(|(version, _)| version) == record.version())
-    }
-
-    /// Leaves a version's failed copies out of the counts, because new ones will stand for them.
-    fn hide_failures(&mut self, msg_id: MsgId, version: Version) {
-        let records = self
-            .records
-            .with_msg_id(msg_id, FIRST_ID)
-            .filter(|(_, record)| record.version() == Some(version));
-        let copies = records.flat_map(|(id, _)| self.records.copies(CopyRef::all_in(id)));
-        let failed = copies.filter(|(.., copy)| {
-            copy.result.state().is_some_and(ResultState::is_failure)
-                && self.mark(version, copy.number) == Mark::Failed
-        });
-        for at in Vec::from_iter(failed.map(|(at, ..)| at)) {
-            self.records.update(at, |copy| copy.has_returned = true);
-        }
-    }
-
-    /// Counts the failures again for which a retry has made no copy, as for a device that has left the group.
-    pub(super) fn restore_unretried(&mut self, original: Id) {
-        let Some((version, Selection::Failed)) = self.selection(original) else { return };
-        let Some(msg_id) = self.records.get(original).map(|record| record.msg_id) else { return };
-        let records = self
-            .records
-            .with_msg_id(msg_id, FIRST_ID)
-            .filter(|(_, record)| record.version() == Some(version));
-        let copies = records.flat_map(|(id, _)| self.records.all_copies(CopyRef::all_in(id)));
-
-        let mut hidden = BTreeMap::new();
-        let mut counted = BTreeSet::new();
-        for (at, _, copy) in copies.filter(|(.., copy)| self.mark(version, copy.number) == Mark::Failed) {
-            if !copy.has_returned {
-                counted.insert(copy.number);
-            } else if copy.result.state().is_some_and(ResultState::is_failure) {
-                hidden.insert(copy.number, at);
-            }
-        }
-        for (_, at) in hidden.into_iter().filter(|(number, _)| !counted.contains(number)) {
-            self.records.update(at, |copy| copy.has_returned = false);
-        }
     }
 }
 
@@ -278,8 +232,8 @@ impl Messages {
         if let Some(&Release { version, wave, is_running, is_halted, audience, replaces_current, .. }) =
             release
         {
-            if audience == Audience::Failed && self.tracking.versions.get(version).is_some() {
-                self.tracking.hide_failures(record.msg_id, version);
+            if audience == Audience::Failed {
+                self.tracking.hide_failures(version);
             }
             let held_as = if version == Version::of_arrival(record.msg_id) {
                 Some(self.tracking.records.last_id().as_u64())
@@ -293,6 +247,7 @@ impl Messages {
                 head.is_running = is_running;
                 head.is_halted = is_halted;
                 head.is_retained |= record.extras.as_ref().is_some_and(|extras| extras.is_retained);
+                head.sender = Some(*record.user.as_bytes());
                 head.subject = head.subject.or(Subject::of(record));
             });
             if is_halted {
@@ -364,47 +319,6 @@ impl Messages {
         let mut message = message.clone();
         message.set_flat_properties(&properties).ok()?;
         Options::read(&message).is_ok().then_some(message)
-    }
-
-    /// Returns whether a device still has a copy of a current message, or of a newer one with its key, waiting.
-    pub(crate) fn awaits_version(&self, to: &Recipient, current: Id) -> bool {
-        let Some(record) = self.tracking.records.get(current) else { return false };
-        let is_older = |other: &Record| record.put_time().compare(other.put_time()).is_gt();
-        let mut newer = self.versions(to, record).filter(|(_, other)| !is_older(other));
-        newer.any(|(at, _)| self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.is_pending()))
-            || self.tracking.held_record(record.msg_id, to.name).is_some()
-    }
-
-    /// Makes a device lack a current message, and forgets the versions that it has had.
-    pub(crate) fn forget_served(&mut self, to: &Recipient, current: Id) {
-        let Some(record) = self.tracking.records.get(current) else { return };
-        let Some((version, Subject { key, .. })) = record.version().zip(Subject::of(record)) else { return };
-        let had =
-            Vec::from_iter(self.versions(to, record).map(|(at, other)| (Slot::new(to.number, other), at)));
-        for (slot, at) in had {
-            if self.tracking.records.copy_at(at).is_some_and(|copy| !copy.state.is_pending()) {
-                self.tracking.records.forget_replaceable(slot, at);
-            }
-        }
-        self.tracking.void(version, to.number);
-        self.tracking.versions.set_held(key, to.number, None);
-    }
-
-    /// Returns the retained rollouts in progress whose message a device has confirmed.
-    pub(crate) fn held_rollouts(&self, to: &Recipient) -> Vec<(MsgId, Version)> {
-        let versions = &self.tracking.versions;
-        let is_held = |(_, version): &(MsgId, Version)| {
-            versions.receipt(*version, to.number) == Receipt::Held
-                && versions.get(*version).is_some_and(|it| it.is_retained)
-        };
-        versions.running().filter(is_held).collect()
-    }
-
-    /// Has the next release of such a rollout send it to the device again.
-    pub(crate) fn owe_again(&mut self, to: &Recipient, version: Version) {
-        self.tracking.void(version, to.number);
-        self.tracking.versions.set_mark(version, to.number, Mark::Owed);
-        self.tracking.versions.set_receipt(version, to.number, Receipt::None);
     }
 }
 

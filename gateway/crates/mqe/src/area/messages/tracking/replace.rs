@@ -1,4 +1,4 @@
-//! Decides which messages a newer one replaces.
+//! Finds a device's other versions of a message, and reports a put that arrives after a later one.
 
 use std::ops::RangeInclusive;
 
@@ -8,12 +8,9 @@ use store::Id;
 
 use super::Tracking;
 use super::rank::{Ranked, arrival, is_newer};
-use super::record::{CopyRef, CopyState, Record};
-use super::versions::Head;
-use crate::area::common::{DeviceNumber, Ending, SenderMistake, matches};
+use super::record::{CopyRef, Record};
+use crate::area::common::{DeviceNumber, SenderMistake, matches};
 use crate::area::messages::Messages;
-use crate::area::messages::outcome::Outcome;
-use crate::area::messages::transaction::Transaction;
 use crate::area::registry::Recipient;
 use crate::digest;
 
@@ -92,30 +89,6 @@ impl Messages {
         !record.is_partial && (record.key.is_some() || self.is_newest_only(to, &record.queue))
     }
 
-    /// Returns the outcome of a message that the device should no longer get. `id` is that of its record.
-    pub(crate) fn obsolete_outcome(&self, to: &Recipient, id: Id) -> Option<Outcome> {
-        let record = self.tracking.records.get(id)?;
-        match record.extras.as_ref().and_then(|extras| extras.unreleased) {
-            Some(Ending::Replaced) => Some(Outcome::Replaced),
-            Some(Ending::Expired) => Some(Outcome::Expired),
-            Some(_) => Some(Outcome::Cancelled),
-            None if record.is_cancelled || self.tracking.is_halted(record) => Some(Outcome::Cancelled),
-            None => self.is_outranked(to, (id, record)).then_some(Outcome::Replaced),
-        }
-    }
-
-    /// Returns whether a device has a newer version, or will get one. Unless the message is still in use, it is enough that it was
-    /// meant to.
-    pub(super) fn is_outranked(&self, to: &Recipient, (id, record): Ranked<'_>) -> bool {
-        let is_uncovered = |at| {
-            self.tracking.head_of(record).is_some_and(Head::is_in_use)
-                && self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.has_lapsed())
-        };
-        let mut versions = self.versions(to, record).rev();
-        versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at))
-            || record.has_late_id() && !to.is_held() && self.tracking.holds_later(to.number, record)
-    }
-
     /// Reports a version that a device does not get because of one that was there when it arrived, as after a put by a slow clock.
     pub(crate) fn note_if_outranked_on_arrival(&mut self, to: &Recipient, id: Id) {
         let Some(record) = self
@@ -139,47 +112,6 @@ impl Messages {
         let is_new = !std::mem::replace(&mut self.tracking.is_outranked_reported, true);
         let (msg_id, by) = self.tracking.outranked.filter(|_| is_new)?;
         Some(SenderMistake::Outranked { msg_id, by })
-    }
-
-    /// Makes a new copy replaceable, and withdraws the older versions that are waiting.
-    pub(super) fn replace_older(&mut self, to: &Recipient, at: CopyRef, tx: &mut Transaction) {
-        let Some(record) = self.tracking.records.get(at.record) else { return };
-        let slot = Slot::new(to.number, record);
-        let any_key = self.is_newest_only(to, &record.queue);
-        for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
-            self.tracking.cover_older(older, any_key);
-            if self.withdraw_copy(to, older, Outcome::Replaced, tx) {
-                continue;
-            }
-            // A start takes the copy with the highest id for the latest.
-            if older.record > at.record {
-                self.tracking.records.forget_replaceable(slot, older);
-            } else {
-                self.tracking.records.set_replaceable(slot, older, false);
-            }
-        }
-        self.tracking.records.set_replaceable(slot, at, true);
-    }
-
-    /// Returns whether a stored message was cancelled or replaced.
-    pub(crate) fn is_obsolete(&self, to: &Recipient, id: Id) -> bool {
-        self.tracking.records.find(id).is_some_and(|at| self.obsolete_outcome(to, at.record).is_some())
-    }
-
-    /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.
-    pub(crate) fn withdraw_if_obsolete(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) -> bool {
-        let Some(at) = self.tracking.records.find(id) else { return false };
-        let Some(outcome) = self.obsolete_outcome(to, at.record) else { return false };
-        let Some((_, copy)) = self.tracking.records.copy(at) else { return false };
-        match copy.state {
-            _ if copy.number != to.number => false,
-            CopyState::Waiting => !self.withdraw_copy(to, at, outcome, tx),
-            // The device's previous store may have had it, so the record must not say that it was withdrawn in time.
-            CopyState::InDoubt => {
-                self.can_withdraw(to, id) && self.finish_id(to, id, Outcome::Forced(None), tx)
-            }
-            _ => false,
-        }
     }
 
     pub(super) fn older_versions(

@@ -35,7 +35,7 @@ pub(super) struct Head {
     #[serde(skip)]
     pub(super) msg_id: MsgId,
     #[serde(skip)]
-    changed_ms: u64,
+    pub(super) changed_ms: u64,
     #[serde(skip)]
     pub(super) is_rollout: bool,
     #[serde(skip)]
@@ -59,16 +59,18 @@ pub(super) struct Head {
     pub(super) has_receipts: bool,
     /// At a member: the id of the last record before the hub accepted the message.
     pub(super) held_as: Option<u64>,
+    /// The user that has put it. Version 0.1.14 has not stored that.
+    pub(super) sender: Option<[u8; 12]>,
     /// `None` if it has no key.
     pub(super) subject: Option<Subject>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct StoredHead {
+pub(super) struct StoredHead {
     #[serde(flatten)]
-    head: Head,
+    pub(super) head: Head,
     #[serde(default)]
-    joined: Vec<u32>,
+    pub(super) joined: Vec<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -117,21 +119,32 @@ impl Head {
     }
 }
 
+impl StoredHead {
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        self.head.write(out);
+        put_packed(self, out);
+    }
+
+    pub(super) fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, .. } =
+            Head::read(bytes)?;
+        let Self { mut head, joined } = if bytes.is_empty() { Self::default() } else { read_packed(bytes)? };
+        head.is_retained |= is_current;
+        Some(Self {
+            head: Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, ..head },
+            joined,
+        })
+    }
+}
+
 impl Versions {
     pub(super) fn recover(&mut self, mut key: &[u8], mut value: &[u8]) -> Option<()> {
         let version = Version(key.try_get_u64().ok()?);
         if !key.is_empty() {
             return self.marks.recover(version, key, value);
         }
-        let Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, .. } =
-            Head::read(&mut value)?;
-        let StoredHead { mut head, joined } =
-            if value.is_empty() { StoredHead::default() } else { read_packed(&mut value)? };
-        head.is_retained |= is_current;
-        self.insert(
-            version,
-            Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, ..head },
-        );
+        let StoredHead { head, joined } = StoredHead::read(&mut value)?;
+        self.insert(version, head);
         self.joined.extend(joined.into_iter().map(|number| (version, DeviceNumber(number))));
         Some(())
     }
@@ -141,7 +154,10 @@ impl Versions {
         if let Some(version) = record.version().filter(|_| record.address.is_class())
             && let Some(head) = self.get(version).filter(|head| head.subject.is_none())
         {
-            self.insert(version, Head { subject: Subject::of(record), ..head });
+            self.insert(
+                version,
+                Head { subject: Subject::of(record), sender: Some(*record.user.as_bytes()), ..head },
+            );
         }
     }
 
@@ -312,8 +328,7 @@ impl Versions {
             let head = self.heads[&version];
             let joined = self.joined.range(all_devices(version)).map(|(_, number)| number.0).collect();
             let mut value = Vec::new();
-            head.write(&mut value);
-            put_packed(&StoredHead { head, joined }, &mut value);
+            StoredHead { head, joined }.write(&mut value);
             commit.set(head_key(version), value);
         }
         self.marks.save(commit);

@@ -1,25 +1,26 @@
-//! Records which version each device holds, and takes one back from its holders (devices.md#versions).
+//! Records what becomes of each copy in its device's marks and receipts.
 //!
-//! A version is *void* for a device that has its receipt, but the mark [`Mark::Unserved`]. It then outranks nothing.
+//! A device's latest copies are in the index of replaceable ones. Before one leaves that index, the older versions are marked as
+//! served, so a mark outlasts every delivery record.
 
-use std::collections::BTreeMap;
-
-use mq_wire::MsgId;
 use store::Id;
 
-use super::Tracking;
-use super::marks::{Mark, Receipt};
-use super::rank::PutTime;
-use super::record::{CopyRef, CopyState, FIRST_ID, Record};
-use super::replace::Slot;
-use super::versions::{Head, Subject};
-use crate::area::common::{DeviceNumber, TrackingError, Version};
+use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
+use crate::area::messages::queue::Entry;
+use crate::area::messages::tracking::Tracking;
+use crate::area::messages::tracking::extras::Selection;
+use crate::area::messages::tracking::marks::{Mark, Receipt};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Record};
+use crate::area::messages::tracking::replace::Slot;
+use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::transaction::Transaction;
+use crate::area::registry::Recipient;
 
 impl Tracking {
     /// Records that a device has confirmed a copy in this record.
-    pub(super) fn on_delivered(&mut self, id: Id, number: DeviceNumber) {
+    pub(crate) fn on_delivered(&mut self, id: Id, number: DeviceNumber) {
         let Some(record) = self.records.get(id).filter(|record| record.key.is_some()) else { return };
         let version = record.version();
         self.versions.set_held(Slot::new(number, record).key(), number, version);
@@ -28,118 +29,178 @@ impl Tracking {
         }
     }
 
-    /// Returns whether a device holds a later version than a message whose id says nothing about its age.
-    pub(super) fn holds_later(&self, number: DeviceNumber, record: &Record) -> bool {
-        let Some(Subject { key, put_time, .. }) = Subject::of(record) else { return false };
-        self.versions.held(key, put_time, number).is_some_and(|(version, head)| {
-            head.put_time().compare(put_time).is_gt() && self.versions.mark(version, number) != Mark::Unserved
-        })
-    }
-
-    /// Makes a device's turn for a version count no longer, so that it can get that one or an older one.
-    pub(super) fn void(&mut self, version: Version, number: DeviceNumber) {
-        if self.versions.mark(version, number) == Mark::Unserved {
+    /// Marks a version as owed again, if a device's copy ends unsent and the version can still be wanted.
+    pub(super) fn on_copy_dropped(&mut self, id: Id, number: DeviceNumber, outcome: Outcome) {
+        let Some(record) = self.records.get(id).filter(|record| !record.is_cancelled && !record.is_retry())
+        else {
             return;
-        }
-        self.versions.set_mark(version, number, Mark::Unserved);
-        self.versions.set_receipt_unless_held(version, number, Receipt::Again);
-
-        let Some(subject) = self.versions.get(version).and_then(|head| head.subject) else { return };
-        let slot = Slot::with_key(number, subject.key);
-        let is_own_and_finished = |at: &CopyRef| {
-            self.records.get(at.record).and_then(Record::version) == Some(version)
-                && self.records.copy_at(*at).is_some_and(|copy| !copy.state.is_pending())
         };
-        let latest = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
-        for at in Vec::from_iter(latest.filter(is_own_and_finished)) {
-            self.records.forget_replaceable(slot, at);
+        let Some((version, head)) = record.version().zip(self.head_of(record)) else { return };
+        let is_withheld = outcome == Outcome::Cancelled && head.is_halted;
+        let is_lost = matches!(outcome, Outcome::Replaced | Outcome::Expired | Outcome::Displaced);
+        if is_withheld && !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
+            self.records.change_extras(id, |extras| extras.was_halted = true);
+        }
+        if head.is_in_use()
+            && (is_withheld || is_lost && head.is_retained)
+            && self.versions.mark(version, number) != Mark::Failed
+        {
+            self.versions.set_mark(version, number, Mark::Owed);
         }
     }
 
-    /// Has a holder of a version that was rolled back given the older ones that are current. Repeating it changes nothing.
-    pub(super) fn take_back_if_recalled(&mut self, version: Version, number: DeviceNumber) {
-        let Some(head) = self.versions.get(version).filter(|head| head.is_recalled) else { return };
-        let Some(subject) = head.subject else { return };
-        if self.versions.receipt(version, number) != Receipt::Held
-            || self.versions.mark(version, number) == Mark::Unserved
-        {
+    /// Marks the versions as served that a device's finished copy covers. If that is a version too, a current one that the device
+    /// has never been owed stays unserved, because it may change to that group.
+    pub(super) fn cover_older(&mut self, at: CopyRef, any_key: bool) {
+        let Some(record) = self.records.get(at.record).filter(|_| !self.versions.is_empty()) else { return };
+        let Some(DeviceCopy { number, state, .. }) = self.records.copy_at(at) else { return };
+        if state.is_pending() || state.has_lapsed() {
             return;
         }
-
-        self.void(version, number);
-        let in_use = self.versions.in_use_with(subject.key, false);
-        for (older, head) in Vec::from_iter(in_use.filter(|(_, it)| it.put_time() <= subject.put_time)) {
-            if head.is_current || head.is_previous {
-                self.void(older, number);
-            } else if self.versions.mark(older, number) != Mark::Unserved {
-                self.versions.set_mark(older, number, Mark::Owed);
-            }
-            self.recheck(older, head);
-        }
-    }
-
-    /// Has the members of a version's group checked again, if it is current.
-    fn recheck(&mut self, version: Version, head: Head) {
-        let records = self.records.with_msg_id(head.msg_id, FIRST_ID);
-        let own = records.filter(|(id, it)| it.version() == Some(version) && self.kept.current.contains(id));
-        self.kept.unchecked.extend(own.map(|(id, _)| id));
-    }
-
-    /// Checks that a message can be rolled back.
-    pub(crate) fn check_rollback(&self, msg_id: MsgId) -> Result<(), TrackingError> {
-        let has_key = self.versions.with_msg_id(msg_id).any(|(_, head)| head.subject.is_some());
-        if has_key { Ok(()) } else { Err(TrackingError::NoVersion(msg_id)) }
-    }
-
-    /// Derives the receipts that version 0.1.14 has not stored. A device that has had its turn holds the version, unless a
-    /// record says otherwise. No mark changes, so nothing is sent.
-    pub(super) fn derive_receipts(&mut self) {
-        let mut old = Vec::from_iter(self.versions.iter().filter(|(_, head)| !head.has_receipts));
-        old.sort_by_key(|(_, head)| head.put_time());
-        for (version, head) in old {
-            self.versions.set_has_receipts(version);
-            let Some(subject) = head.subject else { continue };
-            let records = self.records.with_msg_id(head.msg_id, FIRST_ID);
-            let own = records.filter(|(_, record)| record.version() == Some(version));
-            let copies = own.flat_map(|(id, _)| self.records.copies(CopyRef::all_in(id)));
-            let states = BTreeMap::from_iter(copies.map(|(.., copy)| (copy.number, copy.state)));
-
-            let served = [Mark::Served, Mark::Failed].map(|mark| self.versions.devices_with(version, mark));
-            for number in Vec::from_iter(served.into_iter().flatten()) {
-                match states.get(&number) {
-                    None | Some(CopyState::Delivered) => {
-                        let is_last =
-                            !self.has_confirmed_later(Slot::with_key(number, subject.key), subject.put_time);
-                        self.versions.set_held(subject.key, number, is_last.then_some(version));
-                    }
-                    Some(state) if state.is_pending() => {}
-                    Some(_) => self.versions.set_receipt(version, number, Receipt::Stopped),
+        let is_covered = |&(version, head): &(Version, Head)| {
+            head.subject.is_some_and(|subject| record.put_time().compare(subject.put_time).is_gt())
+                && match self.versions.mark(version, number) {
+                    Mark::Owed => true,
+                    Mark::Unserved => !head.is_current || record.version().is_none(),
+                    Mark::Served | Mark::Failed => false,
                 }
+        };
+        let in_use = self.versions.in_use_with(Slot::new(number, record).key(), any_key);
+        let receipt = if state == CopyState::Delivered { Receipt::None } else { Receipt::Stopped };
+        for (version, _) in Vec::from_iter(in_use.filter(is_covered)) {
+            self.versions.set_mark(version, number, Mark::Served);
+            self.versions.set_receipt_unless_held(version, number, receipt);
+        }
+    }
+
+    /// Does that for each device whose latest copy is in a record that is about to be deleted.
+    pub(crate) fn cover_older_than_record(&mut self, id: Id) {
+        let Some(record) = self.records.get(id).filter(|record| record.totals.replaceable > 0) else {
+            return;
+        };
+        let any_key = record.key.is_none();
+        let key = Slot::new(DeviceNumber::NONE, record).key();
+        if self.versions.in_use_with(key, any_key).next().is_none() {
+            return;
+        }
+        let latest = self.records.copies(CopyRef::all_in(id)).filter(|(.., copy)| copy.is_replaceable);
+        for at in Vec::from_iter(latest.map(|(at, ..)| at)) {
+            self.cover_older(at, any_key);
+        }
+    }
+
+    /// Records that a device's version is unknown, because it has taken a copy of one to a peer.
+    fn forget_held(&mut self, moved: Version, number: DeviceNumber) {
+        let Some(subject) = self.versions.get(moved).and_then(|head| head.subject) else { return };
+        self.versions.set_held(subject.key, number, None);
+        for (version, _) in Vec::from_iter(self.versions.in_use_with(subject.key, false)) {
+            if self.mark(version, number) != Mark::Unserved {
+                self.versions.set_receipt(version, number, Receipt::Again);
             }
         }
     }
 
-    fn has_confirmed_later(&self, slot: Slot, put_time: PutTime) -> bool {
-        self.records.replaceable.range(slot.copies(false)).any(|(_, at)| {
-            self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
-                && self.records.get(at.record).is_some_and(|it| it.put_time().compare(put_time).is_gt())
-        })
+    /// Lets a device have new copies of the versions that matched none of its subscriptions.
+    pub(crate) fn forget_unmatched(&mut self, number: DeviceNumber) {
+        self.unmatched
+            .extract_if((number, Version(0))..=(number, Version(u64::MAX)), |_| true)
+            .for_each(drop);
     }
 }
 
 impl Messages {
-    /// Makes the previous version current in place of a message, and returns that message's holders to it. Cancel it afterwards.
-    pub(super) fn recall(&mut self, msg_id: MsgId, tx: &mut Transaction) {
-        for (version, _) in Vec::from_iter(self.tracking.versions.with_msg_id(msg_id)) {
-            self.restore_previous(version, tx);
-            self.tracking.versions.update(version, msg_id, self.now.wall_ms, |head| {
-                head.is_recalled = true;
-                head.is_running = false;
-                head.was_current = true;
-            });
-            for number in Vec::from_iter(self.tracking.versions.devices_with(version, Receipt::Held)) {
-                self.tracking.take_back_if_recalled(version, number);
+    /// Updates the marks for a copy that is about to end.
+    pub(in crate::area::messages) fn on_copy_ending(
+        &mut self,
+        number: DeviceNumber,
+        entry: &Entry,
+        outcome: Outcome,
+    ) {
+        let tracking = &mut self.tracking;
+        let found = if tracking.versions.is_empty() { None } else { tracking.records.find(entry.id) };
+        let Some(at) = found else { return };
+        let Some(version) = tracking.records.get(at.record).and_then(Record::version) else { return };
+        let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
+        match outcome {
+            Outcome::Replaced | Outcome::Cancelled if is_waiting => {
+                tracking.on_copy_dropped(at.record, number, outcome);
             }
+            // A new copy of one that its device has deferred would start the count for the delivery limit again.
+            Outcome::Expired | Outcome::Displaced if is_waiting && entry.deliveries() == 0 => {
+                tracking.on_copy_dropped(at.record, number, outcome);
+                if self.mailboxes[number].is_unmatched(entry.id) {
+                    tracking.unmatched.insert((number, version));
+                }
+            }
+            _ if outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded => {
+                tracking.forget_held(version, number);
+            }
+            _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
+            _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),
+        }
+    }
+
+    /// Records that a member has had its turn in a release. A new copy at `copy` stands for those that were dropped.
+    pub(crate) fn mark_served(&mut self, original: Id, number: DeviceNumber, copy: Option<CopyRef>) {
+        let Some((version, _)) = self.tracking.selection(original) else { return };
+        if let Some(copy) = copy {
+            self.tracking.repeated.entry(version).or_default().insert(number, copy);
+        }
+        if self.tracking.versions.receipt(version, number) == Receipt::Again {
+            self.tracking.versions.set_receipt(version, number, Receipt::None);
+        }
+        self.tracking.versions.set_mark(version, number, Mark::Served);
+    }
+
+    /// Records that a device from a peer gets no copy of a current message, because a move is not a join.
+    pub(crate) fn skip_for_arrival(&mut self, current: Id, number: DeviceNumber) {
+        let Some((version, _)) = self.tracking.selection(current) else { return };
+        if matches!(self.tracking.mark(version, number), Mark::Unserved | Mark::Owed) {
+            self.tracking.versions.set_mark(version, number, Mark::Served);
+            self.tracking.versions.set_receipt_unless_held(version, number, Receipt::Again);
+        }
+    }
+
+    /// Records that a member has had a wave's message already.
+    pub(crate) fn note_omitted(&mut self, original: Id) {
+        if let Some((_, Selection::All)) = self.tracking.selection(original) {
+            self.tracking.records.change_extras(original, |extras| extras.has_omitted = true);
+        }
+    }
+
+    /// Records that a member's copy would be obsolete. A device that is to get the version again has been counted already.
+    pub(crate) fn skip_obsolete(
+        &mut self,
+        original: Id,
+        number: DeviceNumber,
+        outcome: Outcome,
+        tx: &mut Transaction,
+    ) {
+        if let Some((version, _)) = self.tracking.selection(original) {
+            if self.tracking.is_counted(version, number) {
+                if self.tracking.versions.get(version).is_some_and(Head::is_in_use) {
+                    self.tracking.versions.set_mark(version, number, Mark::Owed);
+                }
+                return;
+            }
+            self.tracking.versions.set_mark(version, number, Mark::Served);
+        }
+        self.skip_copy(number, original, outcome, tx);
+        self.tracking.on_copy_dropped(original, number, outcome);
+    }
+
+    /// Updates a device's marks from its finished copies.
+    pub(crate) fn update_marks(&mut self, device: &Recipient) {
+        if self.tracking.versions.is_empty() {
+            return;
+        }
+        let records = &self.tracking.records;
+        let latest = records
+            .replaceable
+            .range(Slot::all_of(device.number))
+            .filter_map(|(_, at)| Some((*at, self.is_newest_only(device, &records.get(at.record)?.queue))));
+        for (at, any_key) in Vec::from_iter(latest) {
+            self.tracking.cover_older(at, any_key);
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Compares the version that a device has with the one that it should have (versions.md#which-version-a-device-has).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mq_wire::{MsgId, QName};
 
-use super::Tracking;
-use super::marks::{Mark, Receipt};
-use super::rank::PutTime;
-use super::record::{CopyState, FIRST_ID, Record};
-use super::replace::{Key, Slot};
-use super::versions::{Head, Subject};
 use crate::DeviceName;
 use crate::area::common::Version;
+use crate::area::messages::tracking::Tracking;
+use crate::area::messages::tracking::marks::{Mark, Receipt};
+use crate::area::messages::tracking::rank::PutTime;
+use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Record};
+use crate::area::messages::tracking::replace::{Key, Slot};
+use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::registry::{Recipient, Registry};
 
 /// The number of a version's devices after which the search for those that are stuck stops.
@@ -35,6 +35,8 @@ pub enum Difference {
     Stopped,
     /// An exit has left it out.
     Skipped,
+    /// It has come from a peer, where it may have got another version.
+    Moved,
     /// Its version is halted or cancelled.
     Withdrawn,
     /// The version that had replaced its copy was cancelled or has expired, and none is current.
@@ -96,23 +98,25 @@ impl Tracking {
     pub(crate) fn stuck(&self, registry: &Registry, is_member: IsMember<'_>) -> Vec<Stuck> {
         let stuck_with = |(version, head): (Version, Head)| {
             let key = head.subject?.key;
-            let (difference, mark, receipt) = match head {
+            let (difference, mark, receipts): (_, _, &[Receipt]) = match head {
                 Head { is_current: true, .. } => {
-                    (Difference::Stopped, Some(Mark::Failed), Some(Receipt::Stopped))
+                    (Difference::Stopped, Some(Mark::Failed), &[Receipt::Stopped, Receipt::Again])
                 }
-                Head { is_recalled: true, .. } => (Difference::Stranded, None, Some(Receipt::Held)),
-                Head { is_cancelled: true, .. } => (Difference::Withdrawn, Some(Mark::Failed), None),
-                Head { is_previous: true, .. } => (Difference::Uncovered, Some(Mark::Owed), None),
+                Head { is_recalled: true, .. } => (Difference::Stranded, None, &[Receipt::Held]),
+                Head { is_cancelled: true, .. } => (Difference::Withdrawn, Some(Mark::Failed), &[]),
+                Head { is_previous: true, .. } => (Difference::Uncovered, Some(Mark::Owed), &[]),
                 _ => return None,
             };
             let marked = mark.into_iter().flat_map(|mark| self.versions.devices_with(version, mark));
             let suspects =
-                marked.chain(receipt.into_iter().flat_map(|it| self.versions.devices_with(version, it)));
+                marked.chain(receipts.iter().flat_map(|it| self.versions.devices_with(version, *it)));
             let is_stuck = |device: &&Recipient| {
                 self.standing(device, key, is_member).is_some_and(|it| match it.difference {
                     Some(Difference::Stopped | Difference::Failed) => {
                         head.is_current && it.wanted == Some(head.msg_id)
                     }
+                    // It was away when the version became current.
+                    Some(Difference::Moved) => it.has.is_some() && it.wanted == Some(head.msg_id),
                     Some(Difference::Withdrawn) => {
                         difference == Difference::Withdrawn && it.has == Some(head.msg_id)
                     }
@@ -128,10 +132,12 @@ impl Tracking {
         self.versions.iter().filter_map(stuck_with).collect()
     }
 
-    /// Counts the devices that get another version, or keep this one, if a message is rolled back.
+    /// Counts the devices that get another version, or keep this one, if a message is rolled back. Those whose copy is in doubt
+    /// count as having it.
     pub(crate) fn predict_rollback(
         &self,
         msg_id: MsgId,
+        in_doubt: &BTreeSet<u32>,
         registry: &Registry,
         is_member: IsMember<'_>,
     ) -> RollbackCounts {
@@ -141,7 +147,8 @@ impl Tracking {
             let restored = self.restored_in_place_of(version).and_then(|id| self.records.get(id)?.version());
             for device in registry.iter().filter(|device| device.belongs_here()) {
                 let held = self.versions.held(key, PutTime::default(), device.number);
-                let holds_it = held.is_some_and(|(held, _)| held == version);
+                let holds_it =
+                    held.is_some_and(|(held, _)| held == version) || in_doubt.contains(&device.number.0);
                 let others = self.versions.in_use_with(key, false).filter(|(other, it)| {
                     *other != version && (self.is_for(*other, it, device) || Some(*other) == restored)
                 });
@@ -245,7 +252,8 @@ impl Tracking {
                     (Mark::Unserved, _) => Some(Difference::Waiting),
                     (Mark::Owed, _) if !is_refused => Some(Difference::Dropped),
                     (Mark::Owed, _) | (_, Receipt::Stopped) => Some(Difference::Stopped),
-                    // Otherwise it has had a later message whose record is gone, or has come from a peer.
+                    (_, Receipt::Again) => Some(Difference::Moved),
+                    // Otherwise it has had a later message whose record is gone.
                     _ => held.map(|_| Difference::Skipped),
                 };
         } else {
