@@ -17,7 +17,7 @@ use crate::{GATEWAY, http};
 /// What each till has received, by its own record: the text and the MsgId.
 type Tills = BTreeMap<String, Vec<(String, String)>>;
 
-/// Lets shops take what waits for them, and report on it. Only the pilots can load the bad list.
+/// Lets shops take what waits for them, and report on it. Only those that are open at night can load the bad list.
 fn visit<'a>(gateway: &Service, shops: impl IntoIterator<Item = &'a String>, tills: &mut Tills) {
     for shop in shops {
         let device = format!("/v1/devices/{shop}");
@@ -53,13 +53,12 @@ fn bad_list_is_stopped_in_the_morning_rolled_back_and_corrected() {
     let count = tools::count(1_500, 100);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let config = format!("{LISTED}[[group]]\nname = 'pilot'\npattern = 'SHOP*00'");
-    let mut gateway = remote::gateway(GATEWAY, &hq, "", &config).with_protocols();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", LISTED).with_protocols();
     gateway.restart();
     let shops = Vec::from_iter((1..=count).map(|number| format!("SHOP{number:04}")));
     let mut tills = Tills::from_iter(shops.iter().map(|shop| (shop.clone(), Vec::new())));
     std::fs::write(gateway.folder().join("shops"), shops.join("\n")).unwrap();
-    succeeds(&gateway, "devices add --file shops", "");
+    succeeds(&gateway, "devices add --file shops && gw groups add pilot $(grep '00$' shops)", "");
     let (open_at_night, closed): (Vec<_>, Vec<_>) = shops.iter().partition(|shop| shop.ends_with('0'));
 
     let options = [format!("-Dport={}", hq.mq().port()), format!("-Dwait={}", TIMEOUT.as_millis())];

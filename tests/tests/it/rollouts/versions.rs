@@ -97,6 +97,7 @@ fn wave_spares_a_shop_with_a_later_version_whose_record_is_gone() {
             http::receive(owner, pilot);
         }
         wait_for_report(hub, &rollout, "/counts/waiting", 1);
+        assert_eq!(report(hub, &rollout)["counts"]["replaced"], 1);
         assert_eq!([received(owner, "SHOP3"), received(owner, "SHOP4")].concat(), ["rollout"]);
     });
 }

@@ -275,6 +275,9 @@ impl CopyStep<'_> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
+        if self.messages.count_if_covered(self.original, member.number, self.tx) {
+            return Ok(());
+        }
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
         if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
             self.messages.note_if_outranked_on_arrival(member, self.original);

@@ -100,7 +100,9 @@ impl Groups {
         let is_selected = tracking.selection(original).is_none_or(|(version, selection)| {
             match (selection, tracking.mark(version, device.number)) {
                 (Selection::Failed, mark) => mark == Mark::Failed,
-                (_, Mark::Served | Mark::Failed) => false,
+                (_, Mark::Served | Mark::Failed) if !tracking.is_covered_early(version, device.number) => {
+                    false
+                }
                 (Selection::All, _) | (_, Mark::Owed) => true,
                 (Selection::Group(group), _) => {
                     self.get(&group).is_some_and(|group| group.contains(device, None))

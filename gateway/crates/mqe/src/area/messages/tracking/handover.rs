@@ -7,11 +7,11 @@ use store::{Batch, Id, NewMessage};
 use super::Tracking;
 use super::extras::Extras;
 use super::intake::NewRecord;
-use super::marks::{Bits, Mark, Receipt};
+use super::marks::{Bits, Mark, Receipt, Reminders};
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
-use super::versions::{Head, StoredHead};
+use super::versions::Head;
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::transaction::Transaction;
@@ -26,6 +26,7 @@ const CONFIRMED_MAX: usize = 100;
 /// The bits that follow those of a mark. Version 0.1.14 ignores them, and sets none.
 const RECEIPT_SHIFT: u32 = 2;
 const HAS_RECEIPT: u8 = 1 << 4;
+const REMINDERS_SHIFT: u32 = 5;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
 /// A copy that does not count at the new gateway. That needs it to accept a repeat of its result, or if it has none, to withhold
@@ -126,7 +127,7 @@ impl Messages {
         let mut out = Vec::new();
         for (version, head) in self.tracking.versions.iter().filter(|(_, head)| head.subject.is_some()) {
             out.put_u64(version.0);
-            StoredHead { head, joined: Vec::new() }.write(&mut out);
+            head.write_whole(&mut out);
         }
         out
     }
@@ -134,7 +135,7 @@ impl Messages {
     /// Takes over those versions, after the current and previous messages.
     pub(super) fn import_versions(&mut self, mut bytes: &[u8]) {
         while let Ok(version) = bytes.try_get_u64().map(Version)
-            && let Some(StoredHead { head: theirs, .. }) = StoredHead::read(&mut bytes)
+            && let Some(theirs) = Head::read_whole(&mut bytes)
         {
             self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
                 if head.subject.is_none() {
@@ -161,7 +162,8 @@ impl Messages {
                 out.put_u8(MARK);
                 out.put_u64(version.0);
                 head.write(&mut out);
-                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT);
+                let reminders = tracking.versions.reminders(version, number).bits() << REMINDERS_SHIFT;
+                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | reminders);
             }
         }
         for at in tracking.last_confirmed(number) {
@@ -214,6 +216,8 @@ impl Messages {
             let receipt = if is_assumed { Receipt::Held } else { Receipt::from_bits(bits >> RECEIPT_SHIFT) };
             self.tracking.versions.set_mark(version, to.number, Mark::from_bits(*bits));
             self.tracking.versions.set_receipt(version, to.number, receipt);
+            let reminders = Reminders::from_bits(bits >> REMINDERS_SHIFT);
+            self.tracking.versions.change_reminders(version, to.number, |own| *own = reminders);
         }
         for (version, ..) in imported.versions {
             self.tracking.take_back_if_recalled(version, to.number);

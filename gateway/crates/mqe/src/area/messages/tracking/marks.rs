@@ -1,4 +1,4 @@
-//! What each version is to each device, in four bits. They outlast the delivery records, and move with a device.
+//! What each version is to each device, in six bits. They outlast the delivery records, and move with a device.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use crate::area::common::{DeviceNumber, Version, keys};
 
 /// The number of devices that share one key.
 const CHUNK: u32 = 512;
-/// The index of the first chunk of receipts. Version 0.1.14 takes those for the marks of devices that cannot exist.
-const FIRST_RECEIPTS: u32 = 1 << 31;
+/// The number of chunks for each kind of value. Version 0.1.14 takes the later kinds for the marks of devices that cannot exist.
+const CHUNKS_PER_KIND: u32 = 1 << 30;
 /// The lower bit of each pair in a byte.
 const LOW_BITS: u8 = 0b0101_0101;
 
@@ -40,6 +40,15 @@ pub(super) enum Receipt {
     Again,
 }
 
+/// What a device's next turn must take into account. The order is part of the stored format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Reminders {
+    /// Whether it has joined the version's group while it had another group's, which it may leave later.
+    pub(super) has_joined: bool,
+    /// Whether a later message has made it served before its turn, at which it must still be counted.
+    pub(super) is_uncounted: bool,
+}
+
 /// A value of two bits that is stored for each version and device.
 pub(super) trait Bits: Copy {
     const FIRST_CHUNK: u32;
@@ -62,11 +71,25 @@ impl Bits for Mark {
 }
 
 impl Bits for Receipt {
-    const FIRST_CHUNK: u32 = FIRST_RECEIPTS;
+    const FIRST_CHUNK: u32 = 2 * CHUNKS_PER_KIND;
     const ALL: [Self; 4] = [Self::None, Self::Held, Self::Stopped, Self::Again];
 
     fn bits(self) -> u8 {
         self as u8
+    }
+}
+
+impl Bits for Reminders {
+    const FIRST_CHUNK: u32 = CHUNKS_PER_KIND;
+    const ALL: [Self; 4] = [
+        Self { has_joined: false, is_uncounted: false },
+        Self { has_joined: true, is_uncounted: false },
+        Self { has_joined: false, is_uncounted: true },
+        Self { has_joined: true, is_uncounted: true },
+    ];
+
+    fn bits(self) -> u8 {
+        u8::from(self.has_joined) | u8::from(self.is_uncounted) << 1
     }
 }
 
@@ -102,7 +125,7 @@ impl Marks {
     /// Iterates over the devices that have a value other than the first, including removed ones.
     pub(super) fn with<B: Bits>(&self, version: Version, value: B) -> impl Iterator<Item = DeviceNumber> {
         let chunks =
-            self.chunks.range((version, B::FIRST_CHUNK)..=(version, B::FIRST_CHUNK + (FIRST_RECEIPTS - 1)));
+            self.chunks.range((version, B::FIRST_CHUNK)..=(version, B::FIRST_CHUNK + (CHUNKS_PER_KIND - 1)));
         let has_value = move |byte: &u8| {
             let differences = byte ^ (value.bits() * LOW_BITS);
             !(differences | differences >> 1) & LOW_BITS != 0

@@ -1,14 +1,13 @@
 //! The retained messages and rollouts, and which of them each device has had and holds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut};
 use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Commit;
 
-use super::marks::{Bits, Mark, Marks, Receipt, head_key};
+use super::marks::{Bits, Mark, Marks, Receipt, Reminders, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
 use super::replace::{Key, Slot};
@@ -65,14 +64,6 @@ pub(super) struct Head {
     pub(super) subject: Option<Subject>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct StoredHead {
-    #[serde(flatten)]
-    pub(super) head: Head,
-    #[serde(default)]
-    pub(super) joined: Vec<u32>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     heads: BTreeMap<Version, Head>,
@@ -82,8 +73,6 @@ pub(super) struct Versions {
     by_key: BTreeSet<(Key, PutTime, Version)>,
     /// The devices that may be owed a current version.
     owing: BTreeSet<DeviceNumber>,
-    /// The devices that joined a version's group while they had another group's.
-    joined: BTreeSet<(Version, DeviceNumber)>,
     changed_heads: BTreeSet<Version>,
 }
 
@@ -117,23 +106,19 @@ impl Head {
             bytes.try_get_u32().ok()?.to_be_bytes().map(|flag| flag != 0);
         Some(Self { msg_id, is_rollout, is_running, is_current, was_current, changed_ms, ..Self::default() })
     }
-}
 
-impl StoredHead {
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
-        self.head.write(out);
+    /// Like [`Self::write`], followed by the other fields.
+    pub(super) fn write_whole(&self, out: &mut Vec<u8>) {
+        self.write(out);
         put_packed(self, out);
     }
 
-    pub(super) fn read(bytes: &mut &[u8]) -> Option<Self> {
-        let Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, .. } =
-            Head::read(bytes)?;
-        let Self { mut head, joined } = if bytes.is_empty() { Self::default() } else { read_packed(bytes)? };
+    pub(super) fn read_whole(bytes: &mut &[u8]) -> Option<Self> {
+        let Self { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, .. } =
+            Self::read(bytes)?;
+        let mut head = if bytes.is_empty() { Self::default() } else { read_packed(bytes)? };
         head.is_retained |= is_current;
-        Some(Self {
-            head: Head { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, ..head },
-            joined,
-        })
+        Some(Self { msg_id, changed_ms, is_rollout, is_running, is_current, was_current, ..head })
     }
 }
 
@@ -143,9 +128,7 @@ impl Versions {
         if !key.is_empty() {
             return self.marks.recover(version, key, value);
         }
-        let StoredHead { head, joined } = StoredHead::read(&mut value)?;
-        self.insert(version, head);
-        self.joined.extend(joined.into_iter().map(|number| (version, DeviceNumber(number))));
+        self.insert(version, Head::read_whole(&mut value)?);
         Some(())
     }
 
@@ -193,15 +176,21 @@ impl Versions {
         })
     }
 
-    pub(super) fn has_joined(&self, version: Version, number: DeviceNumber) -> bool {
-        self.joined.contains(&(version, number))
+    pub(super) fn reminders(&self, version: Version, number: DeviceNumber) -> Reminders {
+        self.marks.get(version, number)
     }
 
-    pub(super) fn set_joined(&mut self, version: Version, number: DeviceNumber, has_joined: bool) {
-        let entry = (version, number);
-        let has_changed = if has_joined { self.joined.insert(entry) } else { self.joined.remove(&entry) };
-        if has_changed {
-            self.changed_heads.insert(version);
+    pub(super) fn change_reminders(
+        &mut self,
+        version: Version,
+        number: DeviceNumber,
+        change: impl FnOnce(&mut Reminders),
+    ) {
+        let before = self.reminders(version, number);
+        let mut after = before;
+        change(&mut after);
+        if after != before && self.heads.contains_key(&version) {
+            self.marks.set(version, number, after);
         }
     }
 
@@ -325,10 +314,8 @@ impl Versions {
 
     pub(super) fn save(&mut self, commit: &mut Commit) {
         while let Some(version) = self.changed_heads.pop_first() {
-            let head = self.heads[&version];
-            let joined = self.joined.range(all_devices(version)).map(|(_, number)| number.0).collect();
             let mut value = Vec::new();
-            StoredHead { head, joined }.write(&mut value);
+            self.heads[&version].write_whole(&mut value);
             commit.set(head_key(version), value);
         }
         self.marks.save(commit);
@@ -358,7 +345,6 @@ impl Versions {
             self.by_key.remove(&(subject.key, subject.put_time, version));
         }
         self.changed_heads.remove(&version);
-        self.joined.extract_if(all_devices(version), |_| true).for_each(drop);
         self.marks.remove(version, commit);
         commit.remove(head_key(version));
         true
@@ -388,8 +374,4 @@ impl Versions {
         }
         self.heads.insert(version, head);
     }
-}
-
-fn all_devices(version: Version) -> RangeInclusive<(Version, DeviceNumber)> {
-    (version, *DeviceNumber::ALL.start())..=(version, *DeviceNumber::ALL.end())
 }

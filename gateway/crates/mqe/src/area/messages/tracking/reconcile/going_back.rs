@@ -153,12 +153,12 @@ impl Messages {
     /// Remembers that a device joins a version's group while it has had another group's, which it may leave later.
     pub(crate) fn note_join(&mut self, version: Version, number: DeviceNumber) {
         if self.tracking.rival_groups(version, number).next().is_some() {
-            self.tracking.versions.set_joined(version, number, true);
+            self.tracking.versions.change_reminders(version, number, |it| it.has_joined = true);
         }
     }
 
     pub(crate) fn has_joined(&self, version: Version, number: DeviceNumber) -> bool {
-        self.tracking.versions.has_joined(version, number)
+        self.tracking.versions.reminders(version, number).has_joined
     }
 
     /// Lets a device that has joined a version's group get it, although it has had later ones from groups that it has left.
@@ -201,7 +201,7 @@ impl Messages {
         }
         left_versions.into_iter().for_each(|left| self.tracking.void(left, number));
         let versions = &mut self.tracking.versions;
-        versions.set_joined(version, number, false);
+        versions.change_reminders(version, number, |it| it.has_joined = false);
         if !has_it && versions.mark(version, number) == Mark::Served {
             versions.set_mark(version, number, Mark::Owed);
         }

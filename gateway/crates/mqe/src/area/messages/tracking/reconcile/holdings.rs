@@ -68,6 +68,9 @@ impl Tracking {
         let in_use = self.versions.in_use_with(Slot::new(number, record).key(), any_key);
         let receipt = if state == CopyState::Delivered { Receipt::None } else { Receipt::Stopped };
         for (version, _) in Vec::from_iter(in_use.filter(is_covered)) {
+            if !self.is_counted(version, number) {
+                self.versions.change_reminders(version, number, |it| it.is_uncounted = true);
+            }
             self.versions.set_mark(version, number, Mark::Served);
             self.versions.set_receipt_unless_held(version, number, receipt);
         }
@@ -149,6 +152,7 @@ impl Messages {
         if self.tracking.versions.receipt(version, number) == Receipt::Again {
             self.tracking.versions.set_receipt(version, number, Receipt::None);
         }
+        self.tracking.versions.change_reminders(version, number, |it| it.is_uncounted = false);
         self.tracking.versions.set_mark(version, number, Mark::Served);
     }
 

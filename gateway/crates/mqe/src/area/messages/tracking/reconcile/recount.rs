@@ -6,6 +6,7 @@ use store::Id;
 
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
@@ -13,6 +14,7 @@ use crate::area::messages::tracking::record::{CopyRef, CopyState, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::results::ResultState;
 use crate::area::messages::tracking::versions::Head;
+use crate::area::messages::transaction::Transaction;
 
 /// For each version, the devices that get a further copy, with the place from which it is appended.
 pub(crate) type RepeatedCopies = BTreeMap<Version, BTreeMap<DeviceNumber, CopyRef>>;
@@ -25,6 +27,11 @@ impl Tracking {
             Mark::Unserved => self.versions.receipt(version, number) != Receipt::None,
             Mark::Served | Mark::Failed => false,
         }
+    }
+
+    /// Returns whether a later message has covered a version before the device's turn, which is still to come.
+    pub(crate) fn is_covered_early(&self, version: Version, number: DeviceNumber) -> bool {
+        self.mark(version, number) == Mark::Served && self.versions.reminders(version, number).is_uncounted
     }
 
     /// Returns the version of a retried dead letter that no record counts, if that was cancelled or its device has another copy.
@@ -115,6 +122,22 @@ impl Tracking {
 }
 
 impl Messages {
+    /// Counts a member's copy as replaced if it is covered early. Returns whether it is.
+    pub(crate) fn count_if_covered(
+        &mut self,
+        original: Id,
+        number: DeviceNumber,
+        tx: &mut Transaction,
+    ) -> bool {
+        let version = self.tracking.selection(original).map(|(version, _)| version);
+        let Some(version) = version.filter(|it| self.tracking.is_covered_early(*it, number)) else {
+            return false;
+        };
+        self.tracking.versions.change_reminders(version, number, |it| it.is_uncounted = false);
+        self.skip_copy(number, original, Outcome::Replaced, tx);
+        true
+    }
+
     /// Returns the place of the next copy of a group's original, if the device has had one of its version before.
     pub(crate) fn place_of_repeat(&self, original: Id, number: DeviceNumber) -> Option<CopyRef> {
         self.tracking
