@@ -16,7 +16,7 @@ use crate::tests::simulation::world::FAULT_MS_MAX;
 
 /// The time that an undisturbed gateway may take to act on a scheduled message.
 const DELAY_MAX: Duration = Duration::from_secs(3);
-/// The time for which overdue messages may wait for a source's backlog (rollouts.md#scheduling).
+/// The time for which overdue messages may wait for a source's backlog (scheduling.md).
 const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Model<'_> {
