@@ -54,6 +54,8 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_at_hub: bool,
     /// The number of slots for which it is copied or in transit, if it is for a group.
     pub(in crate::core) group_slots: Option<usize>,
+    /// Whether some of those copies are held, so that it stays watched after its own deletion.
+    pub(in crate::core) has_held_copies: bool,
 }
 
 /// The outcome of a watched message.
@@ -108,6 +110,8 @@ pub(in crate::core) struct WatchedMessages {
     overdue_for_groups: BTreeSet<Id>,
     /// The messages whose keys others have taken, until their return has begun.
     superseded: BTreeSet<Id>,
+    /// The messages with [`Risks::has_held_copies`].
+    with_held_copies: BTreeSet<Id>,
     /// The number of devices when the parked messages were last checked.
     devices_checked: usize,
     /// The messages that a restart or the current batch has deleted on their way.
@@ -192,7 +196,7 @@ impl WatchedMessages {
         }
     }
 
-    /// Stops watching a parked or held message that continues as another record.
+    /// Stops watching a parked or held message that continues as another record, or a group's whose held copy does.
     pub(in crate::core) fn forget(&mut self, record: Id, commit: &mut Commit) {
         self.remove(record, commit);
     }
@@ -228,8 +232,7 @@ impl WatchedMessages {
         message.risks.is_offered.then_some(&message.trail)
     }
 
-    /// Stops watching a group's message if a copy is in a device's queue, or held for one. Call it after each step, before a
-    /// device can reject that.
+    /// Stops watching a group's message if a copy is in a device's queue. Call it after each step, before a device can reject that.
     pub(in crate::core) fn check_copies(
         &mut self,
         original: Id,
@@ -237,11 +240,17 @@ impl WatchedMessages {
         area: &Area,
         batch: &mut Batch,
     ) {
-        if self.messages.contains_key(&original) && (has_held || has_reached_a_member(original, area)) {
-            let mut commit = Commit::default();
+        let Some(message) = self.messages.get_mut(&original) else { return };
+        let mut commit = Commit::default();
+        if has_reached_a_member(original, area) {
             self.remove(original, &mut commit);
-            batch.commit(commit);
+        } else if has_held && self.with_held_copies.insert(original) {
+            message.risks.has_held_copies = true;
+            commit.changes.push(message.to_change(original));
+        } else {
+            return;
         }
+        batch.commit(commit);
     }
 
     /// Stops watching the messages that have expired or been deleted, and returns the changes to their keys.
@@ -285,6 +294,10 @@ impl WatchedMessages {
             }
         }
         let ended = lost.into_iter().map(|id| (id, true)).chain(deletions(batch.ops()).map(|id| (id, false)));
+        let mut ended = Vec::from_iter(ended.filter(|(id, _)| !self.with_held_copies.contains(id)));
+        ended.extend(
+            self.with_held_copies.iter().filter(|id| !area.has_copies_to_come(**id)).map(|id| (*id, false)),
+        );
         for (id, is_lost) in ended {
             let parked_for = self.parked_for(id);
             let Some(message) = self.remove(id, commit) else { continue };
@@ -405,6 +418,7 @@ impl WatchedMessages {
         } else if message.risks.is_superseded {
             self.superseded.insert(record);
         }
+        self.with_held_copies.extend(message.risks.has_held_copies.then_some(record));
         self.expiring.extend(message.risks.expiry_ms.map(|at| (at, record)));
         self.messages.insert(record, message);
     }
@@ -413,6 +427,7 @@ impl WatchedMessages {
         let message = self.messages.remove(&record)?;
         commit.remove(key_of(record));
         self.overdue_for_groups.remove(&record);
+        self.with_held_copies.remove(&record);
         if !self.by_claim.is_empty() {
             for claim in &message.trail.claims {
                 self.by_claim.remove(&(claim.private_key(), record));

@@ -127,6 +127,9 @@ impl Releases {
             unit,
         ) {
             Ok(report) => {
+                if let Some(original) = unit.stores.area.original_of_held(kept.id) {
+                    unit.stores.watched.forget(original, &mut unit.record);
+                }
                 placement.record_if_expired(kept, &message, unit);
                 put_arrival_report(report, to, origin, placement, unit);
                 return Ok(());

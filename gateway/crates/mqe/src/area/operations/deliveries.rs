@@ -5,7 +5,7 @@ use mq_wire::MsgId;
 use store::{Batch, Commit, Id, UnitId};
 
 use crate::area::Area;
-use crate::area::common::TrackingError;
+use crate::area::common::{PendingReport, TrackingError};
 use crate::area::messages::{
     CopyCounts, CopyRef, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats, Transaction,
 };
@@ -35,6 +35,19 @@ impl Area {
     #[doc(hidden)]
     pub fn original_of(&self, id: Id) -> Option<Id> {
         Some(self.messages.rank(id)).filter(|rank| *rank != id)
+    }
+
+    /// Returns the group message that a held message is a copy of.
+    #[doc(hidden)]
+    pub fn original_of_held(&self, id: Id) -> Option<Id> {
+        self.messages.tracking().original_of_held(id)
+    }
+
+    /// Returns whether a group's message has copies that are yet to be made, or are held behind a due message.
+    #[doc(hidden)]
+    pub fn has_copies_to_come(&self, original: Id) -> bool {
+        self.pending_report(original) == Some(PendingReport::Copies)
+            || self.messages.tracking().has_held_copies(original)
     }
 
     /// Counts the copies of a group's message in each state, if it has a record.

@@ -92,6 +92,11 @@ impl Tracking {
         })
     }
 
+    /// Returns the group's message whose copy is held under this id.
+    pub(crate) fn original_of_held(&self, id: Id) -> Option<Id> {
+        self.records.get(id)?.copy_of().map(CopyOf::original)
+    }
+
     pub(crate) fn is_being_copied(&self, msg_id: MsgId) -> bool {
         self.records.open_with_msg_id(msg_id).any(|record| record.is_copying)
     }
