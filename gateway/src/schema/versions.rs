@@ -47,6 +47,8 @@ pub(crate) struct RollbackReport {
     pub(crate) failures: BTreeMap<String, u64>,
     /// The number of devices that have it, and no version to return to.
     pub(crate) stranded: u64,
+    /// The number of devices that have taken it to a peer, where this rollback has no effect.
+    pub(crate) moved: u64,
 }
 
 impl From<VersionStanding> for VersionReport {
@@ -67,10 +69,10 @@ impl VersionReport {
 }
 
 impl From<RollbackCounts> for RollbackReport {
-    fn from(RollbackCounts { returning, failures, stranded, .. }: RollbackCounts) -> Self {
+    fn from(RollbackCounts { returning, failures, stranded, moved, .. }: RollbackCounts) -> Self {
         let [returning, failures] = [returning, failures]
             .map(|counts| counts.into_iter().map(|(id, count)| (id.to_string(), count)).collect());
-        Self { returning, failures, stranded }
+        Self { returning, failures, stranded, moved }
     }
 }
 
@@ -100,7 +102,11 @@ impl RollbackReport {
             let devices = human::count_with(self.stranded, "device has", "devices have");
             lines.push(format!("{devices} it, and no version to return to; send a new one"));
         } else if self.returning.is_empty() {
-            lines.push("no device has confirmed it as its latest version".to_owned());
+            lines.push("no device here has confirmed it as its latest version".to_owned());
+        }
+        if self.moved > 0 {
+            let devices = human::count_with(self.moved, "device has", "devices have");
+            lines.push(format!("warning: {devices} taken it to a peer; roll back that gateway's version too, or use `deliveries resend` there"));
         }
         lines
     }

@@ -286,13 +286,19 @@ impl<'a> Model<'a> {
 
     fn may_refuse_put(&self, message: &Message) -> bool {
         let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { return false };
-        // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has
-        // stopped.
+        // A QoS 0 publication does not wait for a full queue, for exits that an earlier put has stopped, or beside a put that
+        // waits for the outcome of its duplicate.
         let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
         let life = self.timeline(message).life;
         let mut earlier = self.history.iter().take_while(|entry| entry.at <= life.end);
+        let has_key = |put: &Message| {
+            put.put_key.is_some()
+                && put.due <= life.end
+                && matches!(put.route, Route::FromDevice { device: own, .. } if own == device)
+        };
         let was_blocked = self.count(message, &stopped_exits) > 0
-            && earlier.any(|entry| matches!(entry.event, Event::StoppedByExit | Event::RetriedByExit));
+            && (earlier.any(|entry| matches!(entry.event, Event::StoppedByExit | Event::RetriedByExit))
+                || self.scenario.messages.iter().any(has_key));
         let may_be_full = || {
             self.scenario.has_small_outbox()
                 || self.scenario.may_roam(device) && self.scenario.has(Feature::BlockedPutQueue)

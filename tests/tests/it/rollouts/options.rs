@@ -11,7 +11,7 @@ fn shop_that_leaves_a_group_follows_its_other_groups_only_if_that_group_says_so(
         succeeds(hub, "groups add promotion SHOP1 SHOP2 && gw groups add north SHOP3", "");
         let national = put_version(hub, "/all", "national", CURRENT, 3);
         assert_eq!(received(owner, "SHOP1"), ["national"]);
-        put_version(hub, "/promotion", "promotion", CURRENT, 2);
+        let promotion = put_version(hub, "/promotion", "promotion", CURRENT, 2);
         put_version(hub, "/north", "north", CURRENT, 1);
         assert_eq!(["SHOP1", "SHOP3"].map(|shop| received(owner, shop)), [["promotion"], ["north"]]);
 
@@ -20,7 +20,10 @@ fn shop_that_leaves_a_group_follows_its_other_groups_only_if_that_group_says_so(
         assert_eq!(all, ["national", "national", ""]);
         assert_eq!(report(hub, &national)["copies"], 3);
 
-        succeeds(hub, "groups add promotion SHOP1", "");
+        succeeds(hub, "groups add promotion SHOP1 SHOP2", "");
+        wait_for_report(hub, &promotion, "/counts/waiting", 2);
+        succeeds(hub, "groups remove promotion SHOP2", "");
+        assert_eq!(received(owner, "SHOP2"), [""; 0]);
         assert_eq!(received(owner, "SHOP1"), ["promotion"]);
     });
 }

@@ -1,7 +1,7 @@
 //! A bad version can be taken back, and the gateway says which version each shop has.
 
 use super::stopping::with_and_without_member;
-use super::versions::{CURRENT, WAVES, put_version, received};
+use super::versions::{CURRENT, WAVES, put_at_peer, put_version, received};
 use super::*;
 
 /// Returns each shop that is behind, with the version that it has, the one that it should have, and the difference.
@@ -18,6 +18,28 @@ fn wait_until_behind(hub: &Service, expected: &Value) {
         (behind(hub) == *expected || SystemTime::now() > deadline).then_some(())
     });
     assert_eq!(behind(hub), *expected);
+}
+
+fn reject_next(owner: &Service, shop: &str) {
+    let messages = format!("/v1/devices/{shop}/messages");
+    let next = http::call(owner, &format!("GET {messages}/next"), &[], "");
+    http::call(owner, &format!("POST {messages}/{}/reject?reason=2085", next.header("mq-uid")), &[], "");
+}
+
+#[test]
+fn shop_that_has_missed_the_good_version_and_rejected_the_bad_one_gets_the_good_one_with_the_rollback() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        put_version(hub, "/all", "good", CURRENT, 2);
+        let bad = put_version(hub, "/all", "bad", CURRENT, 2);
+        reject_next(owner, "SHOP1");
+        wait_for_report(hub, &bad, "/counts/dead_lettered", 1);
+        assert_eq!(received(owner, "SHOP1"), [""; 0]);
+
+        succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 2 devices");
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+        assert_eq!(behind(hub), json!([]));
+    });
 }
 
 #[test]
@@ -264,14 +286,7 @@ fn shop_that_has_rejected_a_version_counts_once_and_gets_it_once_after_a_resend(
         add_shops(hub, 3);
         let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 3);
         for shop in ["SHOP1", "SHOP2"] {
-            let messages = format!("/v1/devices/{shop}/messages");
-            let next = http::call(owner, &format!("GET {messages}/next"), &[], "");
-            http::call(
-                owner,
-                &format!("POST {messages}/{}/reject?reason=2085", next.header("mq-uid")),
-                &[],
-                "",
-            );
+            reject_next(owner, shop);
         }
         wait::until("the letters", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
         succeeds(hub, "deliveries resend SHOP1 && gw deliveries resend SHOP2", "again");
@@ -289,4 +304,47 @@ fn shop_that_has_rejected_a_version_counts_once_and_gets_it_once_after_a_resend(
             [&json!(3), &json!(3), &json!([])]
         );
     });
+}
+
+#[test]
+fn two_letters_of_one_shop_are_one_copy_when_both_are_retried() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        let id = put_version(hub, "/all", "list", CURRENT, 2);
+        reject_next(owner, "SHOP1");
+        wait_for_report(hub, &id, "/counts/dead_lettered", 1);
+        succeeds(hub, "deliveries resend SHOP1", "again");
+        reject_next(owner, "SHOP1");
+        wait::until("the letters", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
+        succeeds(hub, "dead-letters retry --all --yes", "");
+        let last = put(hub, "NEWS%/all", "news", "");
+        wait_for_report(hub, &last, "/copies", 2);
+
+        assert_eq!(received(owner, "SHOP1"), ["list", "news"]);
+        assert_eq!(report(hub, &id)["copies"], 2);
+    });
+}
+
+#[test]
+fn rollback_at_a_peer_returns_the_shops_that_have_brought_the_bad_list() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    add_shops(old, 2);
+    succeeds(new, "devices add SHOP8 SHOP9", "");
+    let [good, bad] = ["good", "bad"].map(|text| {
+        let ids = [new, old].map(|gateway| put_at_peer(gateway, text, 2));
+        assert_eq!(received(old, "SHOP1"), [text]);
+        ids
+    });
+    for shop in ["SHOP1", "SHOP2"] {
+        peers.move_device(0, &format!("{shop} --to GATE2")).assert_success();
+    }
+    assert_eq!(new.problems(), "");
+
+    succeeds(old, &format!("deliveries rollback {} --yes", bad[1]), "2 devices have taken it to a peer");
+    succeeds(new, &format!("deliveries rollback {} --yes", bad[0]), "to 4 devices");
+    for shop in ["SHOP1", "SHOP2"] {
+        assert_eq!(received(new, shop), ["good"]);
+        succeeds(new, &format!("devices show {shop}"), &format!("has {}", good[0]));
+    }
 }

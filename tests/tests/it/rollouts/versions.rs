@@ -23,6 +23,16 @@ pub(crate) fn put_version(hub: &Service, to: &str, text: &str, options: &str, co
     id
 }
 
+/// Puts a current version for all devices at either of two peers.
+pub(super) fn put_at_peer(gateway: &Service, text: &str, copies: u64) -> String {
+    let line =
+        format!("echo {text} | gw amqsput --json --persistent {RETAIN} PRICES%/all {}", gateway.names().1);
+    let put: Value = serde_json::from_str(&crate::inputs::assert_shell(gateway, &line, true, "")).unwrap();
+    let id = put["message_id"].as_str().unwrap();
+    wait_for_report(gateway, id, "/copies", copies);
+    id.to_owned()
+}
+
 pub(crate) const CURRENT: &str = "--property mqe_retain=true";
 pub(super) const WAVES: &str = "--property mqe_retain=true --property mqe_waves=pilot,100%";
 
@@ -151,6 +161,18 @@ fn displaced_current_version_arrives_once_there_is_room_in_every_protocol() {
     }
     wait_for_report(&gateway, &id, "/counts/delivered", 3);
     assert_eq!(report(&gateway, &id)["copies"], 3);
+}
+
+#[test]
+fn current_version_arrives_when_the_special_list_that_replaced_it_is_displaced() {
+    let gateway = start(&[LISTED, "messages_max = 1\nwhen_full = 'drop-oldest'\n"]);
+    add_shops(&gateway, 2);
+    put_version(&gateway, "/all", "list", CURRENT, 2);
+    let special = put_version(&gateway, "SHOP1", "special", "", 1);
+    put(&gateway, "NEWS%SHOP1", "news", "");
+    wait_for_report(&gateway, &special, "/counts/discarded", 1);
+
+    assert_eq!(received(&gateway, "SHOP1"), ["news", "list"]);
 }
 
 #[test]
@@ -288,6 +310,25 @@ fn shop_that_comes_from_a_peer_is_listed_and_named_if_it_has_missed_a_version() 
     succeeds(home, "deliveries resend SHOP1", "again");
     assert_eq!(received(home, "SHOP1"), ["tuesday"]);
     assert_eq!(home.problems(), "");
+}
+
+#[test]
+fn shop_that_moves_to_a_peer_before_its_wave_is_named_there_and_one_that_is_up_to_date_is_not() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    add_shops(old, 3);
+    succeeds(new, "devices add SHOP9", "");
+    let monday = put_version(old, "/all", "monday", CURRENT, 3);
+    assert_eq!(received(old, "SHOP3"), ["monday"]);
+    put_version(old, "/all", "tuesday", WAVES, 2);
+    assert_eq!(received(old, "SHOP1"), ["tuesday"]);
+    let tuesday = put_at_peer(new, "tuesday", 1);
+    for shop in ["SHOP1", "SHOP3"] {
+        peers.move_device(0, &format!("{shop} --to GATE2")).assert_success();
+    }
+
+    new.wait_until_problem("will not reach, 1 device (SHOP3)");
+    succeeds(new, "devices show SHOP3", &format!("has {monday}, should have {tuesday}"));
 }
 
 #[test]

@@ -130,7 +130,10 @@ impl Model<'_> {
         match (message.route, later.route) {
             _ if self.repeats_at(message, device) > 0 => true,
             (Route::ToTills, _) if self.scenario.may_roam(device) => true,
-            (Route::ToTills, Route::ToTills) => false,
+            // A device that has only released the later one has not had it.
+            (Route::ToTills, Route::ToTills) => {
+                self.count(later, &Event::Stored { device }) == 0 && self.may_be_copied_again(message)
+            }
             (Route::ToTills, _) => {
                 message.has_waves
                     || !self.is_till_throughout(device, since_later)

@@ -4,9 +4,13 @@ use std::collections::BTreeSet;
 
 use super::order::{PUT_TIME_PRECISION, Stream};
 use super::{Guarantee, Model};
+use crate::tests::simulation::feature::Feature::{AgeLimit, ByteRate, Downloads, SlowLink};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::scenario::{FIRST_TILL, TILLS, TILLS_KEY};
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
+
+/// The size from which a message takes seconds on a limited link.
+const SLOW_BYTES_MIN: usize = 10_000;
 
 impl<'a> Model<'a> {
     pub(super) fn check_versions(&mut self) {
@@ -89,6 +93,7 @@ impl<'a> Model<'a> {
                 self.is_certainly_before(older, later)
                     && older.due + PUT_TIME_PRECISION < later.due
                     && self.count(later, &Event::Stored { device }) > 0
+                    && self.count(later, &Event::RollbackRequested) == 0
             };
             if self.repeats_at(older, device) == 0
                 && !self.may_lose_its_place(older, Stream::ToDevice(device))
@@ -216,7 +221,14 @@ impl<'a> Model<'a> {
         // A restart deletes a non-persistent dead letter before anyone reads it.
         let may_be_refused_unseen =
             self.may_be_lost_in_restart(version) && self.may_fill_device(version, device);
+        // A download that outlasts the age limit would never end if it began again. `check_standing` requires that it is named.
+        let may_be_too_slow = self.scenario.has(AgeLimit)
+            && self.scenario.has(Downloads)
+            && (self.scenario.has(ByteRate) || self.scenario.has(SlowLink))
+            && version.filler_bytes > SLOW_BYTES_MIN;
         self.scenario.may_roam(device)
+            || may_be_too_slow
+            || self.count(version, &Event::RemovalRequested) > 0
             || may_be_refused_unseen
             || self.guarantee(device) == Guarantee::AtMostOnce
             || self.may_be_given_up(version, device)

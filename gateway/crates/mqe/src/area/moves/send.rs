@@ -314,7 +314,7 @@ pub(crate) fn prepare_freeze(device: &Recipient, messages: &mut Messages) -> Res
         Err(FreezeError::Purging)
     } else {
         // Its marks move with it, but not its finished copies.
-        messages.update_marks(device);
+        messages.update_marks(device, |_| true);
         Ok(())
     }
 }

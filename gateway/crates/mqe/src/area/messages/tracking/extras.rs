@@ -39,6 +39,9 @@ pub(super) struct Extras {
     /// Whether it is a new put that a later one from another source, or with another priority, has overtaken.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_overtaken: bool,
+    /// Whether a device has confirmed it at a peer which had a later version for the same group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) was_behind: bool,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,

@@ -8,6 +8,7 @@ use super::Tracking;
 use super::extras::Extras;
 use super::intake::NewRecord;
 use super::marks::{Bits, Mark, Receipt, Reminders};
+use super::rank::PutTime;
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
@@ -80,15 +81,14 @@ impl Tracking {
         NewRecord::new(moved, reply.cloned().unwrap_or_default())
     }
 
-    /// Returns the confirmed copies that another member needs in order to withhold older ones, oldest first. It knows retained
-    /// messages and rollouts from their receipts, and a pending copy moves by itself.
+    /// Returns a device's last confirmed copies, oldest first, so that no older message follows them. Another member knows
+    /// retained messages and rollouts from their receipts, and a pending copy moves by itself.
     fn last_confirmed(&self, number: DeviceNumber) -> Vec<CopyRef> {
         let records = &self.records;
         let is_pending = |at: CopyRef| records.copy_at(at).is_some_and(|copy| copy.state.is_pending());
         let is_needed = |(slot, at): &&(Slot, CopyRef)| {
-            self.is_sharded
-                && records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
-                && records.get(at.record).is_some_and(|record| record.version().is_none())
+            records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
+                && records.get(at.record).is_some_and(|record| record.version().is_none() || !self.is_sharded)
                 && !records.replaceable.range(slot.copies(false)).any(|(_, other)| is_pending(*other))
         };
         let own = records.replaceable.range(Slot::all_of(number));
@@ -97,7 +97,19 @@ impl Tracking {
         copies.split_off(copies.len().saturating_sub(CONFIRMED_MAX))
     }
 
-    /// Takes over one of those, unless the device had confirmed it here.
+    /// Returns whether a version is current or being released that is later than a message, and for the same group.
+    fn has_later_version(&self, record: &Record) -> bool {
+        let mut in_use = self.versions.in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false);
+        in_use.any(|(_, head)| {
+            !head.is_previous
+                && !head.is_halted
+                && head
+                    .subject
+                    .is_some_and(|it| it.address == record.address && it.put_time > record.put_time())
+        })
+    }
+
+    /// Takes over a last confirmed copy, unless the device had confirmed it here.
     fn import_confirmed(
         &mut self,
         new: NewRecord,
@@ -112,6 +124,10 @@ impl Tracking {
             return;
         }
 
+        let held = self.versions.held(slot.key(), PutTime::default(), copy.number);
+        if !self.is_sharded && held.is_some_and(|(_, head)| head.msg_id != new.record.msg_id) {
+            self.forget_held(slot.key(), copy.number);
+        }
         self.put_times.note_confirmed(&new.record);
         let id = unused_id(copy.number, tx, batch);
         let record = self.join_or_insert_record(id, new, tx);
@@ -170,7 +186,9 @@ impl Messages {
             let Some(record) = tracking.records.get(at.record) else { continue };
             let mut moving = tracking.moving_record(at, record, false);
             // Its result, if it has one, moves separately.
-            moving.record.extras = Some(Box::new(Extras { is_summarized: true, ..record.put_time_extras() }));
+            let was_behind = tracking.has_later_version(record);
+            moving.record.extras =
+                Some(Box::new(Extras { is_summarized: true, was_behind, ..record.put_time_extras() }));
             out.put_u8(UNCOUNTED_RESULT);
             out.put_u32(StoredResult::NONE.0);
             write_moving_record(&moving, &mut out);

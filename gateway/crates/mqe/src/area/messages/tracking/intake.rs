@@ -43,8 +43,6 @@ pub(crate) struct NewRecord {
     pub(crate) is_returning: bool,
     /// Whether it is a retried dead letter that was cancelled or has a later version. Not stored.
     pub(crate) is_outdated: bool,
-    /// Whether another copy counts in its place. Not stored.
-    pub(super) is_superseded: bool,
     /// Whether it is stored beyond the limits. Its unit is never prepared, so this is not stored.
     pub(super) is_overflow: bool,
     /// The result that a moving device has reported before its confirmation. Not stored.
@@ -93,7 +91,6 @@ impl NewRecord {
             source: None,
             is_returning: false,
             is_outdated: false,
-            is_superseded: false,
             is_overflow: false,
             early_result: None,
         }
@@ -416,22 +413,17 @@ impl Messages {
             self.tracking.set_held_as(&mut record);
             let source = (origin == Origin::Local && !is_retry && !is_returning && !was_held)
                 .then_some(message.origin_qmgr);
-            let departed = is_retry.then(|| self.tracking.departed_copy(registry, to.number, &record));
-            let departed = departed.flatten().map(|(at, _)| at);
-            let superseding = (is_retry && departed.is_none())
-                .then(|| self.tracking.superseding_version(to.number, &record))
-                .flatten();
-            record.is_cancelled |= superseding.is_some_and(|head| head.is_cancelled);
-            let is_superseded = superseding.is_some();
-            let is_outdated = is_superseded
-                || is_retry && self.is_outranked(to, (LAST_ID, &record))
-                || departed.is_some_and(|at| self.obsolete_outcome(to, at.record).is_some());
-            let reply = if is_superseded { Bytes::new() } else { reply };
+            let is_outdated = is_retry
+                && (self.is_outranked(to, (LAST_ID, &record))
+                    || self.tracking.superseding_version(registry, to.number, &record).is_some()
+                    || self
+                        .tracking
+                        .departed_copy(registry, to.number, &record)
+                        .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
             Box::new(NewRecord {
                 source,
                 is_returning,
                 is_outdated,
-                is_superseded,
                 is_overflow: route.is_overflow(),
                 ..NewRecord::new(record, reply)
             })
@@ -455,7 +447,7 @@ impl Messages {
                         continue;
                     };
                     self.finish(held, Outcome::Copying, tx);
-                    self.tracking.put_times.note(&mut new.record, new.source);
+                    self.tracking.put_times.note(&mut new.record, new.source, self.tracking.is_sharded);
                     let is_cancelled = self.tracking.on_held_again(registry, &new.record);
                     let addressee = number_of(new.record.address, registry);
                     self.tracking.insert_record(id, *new, tx);
@@ -468,11 +460,17 @@ impl Messages {
                 Staged::Message { id, number, length, mut new } => {
                     // A salvaged store may lack the device.
                     let Some(to) = registry.get(number) else { continue };
-                    self.tracking.put_times.note(&mut new.record, new.source);
+                    self.tracking.put_times.note(&mut new.record, new.source, false);
                     if new.record.version().is_some() {
                         self.make_current(&mut new.record);
                     } else if new.record.is_copying {
                         self.apply_release(&new.record, None, tx);
+                    }
+                    let superseding = self.tracking.superseding_version(registry, number, &new.record);
+                    if let Some(head) = superseding {
+                        new.record.is_cancelled |= head.is_cancelled;
+                        new.is_outdated = true;
+                        new.reply.clear();
                     }
                     let early_result = new.early_result.take();
                     let stored = self.uncommitted(unit);
@@ -481,13 +479,13 @@ impl Messages {
                     let is_travelling = to.is_held() && new.record.is_early();
                     let replaces = !is_expired && !is_travelling;
                     let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
-                    let NewRecord { is_overflow, is_superseded, .. } = *new;
+                    let is_overflow = new.is_overflow;
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
                         if is_overflow {
                             self.tracking.mark_overflow(record);
                         }
                         self.add_copy(to, record, (id, length), rules, tx);
-                        if is_superseded {
+                        if superseding.is_some() {
                             self.uncount_copy(id);
                         }
                         if let Some((result, at)) = early_result.zip(self.tracking.records.find(id)) {
@@ -497,7 +495,7 @@ impl Messages {
                 }
                 Staged::Cancellation { msg_id, request_id, reply, is_rollback } => {
                     if is_rollback {
-                        self.recall(msg_id, tx);
+                        self.recall(msg_id, registry, tx);
                     }
                     self.begin_cancellation(now, registry, (msg_id, request_id), reply, tx);
                 }

@@ -9,9 +9,14 @@ use store::Id;
 
 use super::extras::Extras;
 use super::record::{Origin, Record};
+use super::replace::{Key, Slot};
+use crate::area::common::DeviceNumber;
 
-/// The number of pairs of a source and a priority whose put times are remembered.
+/// The number of streams, and of keys, whose put times are remembered.
 const STREAMS_MAX: usize = 1_000;
+
+/// A source and a priority.
+type Stream = (QMgrName, u8);
 
 /// A record with its id, which gives the order of arrival.
 pub(super) type Ranked<'a> = (Id, &'a Record);
@@ -30,7 +35,9 @@ pub(super) struct PutTime {
 pub(super) struct PutTimes {
     latest: u64,
     /// Each source delivers the messages of one priority in order, whatever their senders' clocks say. Not stored.
-    by_stream: BTreeMap<(QMgrName, u8), u64>,
+    by_stream: BTreeMap<Stream, u64>,
+    /// The same for recent keys, because an exit that changes priorities mixes the streams.
+    by_key: BTreeMap<Key, Vec<(Stream, u64)>>,
 }
 
 impl PutTimes {
@@ -47,7 +54,8 @@ impl PutTimes {
     }
 
     /// Records a message's time. Marks it as overtaken if that is in order in its own stream, but earlier than another's.
-    pub(super) fn note(&mut self, record: &mut Record, source: Option<QMgrName>) {
+    /// `arrives_again` is for a message that a hub holds, and later routes to its own store.
+    pub(super) fn note(&mut self, record: &mut Record, source: Option<QMgrName>, arrives_again: bool) {
         if record.key.is_none() || record.origin != Origin::Local {
             return;
         }
@@ -56,19 +64,39 @@ impl PutTimes {
         if !record.extras.as_ref().is_some_and(|extras| extras.is_held()) {
             self.latest = self.latest.max(effective);
         }
-        if self.by_stream.len() >= STREAMS_MAX {
-            self.by_stream.clear();
-        }
 
         let put = before_schedule.unwrap_or(effective).min(effective);
-        let is_in_order = source.is_some_and(|source| {
-            let in_stream = self.by_stream.entry((source, record.priority)).or_default();
-            *in_stream = put.max(*in_stream);
-            put == *in_stream
-        });
+        let key = Slot::new(DeviceNumber::NONE, record).key();
+        let stream = source.map(|source| (source, record.priority));
+        let is_in_order = stream.is_some_and(|stream| self.is_in_order(stream, key, put));
+        if let Some(stream) = stream.filter(|_| !arrives_again) {
+            self.advance(stream, key, put);
+        }
         // A scheduled time does not depend on the sender's clock.
         if is_earlier && (is_in_order || put < effective) {
             record.extras.get_or_insert_default().is_overtaken = true;
+        }
+    }
+
+    /// Returns `false` if a put's own stream shows that its clock is slow, unless only another stream has a later one with its key.
+    fn is_in_order(&self, stream: Stream, key: Key, put: u64) -> bool {
+        let with_key = || self.by_key.get(&key).into_iter().flatten();
+        let has_later = |is_own| with_key().any(|(it, time)| (*it == stream) == is_own && *time > put);
+        self.by_stream.get(&stream).is_none_or(|time| *time <= put) || has_later(false) && !has_later(true)
+    }
+
+    fn advance(&mut self, stream: Stream, key: Key, put: u64) {
+        if self.by_stream.len() >= STREAMS_MAX {
+            self.by_stream.clear();
+        }
+        if self.by_key.len() >= STREAMS_MAX {
+            self.by_key.clear();
+        }
+        self.by_stream.entry(stream).and_modify(|time| *time = put.max(*time)).or_insert(put);
+        let with_key = self.by_key.entry(key).or_default();
+        match with_key.iter_mut().find(|(it, _)| *it == stream) {
+            Some((_, time)) => *time = put.max(*time),
+            None => with_key.push((stream, put)),
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) enum Need {
 }
 
 impl CopyState {
-    /// Returns whether the copy has gone without a decision about its device, so that it covers no version that is still in use.
+    /// Returns whether the copy has gone without a decision about its device.
     pub(super) fn has_lapsed(self) -> bool {
         matches!(self, Self::Cancelled | Self::Expired | Self::Replaced)
     }
@@ -56,6 +56,13 @@ impl Tracking {
     /// Returns whether a record's waiting copies must not be sent. A retry goes to devices that have had the version.
     fn is_halted(&self, record: &Record) -> bool {
         self.head_of(record).is_some_and(|head| head.is_halted) && !record.is_retry()
+    }
+
+    /// Returns whether a finished copy stands in the way of older versions that are in use: its device has had it, or someone has
+    /// decided against it for that device, and it has not been withdrawn since.
+    fn covers(&self, record: &Record, state: CopyState) -> bool {
+        state == CopyState::Delivered
+            || !(state.is_pending() || state.has_lapsed() || record.is_cancelled || self.is_halted(record))
     }
 
     /// Iterates over the records of a version's releases.
@@ -104,10 +111,11 @@ impl Messages {
         }
     }
 
-    /// Returns whether a device may lack a current message whose copy was dropped, after updating its marks.
+    /// Returns whether a device may lack a current message whose copy was dropped, after updating its marks. A refusal is
+    /// left out of them, because a rollback can still undo it.
     pub(crate) fn has_owed_versions(&mut self, device: &Recipient) -> bool {
         self.tracking.versions.may_owe(device.number) && {
-            self.update_marks(device);
+            self.update_marks(device, |state| state == CopyState::Delivered);
             self.tracking.versions.check_owes(device.number)
         }
     }
@@ -162,12 +170,15 @@ impl Messages {
     /// Returns whether a device has a newer version, or will get one. Unless the message is still in use, it is enough that it was
     /// meant to.
     pub(super) fn is_outranked(&self, to: &Recipient, (id, record): Ranked<'_>) -> bool {
-        let is_uncovered = |at| {
-            self.tracking.head_of(record).is_some_and(Head::is_in_use)
-                && self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.has_lapsed())
-        };
+        let is_uncovered =
+            |at, other| {
+                self.tracking.head_of(record).is_some_and(Head::is_in_use)
+                    && self.tracking.records.copy_at(at).is_some_and(|copy| {
+                        !copy.state.is_pending() && !self.tracking.covers(other, copy.state)
+                    })
+            };
         let mut versions = self.versions(to, record).rev();
-        versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at))
+        versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at, other))
             || record.has_late_id() && !to.is_held() && self.tracking.holds_later(to.number, record)
     }
 

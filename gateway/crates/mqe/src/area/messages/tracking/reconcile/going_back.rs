@@ -12,11 +12,11 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
 use crate::area::messages::tracking::rank::PutTime;
-use crate::area::messages::tracking::record::{CopyRef, Record};
+use crate::area::messages::tracking::record::{CopyRef, Origin, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::Subject;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::Recipient;
+use crate::area::registry::{Recipient, Registry};
 
 impl Tracking {
     /// Makes a device's turn for a version count no longer, so that it can get that one or an older one.
@@ -43,12 +43,19 @@ impl Tracking {
     pub(crate) fn take_back_if_recalled(&mut self, version: Version, number: DeviceNumber) {
         let Some(head) = self.versions.get(version).filter(|head| head.is_recalled) else { return };
         let Some(subject) = head.subject else { return };
-        if self.versions.receipt(version, number) != Receipt::Held
-            || self.versions.mark(version, number) == Mark::Unserved
+        if self.versions.receipt(version, number) == Receipt::Held
+            && self.versions.mark(version, number) != Mark::Unserved
         {
-            return;
+            self.take_back(version, subject, number);
         }
+    }
 
+    /// Returns whether a device has come from a peer, and has had no message with a version's key here since.
+    pub(super) fn is_assumed(&self, version: Version, number: DeviceNumber) -> bool {
+        self.versions.receipt(version, number) == Receipt::Again && self.mark(version, number) == Mark::Served
+    }
+
+    fn take_back(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
         self.void(version, number);
         let in_use = self.versions.in_use_with(subject.key, false);
         for (older, head) in Vec::from_iter(in_use.filter(|(_, it)| it.put_time() <= subject.put_time)) {
@@ -92,7 +99,7 @@ impl Tracking {
 
 impl Messages {
     /// Makes the previous version current in place of a message, and returns that message's holders to it. Cancel it afterwards.
-    pub(crate) fn recall(&mut self, msg_id: MsgId, tx: &mut Transaction) {
+    pub(crate) fn recall(&mut self, msg_id: MsgId, registry: &Registry, tx: &mut Transaction) {
         for (version, _) in Vec::from_iter(self.tracking.versions.with_msg_id(msg_id)) {
             self.restore_previous(version, tx);
             self.tracking.versions.update(version, msg_id, self.now.wall_ms, |head| {
@@ -103,7 +110,27 @@ impl Messages {
             for number in Vec::from_iter(self.tracking.versions.devices_with(version, Receipt::Held)) {
                 self.tracking.take_back_if_recalled(version, number);
             }
+            let arrivals = self.tracking.versions.devices_with(version, Receipt::Again);
+            for number in Vec::from_iter(arrivals.filter(|it| self.tracking.is_assumed(version, *it))) {
+                if let Some(device) = registry.get(number).filter(|device| device.belongs_here()) {
+                    self.take_back_from_arrival(version, device, tx);
+                }
+            }
         }
+    }
+
+    /// Treats what a device has brought from a peer as the version that it was assumed to have.
+    fn take_back_from_arrival(&mut self, version: Version, device: &Recipient, tx: &mut Transaction) {
+        let Some(subject) = self.tracking.versions.get(version).and_then(|head| head.subject) else { return };
+        let slot = Slot::with_key(device.number, subject.key);
+        let records = &self.tracking.records;
+        let copies = records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
+        let brought = copies.filter(|at| records.get(at.record).is_some_and(|it| it.origin != Origin::Local));
+        for at in Vec::from_iter(brought) {
+            self.withdraw_copy(device, at, Outcome::Replaced, tx);
+            self.tracking.records.forget_replaceable(slot, at);
+        }
+        self.tracking.take_back(version, subject, device.number);
     }
 
     /// Makes a device lack its current messages, or only the one with a MsgId, and the rollouts in progress with their keys.
@@ -193,16 +220,16 @@ impl Messages {
             return false;
         }
 
-        let has_it = others.iter().any(|(_, record)| record.version() == Some(version))
-            || held.is_some_and(|(held, _)| held == version) && left_copies.is_empty();
+        let has_copy = others.iter().any(|(_, record)| record.version() == Some(version));
+        let mut is_held = held.is_some_and(|(held, _)| held == version);
         for at in Vec::from_iter(left_copies.into_iter().map(|(at, _)| at)) {
-            self.withdraw_copy(device, at, Outcome::Replaced, tx);
+            is_held &= !self.withdraw_copy(device, at, Outcome::Replaced, tx);
             self.tracking.records.forget_replaceable(slot, at);
         }
         left_versions.into_iter().for_each(|left| self.tracking.void(left, number));
         let versions = &mut self.tracking.versions;
         versions.change_reminders(version, number, |it| it.has_joined = false);
-        if !has_it && versions.mark(version, number) == Mark::Served {
+        if !has_copy && !is_held && versions.mark(version, number) == Mark::Served {
             versions.set_mark(version, number, Mark::Owed);
         }
         true

@@ -12,8 +12,8 @@ use crate::area::messages::queue::Entry;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
-use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Record};
-use crate::area::messages::tracking::replace::Slot;
+use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Origin};
+use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::Recipient;
@@ -23,7 +23,12 @@ impl Tracking {
     pub(crate) fn on_delivered(&mut self, id: Id, number: DeviceNumber) {
         let Some(record) = self.records.get(id).filter(|record| record.key.is_some()) else { return };
         let version = record.version();
-        self.versions.set_held(Slot::new(number, record).key(), number, version);
+        let key = Slot::new(number, record).key();
+        let in_use = self.versions.in_use_with(key, false).filter(|_| record.origin == Origin::Local);
+        for (assumed, _) in Vec::from_iter(in_use.filter(|(it, _)| self.is_assumed(*it, number))) {
+            self.versions.set_receipt(assumed, number, Receipt::None);
+        }
+        self.versions.set_held(key, number, version);
         if let Some(version) = version {
             self.take_back_if_recalled(version, number);
         }
@@ -54,7 +59,7 @@ impl Tracking {
     pub(super) fn cover_older(&mut self, at: CopyRef, any_key: bool) {
         let Some(record) = self.records.get(at.record).filter(|_| !self.versions.is_empty()) else { return };
         let Some(DeviceCopy { number, state, .. }) = self.records.copy_at(at) else { return };
-        if state.is_pending() || state.has_lapsed() {
+        if !self.covers(record, state) {
             return;
         }
         let is_covered = |&(version, head): &(Version, Head)| {
@@ -92,11 +97,10 @@ impl Tracking {
         }
     }
 
-    /// Records that a device's version is unknown, because it has taken a copy of one to a peer.
-    fn forget_held(&mut self, moved: Version, number: DeviceNumber) {
-        let Some(subject) = self.versions.get(moved).and_then(|head| head.subject) else { return };
-        self.versions.set_held(subject.key, number, None);
-        for (version, _) in Vec::from_iter(self.versions.in_use_with(subject.key, false)) {
+    /// Records that a device's version is unknown, because it gets or has got one at a peer.
+    pub(in crate::area::messages::tracking) fn forget_held(&mut self, key: Key, number: DeviceNumber) {
+        self.versions.set_held(key, number, None);
+        for (version, _) in Vec::from_iter(self.versions.in_use_with(key, false)) {
             if self.mark(version, number) != Mark::Unserved {
                 self.versions.set_receipt(version, number, Receipt::Again);
             }
@@ -122,8 +126,20 @@ impl Messages {
         let tracking = &mut self.tracking;
         let found = if tracking.versions.is_empty() { None } else { tracking.records.find(entry.id) };
         let Some(at) = found else { return };
-        let Some(version) = tracking.records.get(at.record).and_then(Record::version) else { return };
+        let Some(record) = tracking.records.get(at.record) else { return };
+        let version = record.version();
+        let slot = Slot::new(number, record);
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
+        // Its record cannot tell a displaced copy from a purged one, which would cover the versions in use.
+        if outcome == Outcome::Displaced
+            && is_waiting
+            && entry.deliveries() == 0
+            && tracking.versions.in_use_with(slot.key(), false).next().is_some()
+        {
+            tracking.records.forget_replaceable(slot, at);
+        }
+
+        let Some(version) = version else { return };
         match outcome {
             Outcome::Replaced | Outcome::Cancelled if is_waiting => {
                 tracking.on_copy_dropped(at.record, number, outcome);
@@ -136,7 +152,7 @@ impl Messages {
                 }
             }
             _ if outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded => {
-                tracking.forget_held(version, number);
+                tracking.forget_held(slot.key(), number);
             }
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
             _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),
@@ -193,8 +209,8 @@ impl Messages {
         self.tracking.on_copy_dropped(original, number, outcome);
     }
 
-    /// Updates a device's marks from its finished copies.
-    pub(crate) fn update_marks(&mut self, device: &Recipient) {
+    /// Updates a device's marks from its finished copies in the selected states.
+    pub(crate) fn update_marks(&mut self, device: &Recipient, is_selected: fn(CopyState) -> bool) {
         if self.tracking.versions.is_empty() {
             return;
         }
@@ -202,6 +218,7 @@ impl Messages {
         let latest = records
             .replaceable
             .range(Slot::all_of(device.number))
+            .filter(|(_, at)| records.copy_at(*at).is_some_and(|copy| is_selected(copy.state)))
             .filter_map(|(_, at)| Some((*at, self.is_newest_only(device, &records.get(at.record)?.queue))));
         for (at, any_key) in Vec::from_iter(latest) {
             self.tracking.cover_older(at, any_key);

@@ -15,6 +15,7 @@ use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::results::ResultState;
 use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::transaction::Transaction;
+use crate::area::registry::Registry;
 
 /// For each version, the devices that get a further copy, with the place from which it is appended.
 pub(crate) type RepeatedCopies = BTreeMap<Version, BTreeMap<DeviceNumber, CopyRef>>;
@@ -37,9 +38,14 @@ impl Tracking {
     /// Returns the version of a retried dead letter that no record counts, if that was cancelled or its device has another copy.
     pub(in crate::area::messages::tracking) fn superseding_version(
         &self,
+        registry: &Registry,
         number: DeviceNumber,
         letter: &Record,
     ) -> Option<Head> {
+        let is_retry = letter.extras.as_ref().is_some_and(|extras| extras.is_retried_letter);
+        if !is_retry || letter.is_copying || self.departed_copy(registry, number, letter).is_some() {
+            return None;
+        }
         let slot = Slot::new(number, letter);
         let has_copy = |version| {
             self.versions.receipt(version, number) == Receipt::Held

@@ -41,7 +41,7 @@ pub enum Difference {
     Withdrawn,
     /// The version that had replaced its copy was cancelled or has expired, and none is current.
     Uncovered,
-    /// Its version was rolled back, and none is current.
+    /// Its version was rolled back, and it gets no other.
     Stranded,
 }
 
@@ -58,6 +58,8 @@ pub struct VersionStanding {
     pub wanted: Option<MsgId>,
     /// `None` if it needs nothing.
     pub difference: Option<Difference>,
+    /// Whether it has certainly missed a version during a move.
+    has_missed: bool,
 }
 
 /// The devices that do not reach the right version without an operator.
@@ -84,6 +86,8 @@ pub struct RollbackCounts {
     pub failures: BTreeMap<MsgId, u64>,
     /// The number of devices that have it, and no version to return to.
     pub stranded: u64,
+    /// The number of devices that have taken it to a peer.
+    pub moved: u64,
 }
 
 impl Tracking {
@@ -115,8 +119,7 @@ impl Tracking {
                     Some(Difference::Stopped | Difference::Failed) => {
                         head.is_current && it.wanted == Some(head.msg_id)
                     }
-                    // It was away when the version became current.
-                    Some(Difference::Moved) => it.has.is_some() && it.wanted == Some(head.msg_id),
+                    Some(Difference::Moved) => it.has_missed && it.wanted == Some(head.msg_id),
                     Some(Difference::Withdrawn) => {
                         difference == Difference::Withdrawn && it.has == Some(head.msg_id)
                     }
@@ -145,10 +148,18 @@ impl Tracking {
         for (version, head) in self.versions.with_msg_id(msg_id) {
             let Some(Subject { key, put_time, address }) = head.subject else { continue };
             let restored = self.restored_in_place_of(version).and_then(|id| self.records.get(id)?.version());
+            if !self.is_sharded {
+                let holders = self.versions.devices_with(version, Receipt::Held);
+                let moved = self.copies_of(version).filter(|(_, copy)| copy.state == CopyState::Moved);
+                let numbers = BTreeSet::from_iter(holders.chain(moved.map(|(_, copy)| copy.number)));
+                let devices = numbers.into_iter().filter_map(|number| registry.get(number));
+                counts.moved += devices.filter(|device| !device.belongs_here()).count() as u64;
+            }
             for device in registry.iter().filter(|device| device.belongs_here()) {
                 let held = self.versions.held(key, PutTime::default(), device.number);
-                let holds_it =
-                    held.is_some_and(|(held, _)| held == version) || in_doubt.contains(&device.number.0);
+                let holds_it = held.is_some_and(|(held, _)| held == version)
+                    || self.is_assumed(version, device.number)
+                    || in_doubt.contains(&device.number.0);
                 let others = self.versions.in_use_with(key, false).filter(|(other, it)| {
                     *other != version && (self.is_for(*other, it, device) || Some(*other) == restored)
                 });
@@ -217,14 +228,19 @@ impl Tracking {
         // A put by a slow clock can arrive last.
         let last = copies(|state| state == CopyState::Delivered).max_by_key(|(at, _)| *at);
         let confirmed = last.map(|(_, record)| record);
+        let is_running = self.versions.in_use_with(key, false).any(|(_, head)| head.is_running);
+        let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);
         let mut standing = VersionStanding {
-            subject: self
-                .records
-                .with_msg_id(head.msg_id, FIRST_ID)
+            subject: [head]
+                .into_iter()
+                .chain(in_use)
+                .flat_map(|head| self.records.with_msg_id(head.msg_id, FIRST_ID))
                 .find_map(|(_, it)| Some((it.queue, it.key.clone()?))),
             has: held.map(|(_, head)| head.msg_id).or(confirmed.map(|record| record.msg_id)),
             wanted: wanted.map(|(_, head)| head.msg_id),
             difference: None,
+            has_missed: held.is_some()
+                || confirmed.and_then(|it| it.extras.as_ref()).is_some_and(|it| it.was_behind) && !is_running,
         };
 
         let counted = held.filter(|(version, head)| {
@@ -244,8 +260,10 @@ impl Tracking {
         } else if held.is_none() && confirmed.filter(is_recent).is_some() {
             standing.wanted = standing.has;
         } else if let Some((version, head)) = wanted {
-            let refused = latest(|state| !state.is_pending() && !state.has_lapsed());
-            let is_refused = refused.is_some_and(|record| record.put_time().compare(since).is_gt());
+            let is_refused = copies(|_| true).any(|(at, record)| {
+                record.put_time().compare(since).is_gt()
+                    && self.records.copy_at(at).is_some_and(|it| self.covers(record, it.state))
+            });
             standing.difference =
                 match (self.versions.mark(version, number), self.versions.receipt(version, number)) {
                     _ if self.held_record(head.msg_id, device.name).is_some() => Some(Difference::Waiting),
@@ -254,7 +272,9 @@ impl Tracking {
                     (Mark::Owed, _) | (_, Receipt::Stopped) => Some(Difference::Stopped),
                     (_, Receipt::Again) => Some(Difference::Moved),
                     // Otherwise it has had a later message whose record is gone.
-                    _ => held.map(|_| Difference::Skipped),
+                    _ => held.map(
+                        |(_, held)| if held.is_recalled { Difference::Stranded } else { Difference::Skipped },
+                    ),
                 };
         } else {
             standing.difference =
