@@ -217,13 +217,21 @@ impl Members {
             if deliveries::is_delayed(&core, msg_id).await? {
                 return deliveries::cancel(&core, message_id).await;
             }
-            core.update_durably(move |core, turn| {
-                core.placement.route_operators_cancellation(msg_id, &mut core.stores, turn);
-            })
-            .await?;
+            let route = || {
+                core.update_durably(move |core, turn| {
+                    core.placement.route_operators_cancellation(msg_id, &mut core.stores, turn);
+                })
+            };
+            route().await?;
             wait_for_routed_cancellations(&core).await?;
             let answers =
                 self.operate_everywhere(&Operation::CancelMessage { message_id: msg_id.to_string() }).await;
+            // A message that was routed after the cancellation may have reached only some members so far.
+            let is_partial =
+                answers.iter().any(|(_, it)| it.is_ok()) && answers.iter().any(|(_, it)| it.is_err());
+            if is_partial {
+                route().await?;
+            }
             if let Some(Err(problem)) = answers
                 .into_iter()
                 .map(|(_, it)| it)
@@ -232,6 +240,9 @@ impl Members {
                 return Err(Problem::unavailable(format!(
                     "{problem}; the cancellation is stored, and that member applies it when it is back"
                 )));
+            }
+            if is_partial {
+                wait_for_routed_cancellations(&core).await?;
             }
         }
         let mut lines =
