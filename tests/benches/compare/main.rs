@@ -18,7 +18,8 @@
 //! | `interleaved` | 100 messages to 16,000 devices and 10,000 direct ones, interleaved against separately |
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `rollouts` | Current messages for 10,000 new devices, and five waves to 100,000, against plain group messages |
-//! | `versions` | A retained version to 100,000 devices, an idle gateway with 100 keys, and a million new keys (ten million with `long`) |
+//! | `versions` | A retained version to 100,000 devices, and an idle gateway with 100 keys |
+//! | `keys` | Memory under a million messages with new keys, or ten million with `long` |
 //! | `large` | 100 MB: bytes written for 1,500 devices, 200 downloads against nginx, and another device's confirms meanwhile |
 //! | `uploads` | Twenty simultaneous puts of 100 MB by each route: time and peak memory |
 //! | `presence` | The cost of presence events in a reconnect storm |
@@ -53,7 +54,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 21] = [
+const PARTS: [&str; 22] = [
     "mqtt",
     "latency",
     "templates",
@@ -68,6 +69,7 @@ const PARTS: [&str; 21] = [
     "withdrawal",
     "rollouts",
     "versions",
+    "keys",
     "large",
     "uploads",
     "presence",
@@ -103,6 +105,7 @@ fn main() {
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "rollouts" => rollouts::run(&mut table).await,
                 "versions" => versions::run(&mut table).await,
+                "keys" => versions::run_new_keys(&mut table).await,
                 "large" => large::run(&mut table).await,
                 "uploads" => uploads::run(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,

@@ -15,7 +15,7 @@ use crate::{gateways, has_word, scaled};
 
 const FLEET: usize = 100_000;
 const KEYS: usize = 100;
-const IDLE_TIME: Duration = Duration::from_secs(20);
+const IDLE_TIME: Duration = Duration::from_secs(60);
 /// The number of messages that each have a new key. The word `long` makes it ten times as large.
 const NEW_KEYS: usize = 1_000_000;
 const UNIT_MESSAGES: usize = 1_000;
@@ -28,16 +28,18 @@ pub(crate) async fn run(table: &mut Table) {
     table.rotate(&[measure], &mut sides, async |it| replace(it)).await;
 
     let measures =
-        [Measure("Processor time in 20 idle seconds with 100 keys", "ms"), Measure("Memory then", "MiB")];
+        [Measure("Processor time in an idle minute with 100 keys", "ms"), Measure("Memory then", "MiB")];
     table.once(&measures, &mut sides, async |it| idle(it)).await;
-    drop(sides);
+}
 
+pub(crate) async fn run_new_keys(table: &mut Table) {
     let count = scaled(NEW_KEYS) * if has_word("long") { 10 } else { 1 };
     let titles = [count / 2, count].map(|count| format!("Memory after {count} messages with new keys"));
     let mut sides = gateways(async |program| program.to_owned()).await;
     table
         .once(&titles.each_ref().map(|title| Measure(title, "MiB")), &mut sides, async |it| {
-            new_keys(it, count)
+            // The application has a runtime of its own.
+            std::thread::scope(|scope| scope.spawn(|| new_keys(it, count)).join().unwrap())
         })
         .await;
 }

@@ -10,6 +10,8 @@ use crate::area::common::{DeviceNumber, Version, keys};
 const CHUNK: u32 = 512;
 /// The number of chunks for each kind of value. Version 0.1.14 takes the later kinds for the marks of devices that cannot exist.
 const CHUNKS_PER_KIND: u32 = 1 << 30;
+/// The kinds of value: marks, reminders and receipts.
+const KINDS: usize = 3;
 /// The lower bit of each pair in a byte.
 const LOW_BITS: u8 = 0b0101_0101;
 
@@ -51,7 +53,7 @@ pub(super) struct Reminders {
 
 /// A value of two bits that is stored for each version and device.
 pub(super) trait Bits: Copy {
-    const FIRST_CHUNK: u32;
+    const KIND: usize;
     const ALL: [Self; 4];
 
     fn bits(self) -> u8;
@@ -62,7 +64,7 @@ pub(super) trait Bits: Copy {
 }
 
 impl Bits for Mark {
-    const FIRST_CHUNK: u32 = 0;
+    const KIND: usize = 0;
     const ALL: [Self; 4] = [Self::Unserved, Self::Served, Self::Failed, Self::Owed];
 
     fn bits(self) -> u8 {
@@ -71,7 +73,7 @@ impl Bits for Mark {
 }
 
 impl Bits for Receipt {
-    const FIRST_CHUNK: u32 = 2 * CHUNKS_PER_KIND;
+    const KIND: usize = 2;
     const ALL: [Self; 4] = [Self::None, Self::Held, Self::Stopped, Self::Again];
 
     fn bits(self) -> u8 {
@@ -80,7 +82,7 @@ impl Bits for Receipt {
 }
 
 impl Bits for Reminders {
-    const FIRST_CHUNK: u32 = CHUNKS_PER_KIND;
+    const KIND: usize = 1;
     const ALL: [Self; 4] = [
         Self { has_joined: false, is_uncounted: false },
         Self { has_joined: true, is_uncounted: false },
@@ -93,21 +95,27 @@ impl Bits for Reminders {
     }
 }
 
+/// The chunks of one kind of value, by their position. Device numbers are dense.
+type Chunks = Vec<Option<Box<Chunk>>>;
+
 #[derive(Debug, Default)]
 pub(super) struct Marks {
-    chunks: BTreeMap<(Version, u32), Box<Chunk>>,
+    versions: BTreeMap<Version, [Chunks; KINDS]>,
+    /// The versions and stored indexes of the changed chunks.
     changed: BTreeSet<(Version, u32)>,
 }
 
 impl Marks {
     pub(super) fn recover(&mut self, version: Version, index: &[u8], value: &[u8]) -> Option<()> {
         let index = u32::from_be_bytes(index.try_into().ok()?);
-        self.chunks.insert((version, index), Box::new(value.try_into().ok()?));
+        let is_valid = index / CHUNKS_PER_KIND < KINDS as u32 && index % CHUNKS_PER_KIND <= u32::MAX / CHUNK;
+        let chunk = Chunk::try_from(value).ok().filter(|_| is_valid)?;
+        *self.chunk_mut(version, index) = chunk;
         Some(())
     }
 
     pub(super) fn get<B: Bits>(&self, version: Version, number: DeviceNumber) -> B {
-        let chunk = self.chunks.get(&(version, B::FIRST_CHUNK + number.0 / CHUNK));
+        let chunk = self.chunks::<B>(version).get((number.0 / CHUNK) as usize).and_then(Option::as_ref);
         B::from_bits(chunk.map_or(0, |chunk| bits_in(chunk, number.0)))
     }
 
@@ -115,40 +123,58 @@ impl Marks {
         if self.get::<B>(version, number).bits() == value.bits() {
             return;
         }
-        let key = (version, B::FIRST_CHUNK + number.0 / CHUNK);
+        let index = stored_index(B::KIND, (number.0 / CHUNK) as usize);
         let (byte, shift) = position(number.0);
-        let chunk = self.chunks.entry(key).or_insert_with(|| Box::new([0; _]));
+        let chunk = self.chunk_mut(version, index);
         chunk[byte] = chunk[byte] & !(3 << shift) | value.bits() << shift;
-        self.changed.insert(key);
+        self.changed.insert((version, index));
     }
 
     /// Iterates over the devices that have a value other than the first, including removed ones.
     pub(super) fn with<B: Bits>(&self, version: Version, value: B) -> impl Iterator<Item = DeviceNumber> {
-        let chunks =
-            self.chunks.range((version, B::FIRST_CHUNK)..=(version, B::FIRST_CHUNK + (CHUNKS_PER_KIND - 1)));
         let has_value = move |byte: &u8| {
             let differences = byte ^ (value.bits() * LOW_BITS);
             !(differences | differences >> 1) & LOW_BITS != 0
         };
-        chunks.filter(move |(_, chunk)| chunk.iter().any(has_value)).flat_map(move |((_, index), chunk)| {
-            let first = (index - B::FIRST_CHUNK) * CHUNK;
+        let chunks = self.chunks::<B>(version).iter().zip(0..);
+        let chunks = chunks.filter_map(|(chunk, position)| Some((chunk.as_ref()?, position * CHUNK)));
+        chunks.filter(move |(chunk, _)| chunk.iter().any(has_value)).flat_map(move |(chunk, first)| {
             let offsets = (0..CHUNK).filter(move |offset| bits_in(chunk, *offset) == value.bits());
             offsets.map(move |offset| DeviceNumber(first + offset))
         })
     }
 
     pub(super) fn save(&mut self, commit: &mut Commit) {
-        while let Some(at @ (version, index)) = self.changed.pop_first() {
-            commit.set(chunk_key(version, index), self.chunks[&at].to_vec());
+        while let Some((version, index)) = self.changed.pop_first() {
+            commit.set(chunk_key(version, index), self.chunk_mut(version, index).to_vec());
         }
     }
 
     pub(super) fn remove(&mut self, version: Version, commit: &mut Commit) {
-        for (at @ (_, index), _) in self.chunks.extract_if((version, 0)..=(version, u32::MAX), |_, _| true) {
-            self.changed.remove(&at);
-            commit.remove(chunk_key(version, index));
+        for (kind, chunks) in self.versions.remove(&version).into_iter().flatten().enumerate() {
+            for (position, _) in chunks.iter().enumerate().filter(|(_, chunk)| chunk.is_some()) {
+                let index = stored_index(kind, position);
+                self.changed.remove(&(version, index));
+                commit.remove(chunk_key(version, index));
+            }
         }
     }
+
+    fn chunks<B: Bits>(&self, version: Version) -> &[Option<Box<Chunk>>] {
+        self.versions.get(&version).map_or(&[], |kinds| &kinds[B::KIND])
+    }
+
+    /// Returns the chunk with a stored index, and creates it if it is new.
+    fn chunk_mut(&mut self, version: Version, index: u32) -> &mut Chunk {
+        let chunks = &mut self.versions.entry(version).or_default()[(index / CHUNKS_PER_KIND) as usize];
+        let position = (index % CHUNKS_PER_KIND) as usize;
+        chunks.resize_with(chunks.len().max(position + 1), || None);
+        chunks[position].get_or_insert_with(|| Box::new([0; _]))
+    }
+}
+
+fn stored_index(kind: usize, position: usize) -> u32 {
+    kind as u32 * CHUNKS_PER_KIND + position as u32
 }
 
 pub(super) fn head_key(version: Version) -> Vec<u8> {
