@@ -235,6 +235,8 @@ pub(super) enum Event {
         is_cancelled: bool,
         too_late: Vec<usize>,
     },
+    /// A member has been removed, so its records are neither shown nor updated.
+    MemberRemoved,
     /// A summary lists a device as missing.
     ListedAsMissing {
         device: usize,

@@ -9,7 +9,7 @@ use mqe::slots::Slot;
 
 use super::history::{Event, History};
 use super::model::Counters;
-use super::scenario::{MISSPELT_NAME, Scenario, TILLS, UNKNOWN_DEVICE, device_name, shard_host};
+use super::scenario::{MISSPELT_NAME, SHARDS, Scenario, TILLS, UNKNOWN_DEVICE, device_name, shard_host};
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
 use crate::core::sharding::Topology;
@@ -107,6 +107,12 @@ impl Run {
         owner.map_or("gateway", |owner| shard_host(&owner.to_string()))
     }
 
+    fn is_removed_member(&self, host: &str) -> bool {
+        let topology = self.topology.lock().unwrap();
+        let name = SHARDS[1..].iter().find(|(other, _)| *other == host);
+        name.is_some_and(|(_, name)| topology.member(name.parse().unwrap()).is_none())
+    }
+
     pub(super) fn faults_have_stopped(&self) -> bool {
         self.now() >= FAULT_PERIOD
     }
@@ -135,6 +141,9 @@ impl Run {
             self.status.lock().unwrap().iter()
         {
             standings.iter().for_each(|standing| self.record_global(standing.clone()));
+            if self.is_removed_member(host) {
+                self.record_global(Event::MemberRemoved);
+            }
             for (key, count) in tallies.iter().cloned() {
                 match key.split_once(' ').map(|(kind, number)| (kind, number.parse().unwrap())).unwrap() {
                     ("sum", index) => self.record_global(Event::TallySum { host, index, count }),

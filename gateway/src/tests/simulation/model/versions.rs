@@ -73,7 +73,7 @@ impl<'a> Model<'a> {
                 format!("device {device} keeps it after its rollback: {standing:?}"),
             );
         }
-        if let Some(wanted) = self.wanted_version(device).filter(|_| is_exact) {
+        if let Some(wanted) = self.wanted_version(device).filter(|_| is_exact && !self.has_left(device)) {
             let is_settled = self.count(wanted, &Event::Read { device }) > 0 || difference.is_some();
             self.require(
                 wanted,
@@ -81,6 +81,14 @@ impl<'a> Model<'a> {
                 format!("device {device} lacks it, and is not named: {standing:?}"),
             );
         }
+    }
+
+    /// Returns whether a till may have left its group for good. The operator cannot add one again that is at the peer.
+    fn has_left(&self, device: usize) -> bool {
+        let mut latest_first = self.global.iter().rev().map(|entry| &entry.event);
+        let last = latest_first
+            .find(|event| [Event::Joined { device }, Event::LeaveRequested { device }].contains(event));
+        self.scenario.may_roam(device) && last != Some(&Event::Joined { device })
     }
 
     /// Checks that a till gets no message after a later one with its key, unless someone asked for that.
@@ -111,13 +119,13 @@ impl<'a> Model<'a> {
         for event in self.events[version.number].clone() {
             match event {
                 Event::Stopped { is_cancelled, too_late } => {
-                    stop = stop.filter(|(it, _)| it == is_cancelled).or(Some((*is_cancelled, too_late)))
+                    stop = stop.filter(|(it, _)| it == is_cancelled).or(Some((*is_cancelled, too_late)));
                 }
                 Event::ResumeRequested
                 | Event::RepeatRequested { .. }
                 | Event::RetryStarted { .. }
                 | Event::ResultSent { is_applied: true, .. } => {
-                    _ = stop.take_if(|(is_cancelled, _)| !*is_cancelled)
+                    _ = stop.take_if(|(is_cancelled, _)| !*is_cancelled);
                 }
                 Event::Read { device } if holders.insert(*device) && !self.scenario.may_roam(*device) => {
                     let is_allowed = stop.is_none_or(|(_, too_late)| too_late.contains(device))
@@ -135,7 +143,8 @@ impl<'a> Model<'a> {
         for device in TILLS.filter(|device| !self.scenario.may_roam(*device)) {
             let is_counted = |event: &&&Event| matches!(event, Event::Recorded { device: Some(own), state } if *own == device && state != "moved" && state != "dead_lettered");
             let counted = self.events[version.number].iter().filter(is_counted).count();
-            let most = 1 + self.returns(version);
+            let removed = self.global.iter().filter(|entry| entry.event == Event::MemberRemoved).count();
+            let most = 1 + self.returns(version) + removed;
             self.require(
                 version,
                 counted <= most,

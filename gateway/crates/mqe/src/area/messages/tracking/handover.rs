@@ -8,7 +8,6 @@ use super::Tracking;
 use super::extras::Extras;
 use super::intake::NewRecord;
 use super::marks::{Bits, Mark, Receipt, Reminders};
-use super::rank::PutTime;
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
@@ -119,12 +118,15 @@ impl Tracking {
     ) {
         let slot = Slot::new(copy.number, &new.record);
         let identity = |record: &Record| (record.msg_id, record.put_time());
-        let is_same = |at: &CopyRef| self.records.get(at.record).map(identity) == Some(identity(&new.record));
+        let is_same = |at: &CopyRef| {
+            self.records.get(at.record).map(identity) == Some(identity(&new.record))
+                && self.records.copy_at(*at).is_some_and(|own| own.state == CopyState::Delivered)
+        };
         if self.records.replaceable.range(slot.copies(false)).any(|(_, at)| is_same(at)) {
             return;
         }
 
-        let held = self.versions.held(slot.key(), PutTime::default(), copy.number);
+        let held = self.versions.held(slot.key(), copy.number);
         if !self.is_sharded && held.is_some_and(|(_, head)| head.msg_id != new.record.msg_id) {
             self.forget_held(slot.key(), copy.number);
         }

@@ -56,8 +56,11 @@ impl PutTimes {
     /// Records a message's time. Marks it as overtaken if that is in order in its own stream, but earlier than another's.
     /// `arrives_again` is for a message that a hub holds, and later routes to its own store.
     pub(super) fn note(&mut self, record: &mut Record, source: Option<QMgrName>, arrives_again: bool) {
-        if record.key.is_none() || record.origin != Origin::Local {
+        if record.key.is_none() {
             return;
+        }
+        if record.origin != Origin::Local {
+            return self.note_confirmed(record);
         }
         let PutTime { effective, before_schedule } = record.put_time();
         let is_earlier = effective < self.latest;
@@ -78,11 +81,11 @@ impl PutTimes {
         }
     }
 
-    /// Returns `false` if a put's own stream shows that its clock is slow, unless only another stream has a later one with its key.
+    /// Returns `false` if a put's own stream shows that its clock is slow, and no other stream has a later one with its key.
     fn is_in_order(&self, stream: Stream, key: Key, put: u64) -> bool {
-        let with_key = || self.by_key.get(&key).into_iter().flatten();
-        let has_later = |is_own| with_key().any(|(it, time)| (*it == stream) == is_own && *time > put);
-        self.by_stream.get(&stream).is_none_or(|time| *time <= put) || has_later(false) && !has_later(true)
+        let mut with_key = self.by_key.get(&key).into_iter().flatten();
+        self.by_stream.get(&stream).is_none_or(|time| *time <= put)
+            || with_key.any(|(it, time)| *it != stream && *time > put)
     }
 
     fn advance(&mut self, stream: Stream, key: Key, put: u64) {

@@ -12,7 +12,7 @@ mod standing;
 use store::Id;
 
 use super::Tracking;
-use super::marks::Mark;
+use super::marks::{Mark, Receipt};
 use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::Slot;
@@ -59,10 +59,10 @@ impl Tracking {
     }
 
     /// Returns whether a finished copy stands in the way of older versions that are in use: its device has had it, or someone has
-    /// decided against it for that device, and it has not been withdrawn since.
+    /// decided against it for that device. That can be a copy that was given up in doubt, so only a rollback overrules it.
     fn covers(&self, record: &Record, state: CopyState) -> bool {
-        state == CopyState::Delivered
-            || !(state.is_pending() || state.has_lapsed() || record.is_cancelled || self.is_halted(record))
+        let is_recalled = || self.head_of(record).is_some_and(|head| head.is_recalled);
+        state == CopyState::Delivered || !(state.is_pending() || state.has_lapsed() || is_recalled())
     }
 
     /// Iterates over the records of a version's releases.
@@ -88,9 +88,11 @@ impl Tracking {
 
     /// Returns whether a device holds a later version than a message whose id says nothing about its age.
     fn holds_later(&self, number: DeviceNumber, record: &Record) -> bool {
-        let Some(Subject { key, put_time, .. }) = Subject::of(record) else { return false };
-        self.versions.held(key, put_time, number).is_some_and(|(version, head)| {
-            head.put_time().compare(put_time).is_gt() && self.versions.mark(version, number) != Mark::Unserved
+        Subject::of(record).is_some_and(|Subject { key, put_time, .. }| {
+            self.versions.later_than(key, put_time).any(|version| {
+                self.versions.receipt(version, number) == Receipt::Held
+                    && self.mark(version, number) != Mark::Unserved
+            })
         })
     }
 }
@@ -192,14 +194,18 @@ impl Messages {
         let Some(record) = self.tracking.records.get(at.record) else { return };
         let slot = Slot::new(to.number, record);
         let any_key = self.is_newest_only(to, &record.queue);
-        let can_go_back = self.tracking.versions.in_use_with(slot.key(), false).next().is_some();
         for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
-            self.tracking.cover_older(older, any_key);
+            let is_finished =
+                self.tracking.records.copy_at(older).is_some_and(|copy| !copy.state.is_pending());
+            if is_finished {
+                self.tracking.cover_older(older, any_key);
+            }
             if self.withdraw_copy(to, older, Outcome::Replaced, tx) {
                 continue;
             }
+            let can_go_back = || self.tracking.versions.in_use_with(slot.key(), false).next().is_some();
             // A start takes the copy with the highest id for the latest, which after a rollback would be this one.
-            if older.record > at.record || can_go_back {
+            if older.record > at.record || is_finished && can_go_back() {
                 self.tracking.records.forget_replaceable(slot, older);
             } else {
                 self.tracking.records.set_replaceable(slot, older, false);

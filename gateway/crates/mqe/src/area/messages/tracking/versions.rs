@@ -294,16 +294,24 @@ impl Versions {
         }
     }
 
-    /// Returns the version with a key that a device holds, if that was put at or after a time.
-    pub(super) fn held(&self, key: Key, since: PutTime, number: DeviceNumber) -> Option<(Version, Head)> {
-        let versions = self.by_key.range((key, since, Version(0))..=(key, PutTime::MAX, Version(u64::MAX)));
+    /// Iterates over the versions with a key that were put after a time.
+    pub(super) fn later_than(&self, key: Key, time: PutTime) -> impl Iterator<Item = Version> {
+        let with_key =
+            self.by_key.range((key, time, Version(u64::MAX))..).take_while(move |(other, ..)| *other == key);
+        with_key.filter(move |(_, put_time, _)| put_time.compare(time).is_gt()).map(|(.., version)| *version)
+    }
+
+    /// Returns the version with a key that a device holds.
+    pub(super) fn held(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
+        let versions =
+            self.by_key.range((key, PutTime::default(), Version(0))..=(key, PutTime::MAX, Version(u64::MAX)));
         let (.., version) = versions.rev().find(|(.., it)| self.receipt(*it, number) == Receipt::Held)?;
         Some((*version, self.get(*version)?))
     }
 
     /// Records the last message with a key that a device has confirmed. That need not be a version.
     pub(super) fn set_held(&mut self, key: Key, number: DeviceNumber, version: Option<Version>) {
-        if let Some((earlier, _)) = self.held(key, PutTime::default(), number) {
+        if let Some((earlier, _)) = self.held(key, number) {
             let is_void = self.mark(earlier, number) == Mark::Unserved;
             self.set_receipt(earlier, number, if is_void { Receipt::Again } else { Receipt::None });
         }

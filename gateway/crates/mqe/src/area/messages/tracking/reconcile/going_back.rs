@@ -11,7 +11,6 @@ use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
-use crate::area::messages::tracking::rank::PutTime;
 use crate::area::messages::tracking::record::{CopyRef, Origin, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::Subject;
@@ -201,7 +200,7 @@ impl Messages {
         let Some(subject) = versions.get(version).and_then(|head| head.subject) else { return false };
         let number = device.number;
         let has_left = |address: &DeviceName| address.is_class() && !is_member(address);
-        let held = versions.held(subject.key, PutTime::default(), number);
+        let held = versions.held(subject.key, number);
         let held = held.and_then(|(it, head)| Some((it, head.subject?.address)));
         let left_versions =
             Vec::from_iter(versions.rivals(version).chain(held).filter_map(|(rival, address)| {

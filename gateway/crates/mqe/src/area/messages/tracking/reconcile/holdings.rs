@@ -128,15 +128,15 @@ impl Messages {
         let Some(at) = found else { return };
         let Some(record) = tracking.records.get(at.record) else { return };
         let version = record.version();
-        let slot = Slot::new(number, record);
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
-        // Its record cannot tell a displaced copy from a purged one, which would cover the versions in use.
-        if outcome == Outcome::Displaced
-            && is_waiting
-            && entry.deliveries() == 0
-            && tracking.versions.in_use_with(slot.key(), false).next().is_some()
-        {
-            tracking.records.forget_replaceable(slot, at);
+        let is_displaced = outcome == Outcome::Displaced && is_waiting && entry.deliveries() == 0;
+        let is_at_peer = outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded;
+        let slot = (is_displaced || is_at_peer).then(|| Slot::new(number, record));
+        match slot.filter(|slot| tracking.versions.in_use_with(slot.key(), false).next().is_some()) {
+            // Its record cannot tell a displaced copy from a purged one, which would cover the versions in use.
+            Some(slot) if is_displaced => tracking.records.forget_replaceable(slot, at),
+            Some(slot) if version.is_some() => tracking.forget_held(slot.key(), number),
+            _ => {}
         }
 
         let Some(version) = version else { return };
@@ -150,9 +150,6 @@ impl Messages {
                 if self.mailboxes[number].is_unmatched(entry.id) {
                     tracking.unmatched.insert((number, version));
                 }
-            }
-            _ if outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded => {
-                tracking.forget_held(slot.key(), number);
             }
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
             _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),

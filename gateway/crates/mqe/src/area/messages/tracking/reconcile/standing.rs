@@ -8,7 +8,6 @@ use crate::DeviceName;
 use crate::area::common::Version;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
-use crate::area::messages::tracking::rank::PutTime;
 use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::{Head, Subject};
@@ -156,7 +155,7 @@ impl Tracking {
                 counts.moved += devices.filter(|device| !device.belongs_here()).count() as u64;
             }
             for device in registry.iter().filter(|device| device.belongs_here()) {
-                let held = self.versions.held(key, PutTime::default(), device.number);
+                let held = self.versions.held(key, device.number);
                 let holds_it = held.is_some_and(|(held, _)| held == version)
                     || self.is_assumed(version, device.number)
                     || in_doubt.contains(&device.number.0);
@@ -202,7 +201,7 @@ impl Tracking {
         let offered =
             self.versions.in_use_with(key, false).filter(|(it, head)| self.is_for(*it, head, device));
         let wanted = latest_for(offered, device, is_member);
-        let held = self.versions.held(key, PutTime::default(), number);
+        let held = self.versions.held(key, number);
         let previous = || {
             let previous = self.versions.in_use_with(key, false).filter(|(_, head)| head.is_previous);
             latest_for(
