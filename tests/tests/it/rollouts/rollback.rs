@@ -310,17 +310,20 @@ fn shop_that_has_rejected_a_version_counts_once_and_gets_it_once_after_a_resend(
 fn two_letters_of_one_shop_are_one_copy_when_both_are_retried() {
     with_and_without_member("", |hub, owner| {
         add_shops(hub, 2);
-        let id = put_version(hub, "/all", "list", CURRENT, 2);
+        let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 2);
+        assert_eq!(received(owner, "SHOP2"), ["list"]);
         reject_next(owner, "SHOP1");
+        assert_eq!(replies(hub, 1)[0]["message_id"], id);
         wait_for_report(hub, &id, "/counts/dead_lettered", 1);
         succeeds(hub, "deliveries resend SHOP1", "again");
         reject_next(owner, "SHOP1");
         wait::until("the letters", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
         succeeds(hub, "dead-letters retry --all --yes", "");
-        let last = put(hub, "NEWS%/all", "news", "");
-        wait_for_report(hub, &last, "/copies", 2);
+        let last = put(hub, "NEWS%SHOP1", "news", SUMMARY);
+        wait_for_report(hub, &last, "/copies", 1);
 
         assert_eq!(received(owner, "SHOP1"), ["list", "news"]);
+        assert_eq!(replies(hub, 1)[0]["message_id"], last, "the list has no second summary");
         assert_eq!(report(hub, &id)["copies"], 2);
     });
 }

@@ -471,6 +471,7 @@ impl Messages {
                         new.record.is_cancelled |= head.is_cancelled;
                         new.is_outdated = true;
                         new.reply.clear();
+                        new.record.extras.get_or_insert_default().is_summarized = true;
                     }
                     let early_result = new.early_result.take();
                     let stored = self.uncommitted(unit);
