@@ -226,6 +226,10 @@ impl WatchedMessages {
         }
     }
 
+    pub(in crate::core) fn is_superseded(&self, record: Id) -> bool {
+        self.messages.get(&record).is_some_and(|message| message.risks.is_superseded)
+    }
+
     /// Returns the trail with which a message has been sent to a peer.
     pub(in crate::core) fn offered(&self, record: Id) -> Option<&Trail> {
         let message = self.messages.get(&record)?;

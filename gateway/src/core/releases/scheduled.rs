@@ -86,7 +86,9 @@ impl Releases {
         if kept.due_ms == Some(Scheduled::RETURNED_MS) {
             let wall_ms = unit.turn.now.wall_ms;
             let duplicate = unit.stores.exit_state.find_duplicate(&trail, None, wall_ms);
-            let has_lost_key = unit.stores.exit_state.has_lost_key(&trail, wall_ms);
+            // The message that has taken its key may have freed it again.
+            let has_lost_key = unit.stores.watched.is_superseded(kept.id)
+                || unit.stores.exit_state.has_lost_key(&trail, wall_ms);
             let reason = if has_lost_key { Reason::UNKNOWN_REMOTE_Q_MGR } else { Reason::Q_DELETED };
             let letter = DeadLetter::for_device(content.original(), &to, reason, wall_ms)
                 .explained(duplicate.map(|it| it.to_string()));
