@@ -79,10 +79,9 @@ fn idle(service: &mut Service) -> Vec<f64> {
     samples
 }
 
-/// The device's queue is short, so that each message soon displaces an older one.
+/// Each message replaces the one before it, so that no backlog grows.
 fn new_keys(program: &str, count: usize) -> Vec<f64> {
-    let mut service =
-        Service::prepare(program).with_config("[devices]\nmessages_max = 10\nwhen_full = 'drop-oldest'\n");
+    let mut service = Service::prepare(program).with_config("[devices]\nnewest_only = ['PRICES']\n");
     service.restart();
     shell(&service, "seq 30 > list; gw devices add DEV1");
     retain(&service, 0);
