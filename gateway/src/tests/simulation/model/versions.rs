@@ -66,7 +66,11 @@ impl<'a> Model<'a> {
             self.require(last, is_known, format!("device {device} has it, but is said to have {has:?}"));
             let is_named =
                 matches!(difference.as_deref(), Some("stranded" | "stopped" | "uncovered" | "moved"));
-            let is_taken_back = self.count(last, &Event::RolledBack) > 0;
+            // A resend tells the gateway that the device has lost it.
+            let is_resent =
+                |it: &Message| self.count(it, &Event::RepeatRequested { device: Some(device) }) > 0;
+            let is_taken_back = self.count(last, &Event::RolledBack) > 0
+                && !(has.is_none() && self.scenario.versions().any(is_resent));
             self.require(
                 last,
                 !is_taken_back || is_named,

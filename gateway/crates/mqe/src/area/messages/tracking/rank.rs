@@ -64,7 +64,7 @@ impl PutTimes {
         }
         let PutTime { effective, before_schedule } = record.put_time();
         let is_earlier = effective < self.latest;
-        if !record.extras.as_ref().is_some_and(|extras| extras.is_held()) {
+        if record.extras.as_ref().is_none_or(|extras| !extras.is_held() || extras.is_follower()) {
             self.latest = self.latest.max(effective);
         }
 

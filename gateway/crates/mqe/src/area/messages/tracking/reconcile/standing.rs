@@ -8,7 +8,7 @@ use crate::DeviceName;
 use crate::area::common::Version;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
-use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Record};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, FIRST_ID, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::registry::{Recipient, Registry};
@@ -225,7 +225,8 @@ impl Tracking {
             |is_selected| copies(is_selected).map(|(_, record)| record).max_by_key(|it| it.put_time());
         let is_recent = |record: &&Record| record.put_time().compare(since).is_ge();
         // A put by a slow clock can arrive last.
-        let last = copies(|state| state == CopyState::Delivered).max_by_key(|(at, _)| *at);
+        let made = |at: CopyRef| self.records.copy(at).map_or(at.record, |(id, _)| id);
+        let last = copies(|state| state == CopyState::Delivered).max_by_key(|(at, _)| made(*at));
         let confirmed = last.map(|(_, record)| record);
         let is_running = self.versions.in_use_with(key, false).any(|(_, head)| head.is_running);
         let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);
