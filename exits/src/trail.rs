@@ -192,6 +192,11 @@ impl ExitMessage {
         self.trail.as_deref()
     }
 
+    /// Returns the earlier attempt, if the message is a dead letter or a parked one that has been put again.
+    pub fn earlier_attempt(&self) -> Option<&EarlierAttempt> {
+        self.earlier_attempt.as_deref()
+    }
+
     /// Returns the trail for modification.
     pub fn trail_mut(&mut self) -> &mut Trail {
         Arc::make_mut(self.trail.get_or_insert_default())

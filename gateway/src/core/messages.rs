@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mq_wire::{MsgId, QMgrName, QName, Reason};
-use mqe::area::EnqueueError;
+use mqe::area::{EnqueueError, Intake};
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence};
 use mqe_exits::ExitMessage;
 use store::{BodyFile, Position, SharedBody};
@@ -106,6 +106,15 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
+    /// Returns how a message from a transmission queue enters. A letter that a handler has put is as old as one that an operator
+    /// retries. Only a new put has its options checked against its address, so a letter that failed that check counts as one.
+    pub(super) fn intake(&self) -> Intake {
+        match self.original.earlier_attempt() {
+            Some(earlier) if earlier.reason != Reason::PROPERTY_TYPE_ERROR => Intake::Retry,
+            _ => Intake::Deliver,
+        }
+    }
+
     /// Returns the MsgId that the application knows.
     pub(super) fn msg_id(&self) -> MsgId {
         self.original.xqh().map_or(self.original.descriptor().msg_id, |header| header.msg_desc.msg_id)

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::MsgId;
-use mqe::area::{Area, DeferredRefusals, Intake};
+use mqe::area::{Area, DeferredRefusals};
 use qmgr::ReportMessage;
 use store::{Commit, Position, Recovered, UnitId};
 
@@ -164,7 +164,7 @@ impl RemoteStates {
                 break;
             }
             unit.stores.area.defer_refusals();
-            let disposition = deliver(transfer, Intake::Deliver, placement, &mut unit);
+            let disposition = deliver(transfer, transfer.intake(), placement, &mut unit);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
             let key = transfer.key;
             let now = unit.stores.area.take_refusals();

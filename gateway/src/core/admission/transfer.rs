@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use mqe::area::{Intake, Usage};
+use mqe::area::Usage;
 use qmgr::LockOwner;
 use store::Id;
 
@@ -46,7 +46,7 @@ pub(in crate::core) fn transfer(
             break;
         }
         if is_locked {
-            match deliver(transfer, Intake::Deliver, placement, &mut unit) {
+            match deliver(transfer, transfer.intake(), placement, &mut unit) {
                 Ok(disposition) => {
                     result.count(disposition);
                     unit.stores.trace_undelivered(transfer, disposition);
@@ -84,7 +84,7 @@ fn transfer_with_emitted(
 
         let mut dispositions = Vec::new();
         for transfer in deliveries.range(..count) {
-            match deliver(transfer, Intake::Deliver, placement, &mut unit) {
+            match deliver(transfer, transfer.intake(), placement, &mut unit) {
                 Ok(disposition) => dispositions.push(disposition),
                 Err(refusal) => result.refused.push(refusal.for_message(transfer.key)),
             }

@@ -77,22 +77,6 @@ fn later_put_wins_among_versions_for_the_same_time() {
 }
 
 #[test]
-fn retried_letter_of_a_group_does_not_follow_a_later_version() {
-    with_and_without_member("", |hub, owner| {
-        add_shops(hub, 2);
-        let old = put(hub, "PRICES%/west", "old", "--property mqe_replace=list");
-        wait::until("the letter", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
-        succeeds(hub, "groups add west SHOP1 SHOP2", "");
-        put_version(hub, "SHOP1", "new", "", 1);
-        assert_eq!(received(owner, "SHOP1"), ["new"]);
-        succeeds(hub, "dead-letters retry --all --yes", "");
-        wait_for_report(hub, &old, "/counts/replaced", 1);
-        wait_for_report(hub, &old, "/counts/waiting", 1);
-        assert_eq!([received(owner, "SHOP1"), received(owner, "SHOP2")].concat(), ["old"]);
-    });
-}
-
-#[test]
 fn wave_spares_a_shop_with_a_later_version_whose_record_is_gone() {
     with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
         add_shops(hub, 4);
@@ -375,4 +359,46 @@ fn overtaken_list_does_not_follow_the_later_one_to_another_member() {
     wait_for_report(&shards[0], &between, "/copies", 2);
     assert_eq!(received(&shards[1], "SHOP1"), [""; 0]);
     assert_eq!(received(&shards[1], "SHOP2"), ["between"]);
+}
+
+/// Puts a list for a group that does not exist yet. SHOP1 gets a later one before `command` returns the first.
+fn check_returned_list(source: &Service, hub: &Service, owner: &Service, command: impl Fn()) {
+    add_shops(hub, 2);
+    let old = put(source, "PRICES%/west", "old", "--property mqe_replace=list");
+    wait::until("the refusal", TIMEOUT, || {
+        (source.depth("DEV.DEAD.LETTER.QUEUE") == 1 || hub.status()["area"]["parked"] == 1).then_some(())
+    });
+    succeeds(hub, "groups add west SHOP1 SHOP2", "");
+    let new = put(source, "PRICES%SHOP1", "new", "--property mqe_replace=list");
+    wait_for_report(hub, &new, "/copies", 1);
+    assert_eq!(received(owner, "SHOP1"), ["new"]);
+
+    command();
+    wait_for_report(hub, &old, "/copies", 2);
+    assert_eq!(received(owner, "SHOP1"), [""; 0]);
+    assert_eq!(received(owner, "SHOP2"), ["old"]);
+}
+
+#[test]
+fn refused_list_does_not_follow_a_later_one_whichever_command_returns_it() {
+    for command in ["dead-letters retry --all --yes", "re-drive"] {
+        with_and_without_member("", |hub, owner| {
+            check_returned_list(hub, hub, owner, || succeeds(hub, command, ""));
+        });
+    }
+}
+
+#[test]
+fn refused_list_of_a_remote_source_does_not_follow_a_later_one() {
+    for is_parked in [false, true] {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        if is_parked {
+            hq.mqsc("ALTER QMGR DEADQ(' ')");
+        }
+        let mut gateway = remote::gateway(GATEWAY, &hq, "", LISTED).with_protocols();
+        gateway.restart();
+        let (place, command) = if is_parked { (&gateway, "park release GATE1") } else { (&hq, "re-drive") };
+        check_returned_list(&hq, &gateway, &gateway, || succeeds(place, command, ""));
+    }
 }

@@ -73,10 +73,14 @@ impl Model<'_> {
     /// Returns whether any message may overtake this one.
     pub(super) fn may_lose_its_place(&self, message: &Message, stream: Stream) -> bool {
         let Stream::ToDevice(device) = stream else { return self.returns(message) > 0 };
-        // The gateway can complete a message, and continue over another protocol, while the device is still downloading it.
-        let may_be_in_transit = self.scenario.devices[device].has_two_receivers()
-            && (self.guarantee(device) == Guarantee::AtMostOnce || self.may_be_given_up(message, device));
-        may_be_in_transit || self.has_returned(message, device)
+        self.may_be_in_transit(message, device) || self.has_returned(message, device)
+    }
+
+    /// Returns whether the gateway can complete a message, and continue over another protocol, while the device is still
+    /// downloading it.
+    pub(super) fn may_be_in_transit(&self, message: &Message, device: usize) -> bool {
+        self.scenario.devices[device].has_two_receivers()
+            && (self.guarantee(device) == Guarantee::AtMostOnce || self.may_be_given_up(message, device))
     }
 
     /// Returns whether a message must enter a device's queue before another.

@@ -156,12 +156,17 @@ impl Model<'_> {
     }
 
     pub(super) fn is_certainly_before(&self, version: &Message, later: &Message) -> bool {
+        self.was_put_before(version, later) && self.returns(version) == 0
+    }
+
+    /// Returns whether a version certainly counts as put before another, even if it is put again as a dead letter.
+    pub(super) fn was_put_before(&self, version: &Message, later: &Message) -> bool {
         let earliest = later.due.max(later.not_before.unwrap_or_default());
         let is_accepted =
             |entry: &&super::Entry| entry.message == Some(version.number) && entry.event == Event::Accepted;
         let accepted = self.history.iter().find(is_accepted).map_or(Duration::MAX, |entry| entry.at);
         let latest = version.not_before.map(|at| at.max(accepted).saturating_add(Duration::from_millis(50)));
-        latest.map_or(version.number < later.number, |latest| latest < earliest) && self.returns(version) == 0
+        latest.map_or(version.number < later.number, |latest| latest < earliest)
     }
 
     fn check_result(&mut self, message: &Message, device: usize) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::order::{PUT_TIME_PRECISION, Stream};
+use super::order::PUT_TIME_PRECISION;
 use super::{Guarantee, Model};
 use crate::tests::simulation::feature::Feature::{AgeLimit, ByteRate, Downloads, SlowLink};
 use crate::tests::simulation::history::Event;
@@ -102,13 +102,13 @@ impl<'a> Model<'a> {
         read.retain(|message| seen.insert(message.number));
         for (position, older) in read.iter().enumerate() {
             let is_later = |later: &&&Message| {
-                self.is_certainly_before(older, later)
+                self.was_put_before(older, later)
                     && older.due + PUT_TIME_PRECISION < later.due
                     && self.count(later, &Event::Stored { device }) > 0
                     && self.count(later, &Event::RollbackRequested) == 0
             };
             if self.repeats_at(older, device) == 0
-                && !self.may_lose_its_place(older, Stream::ToDevice(device))
+                && !self.may_be_in_transit(older, device)
                 && let Some(later) = read[..position].iter().find(is_later)
             {
                 self.require(older, false, format!("device {device} got it after message {}", later.number));
