@@ -268,7 +268,8 @@ impl Placement {
             .or_else(|| self.source_for(&q_mgr, unit.stores));
         let is_undrained = self.addressing.names.contains(&q_mgr) && !self.addressing.drains_local_queue;
         // An operator's message returns through the default source as if it came from there, so that it keeps its context.
-        let is_devices_put = letter.trail().is_some_and(|trail| trail.sender().is_some());
+        let sender = letter.trail().and_then(|trail| trail.sender());
+        let is_devices_put = sender.is_some();
         let origin =
             if source.is_some() || is_devices_put { message.origin_qmgr } else { default_source_alias() };
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));
@@ -280,7 +281,9 @@ impl Placement {
             set_trail(&mut message, letter.trail());
             let entry =
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
-            unit.add_outbox_entry(&source, None, &entry).map(drop)
+            // A blocked put must hold up only its own device's.
+            let sender = sender.and_then(|name| DeviceName::new(name).ok());
+            unit.add_outbox_entry(&source, sender.as_ref(), &entry).map(drop)
         } else {
             self.put_again_locally(&letter, TransactionalPut { queue, q_mgr, md, body }, unit)
         };
