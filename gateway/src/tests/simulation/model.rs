@@ -296,9 +296,17 @@ impl<'a> Model<'a> {
                 && put.due <= life.end
                 && matches!(put.route, Route::FromDevice { device: own, .. } if own == device)
         };
+        // A put that has waited for five seconds for a key of the exits' state is retried, like one that an exit holds.
+        let has_waited_for_key = |put: &Message| {
+            let calls = self.entries[put.number].iter().filter(|entry| entry.event == Event::ExitCalled);
+            let times = Vec::from_iter(calls.map(|entry| entry.at).filter(|at| *at <= life.end));
+            put.sender() == Some(device)
+                && self.scenario.has(Feature::ExitState)
+                && times.windows(2).any(|pair| (pair[1] - pair[0]).as_millis() >= 4_900)
+        };
         let was_blocked = self.count(message, &stopped_exits) > 0
             && (earlier.any(|entry| matches!(entry.event, Event::StoppedByExit | Event::RetriedByExit))
-                || self.scenario.messages.iter().any(has_key));
+                || self.scenario.messages.iter().any(|put| has_key(put) || has_waited_for_key(put)));
         let may_be_full = || {
             self.scenario.has_small_outbox()
                 || self.scenario.may_roam(device) && self.scenario.has(Feature::BlockedPutQueue)
