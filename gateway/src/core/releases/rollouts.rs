@@ -1,7 +1,7 @@
 //! Judges the waves of each rollout by the counts of all stores, and reports pauses (rollouts.md).
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mq_wire::{Feedback, Reason};
 use mqe::DeviceMessage;
@@ -19,9 +19,19 @@ use crate::schema::WaveReport;
 /// The feedback code of the report that a rollout is paused.
 const PAUSED: Feedback = Feedback(70_003);
 
-/// For each rollout of a hub, the step of the slots and the time since which every member has had all its releases.
+/// How long a rollout waits for complete counts, before the failures among the known ones can halt it.
+const COUNTS_WAIT_MAX: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Default)]
-pub(in crate::core) struct Reviews(BTreeMap<Id, (u64, Instant)>);
+pub(in crate::core) struct Reviews(BTreeMap<Id, Review>);
+
+/// What is known about the counts of one rollout.
+#[derive(Debug, Default)]
+struct Review {
+    /// The step of the slots, and the time since which every member has had all its releases.
+    settled: Option<(u64, Instant)>,
+    incomplete_since: Option<Instant>,
+}
 
 impl Reviews {
     pub(super) fn forget(&mut self, id: Id) {
@@ -29,30 +39,37 @@ impl Reviews {
     }
 }
 
+impl Review {
+    /// Returns whether every member has reported since it had all releases of a rollout, with no device in transit.
+    fn has_all_reports(&mut self, kept: &KeptMessage, now: Instant, placement: &Placement) -> bool {
+        let current = placement.settled_epoch(kept.msg_id);
+        let (epoch, since) = *self.settled.get_or_insert((current.unwrap_or(0), now));
+        if current != Some(epoch) {
+            self.settled = None;
+            return false;
+        }
+        placement.has_counts_since(since)
+    }
+}
+
 impl Releases {
     pub(super) fn review_rollouts(&mut self, placement: &Placement, stores: &mut Stores, turn: &mut Turn) {
+        let now = turn.now.instant;
         let waiting = stores.area.rollouts().filter(|(_, rollout)| rollout.needs_review());
         let waiting = Vec::from_iter(waiting.filter_map(|(id, _)| stores.area.kept_message(id)));
         self.reviews.0.retain(|id, _| waiting.iter().any(|kept| kept.id == *id));
         for kept in waiting {
-            if self.has_complete_counts(&kept, turn.now.instant, placement)
-                && let Some((report, false)) = placement.fleet_report(&kept, stores)
-            {
-                let counts = Vec::from_iter(report.waves.iter().map(WaveReport::counts));
+            let review = self.reviews.0.entry(kept.id).or_default();
+            let has_all_reports = review.has_all_reports(&kept, now, placement);
+            let Some((report, is_copying)) = placement.fleet_report(&kept, stores) else { continue };
+            let counts = Vec::from_iter(report.waves.iter().map(WaveReport::counts));
+            if has_all_reports && !is_copying {
+                review.incomplete_since = None;
                 stores.area.review_rollout(kept.id, &counts, &mut turn.batch);
+            } else if *review.incomplete_since.get_or_insert(now) + COUNTS_WAIT_MAX <= now {
+                stores.area.review_failures(kept.id, &counts, &mut turn.batch);
             }
         }
-    }
-
-    /// Returns whether every member has reported since it had all releases of a rollout, with no device in transit.
-    fn has_complete_counts(&mut self, kept: &KeptMessage, now: Instant, placement: &Placement) -> bool {
-        let settled = placement.settled_epoch(kept.msg_id);
-        let (epoch, since) = *self.reviews.0.entry(kept.id).or_insert((settled.unwrap_or(0), now));
-        if settled != Some(epoch) {
-            self.reviews.forget(kept.id);
-            return false;
-        }
-        placement.has_counts_since(since)
     }
 }
 

@@ -276,3 +276,32 @@ fn frequent_lists_pass_a_wave_with_a_closed_pilot() {
         assert!(replaced.len() > 1);
     });
 }
+
+#[test]
+fn failures_halt_a_rollout_while_a_member_is_down_and_the_halt_ends_if_they_prove_few() {
+    for is_bad in [true, false] {
+        let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        shards.add(1);
+        let tills = add_tills(&shards[0]);
+        let at_hub = Vec::from_iter(tills.iter().filter(|till| shards.owner(till) == 0));
+        let failed = if is_bad { 3 } else { 2 };
+        let options = format!("{CURRENT} {RESULT} --property mqe_waves=100% --property mqe_wave_failures=25");
+        let id = put_version(&shards[0], "/all", "list", &options, 8);
+        shards.gateways[1].kill();
+        for till in &at_hub[..failed] {
+            answer(&shards[0], till, &id, "failed");
+        }
+        shards[0].wait_until_problem("in wave 1 failed");
+        let last = at_hub.last().unwrap();
+        wait::until("the withdrawal", TIMEOUT, || (shards[0].device(last)?["waiting"] == 0).then_some(()));
+
+        shards.restart(1);
+        if is_bad {
+            shards[0].wait_until_problem("3 of the 8 devices in wave 1 failed");
+            wait_for_report(&shards[0], &id, "/counts/cancelled", 5);
+        } else {
+            wait_for_report(&shards[0], &id, "/rollout/state", "running");
+            wait_for_report(&shards[0], &id, "/counts/waiting", 6);
+        }
+    }
+}

@@ -83,6 +83,8 @@ struct Progress {
     owes_repeat: bool,
     /// Whether the rollout resumes automatically once enough of the retried devices have succeeded.
     is_retrying: bool,
+    /// Whether it was halted by incomplete counts, and so resumes automatically if the complete ones are within the limit.
+    is_provisional: bool,
     /// The failures in the waves before the latest, when they were last judged.
     earlier_failures: u64,
     /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
@@ -278,7 +280,8 @@ impl Rollout {
         let is_paused_otherwise =
             released > 0 && self.progress.pause.is_some() && self.failed_wave().is_none();
         self.deadline_ms().is_some()
-            || (is_retrying || may_fail_late || is_paused_otherwise) && !owes_retry
+            || (is_retrying || self.progress.is_provisional || may_fail_late || is_paused_otherwise)
+                && !owes_retry
             || awaits_counts && is_halted
     }
 
@@ -295,57 +298,76 @@ impl Rollout {
         !self.progress.has_ended || self.progress.ending == Some(Ending::Completed)
     }
 
-    /// Judges the released waves by their counts, which must be complete. `default_minimum` applies unless the message has its
-    /// own, but not to the last wave, which releases no other.
-    pub(crate) fn review(&mut self, counts: &[WaveCounts], default_minimum: WaveMinimum, now_ms: u64) {
-        if !self.needs_review() {
+    /// Halts it if the counts that are known, which need not be complete, show too many failures.
+    pub(crate) fn review_failures(&mut self, counts: &[WaveCounts]) {
+        if !self.needs_review() || self.take_awaited_counts() || self.failed_wave().is_some() {
             return;
         }
-        if self.progress.is_halted && std::mem::take(&mut self.progress.awaits_counts) {
-            return;
-        }
-        let wave = self.progress.released;
-        let counts_of = |wave: u8| counts.get(usize::from(wave) - 1).copied().unwrap_or_default();
-        self.progress.earlier_failures = (1..wave).map(|wave| counts_of(wave).failed).sum();
+        self.progress.is_provisional = self.halt_on_failures(counts);
+    }
+
+    fn take_awaited_counts(&mut self) -> bool {
+        self.progress.is_halted && std::mem::take(&mut self.progress.awaits_counts)
+    }
+
+    /// Returns the failures in a wave. Each stands while its device is retried.
+    fn failures_in(&self, wave: u8, counts: &[WaveCounts]) -> u64 {
+        let WaveCounts { failed, retrying, .. } = counts_of(wave, counts);
         let (retried_wave, tolerated) = self.progress.tolerated_retries;
-        // A failure stands while its device is retried.
-        let failures_in = |wave: u8| {
-            let WaveCounts { failed, retrying, .. } = counts_of(wave);
-            failed + retrying.saturating_sub(if wave == retried_wave { tolerated } else { 0 })
-        };
-        for wave in self.progress.accepted + 1..=wave {
-            let WaveCounts { mut copies, retrying, .. } = counts_of(wave);
+        failed + retrying.saturating_sub(if wave == retried_wave { tolerated } else { 0 })
+    }
+
+    /// Halts it if any wave has too many failures, and returns whether one has.
+    fn halt_on_failures(&mut self, counts: &[WaveCounts]) -> bool {
+        for wave in self.progress.accepted + 1..=self.progress.released {
+            let WaveCounts { mut copies, retrying, .. } = counts_of(wave, counts);
             if self.is_completed() {
                 copies =
                     copies.max(self.progress.wave_sizes.get(usize::from(wave) - 1).copied().unwrap_or(0));
             }
-            let failed = failures_in(wave);
+            let failed = self.failures_in(wave, counts);
             if failed * 100 > copies * u64::from(self.failure_percent) {
                 if self.is_completed() {
                     self.reopen();
                 }
-                self.progress.owes_report |= !self.progress.is_retrying || retrying == 0;
+                let is_reported = std::mem::take(&mut self.progress.is_provisional)
+                    || self.progress.is_retrying && retrying > 0;
+                self.progress.owes_report |= !is_reported;
                 self.progress.was_paused_by_request |= self.progress.pause == Some(Pause::Requested);
                 self.progress.pause = Some(Pause::Failures { wave, failed, copies });
                 self.progress.is_retrying = retrying > 0;
-                return;
+                return true;
             }
         }
-        if self.progress.is_retrying {
+        false
+    }
+
+    /// Judges the released waves by their counts, which must be complete. `default_minimum` applies unless the message has its
+    /// own, but not to the last wave, which releases no other.
+    pub(crate) fn review(&mut self, counts: &[WaveCounts], default_minimum: WaveMinimum, now_ms: u64) {
+        if !self.needs_review() || self.take_awaited_counts() {
+            return;
+        }
+        let wave = self.progress.released;
+        self.progress.earlier_failures = (1..wave).map(|wave| counts_of(wave, counts).failed).sum();
+        if self.halt_on_failures(counts) {
+            return;
+        }
+        if self.progress.is_retrying || self.progress.is_provisional {
             let remaining = self.progress.was_paused_by_request.then_some(Pause::Requested);
             self.end_pause(now_ms);
             self.progress.pause = remaining;
         }
 
         let Some(deadline_ms) = self.deadline_ms() else { return };
-        let WaveCounts { copies, succeeded, unanswered, waiting, .. } = counts_of(wave);
+        let WaveCounts { copies, succeeded, unanswered, waiting, .. } = counts_of(wave, counts);
         let is_last = usize::from(wave) == self.waves().len();
         let minimum = self.minimum.unwrap_or(if is_last { WaveMinimum::default() } else { default_minimum });
         let is_enough_of = |total: u64| {
             succeeded >= minimum.of(copies).max(1)
                 && succeeded * 100 >= total * u64::from(self.success_percent)
         };
-        let reached = copies.min(succeeded + failures_in(wave) + unanswered);
+        let reached = copies.min(succeeded + self.failures_in(wave, counts) + unanswered);
         let is_over = now_ms >= deadline_ms || unanswered + waiting == 0;
         // Earlier waves may have covered a percentage.
         let is_covered =
@@ -397,6 +419,7 @@ impl Rollout {
         if self.check_request(request).is_err() {
             return;
         }
+        self.progress.is_provisional = false;
         let has_paused_itself = self.progress.pause.is_some_and(|pause| pause != Pause::Requested);
         match request {
             RolloutRequest::Pause if self.progress.pause.is_none() => self.set_pause(Pause::Requested),
@@ -440,6 +463,7 @@ impl Rollout {
         self.progress.owes_retry = false;
         self.progress.owes_repeat = false;
         self.progress.is_retrying = false;
+        self.progress.is_provisional = false;
         self.progress.awaits_counts = false;
     }
 
@@ -554,11 +578,16 @@ impl Rollout {
     fn end_pause(&mut self, now_ms: u64) {
         self.progress.pause = None;
         self.progress.is_retrying = false;
+        self.progress.is_provisional = false;
         self.progress.awaits_counts = false;
         self.progress.was_paused_by_request = false;
         self.progress.absences.clear();
         self.progress.wave_began_ms = now_ms;
     }
+}
+
+fn counts_of(wave: u8, counts: &[WaveCounts]) -> WaveCounts {
+    counts.get(usize::from(wave) - 1).copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -249,7 +249,14 @@ impl Area {
     /// Judges a rollout by the counts of its waves in all stores.
     #[doc(hidden)]
     pub fn review_rollout(&mut self, id: Id, counts: &[WaveCounts], batch: &mut Batch) {
-        self.messages.review_rollout(id, counts);
+        self.messages.review_rollout(id, counts, true);
+        self.messages.commit(Transaction::default(), batch);
+    }
+
+    /// Halts a rollout if the counts of only some stores show too many failures.
+    #[doc(hidden)]
+    pub fn review_failures(&mut self, id: Id, counts: &[WaveCounts], batch: &mut Batch) {
+        self.messages.review_rollout(id, counts, false);
         self.messages.commit(Transaction::default(), batch);
     }
 

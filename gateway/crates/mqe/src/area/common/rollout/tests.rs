@@ -221,3 +221,22 @@ fn requested_pause_neither_passes_a_wave_nor_ends_with_a_retry() {
     rollout.apply_request(RolloutRequest::Resume, 0);
     assert_eq!(rollout.next_step(Version(1), true), None);
 }
+
+#[test]
+fn halt_by_incomplete_counts_lasts_only_if_the_complete_ones_confirm_it() {
+    for (failed, is_confirmed) in [(2, false), (3, true)] {
+        let mut rollout = start("100%");
+        rollout.review_failures(&[WaveCounts::from_array([10, 10, 0, 0, 0])]);
+        assert_eq!(step(&mut rollout), None, "incomplete counts never complete a wave");
+        rollout.review_failures(&[WaveCounts::from_array([10, 0, 2, 0, 8])]);
+        assert_halts(&mut rollout);
+        assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
+
+        for _ in 0..2 {
+            review(&mut rollout, &[WaveCounts::from_array([20, 0, failed, 0, 10])], 0);
+        }
+        assert_eq!(rollout.pause().is_some(), is_confirmed);
+        let next = rollout.next_step(Version(1), true);
+        assert_eq!(next.is_none(), is_confirmed, "{next:?}");
+    }
+}

@@ -335,7 +335,7 @@ impl Messages {
         unchecked.clone_from(current);
     }
 
-    pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts]) {
+    pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts], is_complete: bool) {
         // It is judged again if it becomes current again.
         if self.tracking.head_with_id(id).is_some_and(|head| head.is_previous)
             || self.tracking.has_older_reader && self.tracking.rollout(id).is_some_and(Rollout::is_completed)
@@ -343,7 +343,10 @@ impl Messages {
             return;
         }
         let minimum = self.tracking.rules.as_ref().map(|rules| rules.wave_minimum).unwrap_or_default();
-        self.tracking.change_rollout(id, |rollout| rollout.review(counts, minimum, self.now.wall_ms));
+        self.tracking.change_rollout(id, |rollout| match is_complete {
+            true => rollout.review(counts, minimum, self.now.wall_ms),
+            false => rollout.review_failures(counts),
+        });
     }
 
     pub(crate) fn apply_request(&mut self, msg_id: MsgId, request: RolloutRequest) {
