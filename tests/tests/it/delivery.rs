@@ -112,18 +112,34 @@ fn message_without_record_is_found_in_history() {
 
 #[test]
 fn cancel_spares_what_an_earlier_mqtt_session_may_have() {
-    let mut gateway = start(&[DEVICES]);
-    let ids = [("VAN1", ""), ("SHOPN1", KEY)].map(|(device, options)| {
-        let id = send(&gateway, device, "sale", options);
-        Client::connect_and_subscribe(&gateway, device, QoS::AtLeastOnce).expect_message("sale");
-        Client::connect(&gateway, mqtt::connect(device, true), false);
-        id
-    });
-    gateway.stop().assert_success();
-    gateway.restart();
-    for id in ids {
-        succeeds(&gateway, &format!("cancel {id}"), "too late: 1 in doubt");
+    for restarts in [false, true] {
+        let mut gateway = start(&[DEVICES]);
+        let ids = [("VAN1", ""), ("SHOPN1", KEY)].map(|(device, options)| {
+            let id = send(&gateway, device, "sale", options);
+            Client::connect_and_subscribe(&gateway, device, QoS::AtLeastOnce).expect_message("sale");
+            Client::connect(&gateway, mqtt::connect(device, true), false);
+            id
+        });
+        if restarts {
+            gateway.stop().assert_success();
+            gateway.restart();
+        }
+        for id in ids {
+            succeeds(&gateway, &format!("cancel {id}"), "too late: 1 in doubt");
+        }
     }
+}
+
+#[test]
+fn cancelled_message_is_not_sent_in_a_new_mqtt_session() {
+    let gateway = start(&[DEVICES]);
+    let id = send(&gateway, "SHOPN1", "sale", KEY);
+    Client::connect_and_subscribe(&gateway, "SHOPN1", QoS::AtLeastOnce).expect_message("sale");
+    succeeds(&gateway, &format!("cancel {id}"), "too late: 1 in doubt");
+    send(&gateway, "SHOPN1", "news", "--property mqe_track=true");
+
+    Client::connect_and_subscribe(&gateway, "SHOPN1", QoS::AtLeastOnce).expect_message("news");
+    assert_eq!(states(&gateway, &id), ["discarded"]);
 }
 
 #[test]

@@ -214,7 +214,7 @@ impl Messages {
                 self.tracking.on_possibly_delivered(doubt.entry.id);
                 possibly_stored.push(doubt.entry.id.to_string());
             }
-            self.requeue(device, doubt.entry.id, is_hosted && !has_new_store, tx);
+            self.requeue(device, doubt.entry.id, is_hosted, tx);
         }
         if !possibly_stored.is_empty() {
             self.count(device.number, Counter::PossiblyBoth, possibly_stored.len() as u64, tx);
