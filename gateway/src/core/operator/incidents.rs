@@ -72,7 +72,7 @@ fn describe(mistake: &SenderMistake) -> Option<(IncidentKind, String)> {
             IncidentKind::OutrankedPut,
             format!(
                 "message {msg_id} arrived after message {by} but has an earlier put time, so it does not replace that; \
-                 if it should, correct its sender's clock and put it again"
+                 that is right for an old dead letter, but if it is a new message, correct its sender's clock and put it again"
             ),
         ),
         _ => return None,
