@@ -176,13 +176,19 @@ impl Core {
         Ok(self.storage.close(&mut self.stores)?)
     }
 
-    fn run_area_timers(&mut self, turn: &mut Turn) {
+    /// Returns whether a dead-letter queue may hold messages for devices.
+    pub(crate) fn may_have_letters(&self, turn: &Turn) -> bool {
         let queue = self.stores.queue_manager.dead_letter_queue();
         let letters = queue
             .and_then(|queue| self.stores.queue_manager.messages_after(turn.qmgr_now(), queue, None).ok());
         // The gateway does not know what the dead-letter queue of a remote source holds.
-        let may_exist = letters.into_iter().flatten().next().is_some() || !self.context.outboxes.is_empty();
-        self.stores.area.set_dead_letters(may_exist);
+        letters.into_iter().flatten().next().is_some()
+            || !self.context.outboxes.is_empty()
+            || self.placement.may_hub_have_letters()
+    }
+
+    fn run_area_timers(&mut self, turn: &mut Turn) {
+        self.stores.area.set_dead_letters(self.may_have_letters(turn));
         self.stores.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
     }
 

@@ -182,6 +182,17 @@ impl DeliveryReport {
         *self = std::mem::take(self).with_counts(counts);
     }
 
+    pub(crate) fn remove_copy(&mut self, copy: &CopyReport) {
+        if let Some((results, result)) = self.results.as_mut().zip(copy.result_state()) {
+            results.subtract(&ResultsReport::of_one(result, copy.text.as_deref()));
+        }
+        let counts = self.counts.to_array();
+        let counts = std::array::from_fn(|at| {
+            counts[at].saturating_sub(u64::from(CopyState::ALL[at].1 == copy.state))
+        });
+        *self = std::mem::take(self).with_counts(counts);
+    }
+
     pub(crate) fn pause_reason(&self) -> Option<&str> {
         self.rollout.as_ref()?.pause_reason.as_deref()
     }

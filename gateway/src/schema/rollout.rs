@@ -111,6 +111,18 @@ impl ResultsReport {
         self.failures.sort_by_key(|failure| Reverse(failure.count));
         self.failures.truncate(TEXTS_MAX);
     }
+
+    pub(super) fn subtract(&mut self, other: &Self) {
+        self.awaited = self.awaited.saturating_sub(other.awaited);
+        self.applied = self.applied.saturating_sub(other.applied);
+        self.failed = self.failed.saturating_sub(other.failed);
+        self.no_result = self.no_result.saturating_sub(other.no_result);
+        for known in &mut self.failures {
+            let same = other.failures.iter().find(|failure| failure.text == known.text);
+            known.count = known.count.saturating_sub(same.map_or(0, |failure| failure.count));
+        }
+        self.failures.retain(|failure| failure.count > 0);
+    }
 }
 
 impl RolloutReport {

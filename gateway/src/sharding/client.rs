@@ -75,6 +75,10 @@ impl Client {
         Ok(status)
     }
 
+    pub(super) async fn expect_letters(&mut self, may_exist: bool) -> Result<(), CallError> {
+        Ok(self.call(&Request::ExpectLetters(may_exist), &[]).await?.0)
+    }
+
     pub(crate) async fn topology(&mut self) -> Result<Topology, CallError> {
         Ok(self.call(&Request::Topology, &[]).await?.0)
     }

@@ -44,10 +44,16 @@ async fn poll(
             _ => {}
         }
         last_error = error;
-        core.update(move |core, turn| {
+        let expects_letters = contact.as_ref().ok().and_then(|status| status.expects_letters);
+        let recorded = core.update(move |core, turn| {
             core.placement.record_contact(name, contact, &mut core.presence, &mut core.stores, turn);
-        })
-        .await?;
+            core.may_have_letters(turn)
+        });
+        let (may_have_letters, _) = recorded.await?;
+        if expects_letters == Some(!may_have_letters) {
+            // The next status shows whether this has arrived.
+            _ = client.expect_letters(may_have_letters).await;
+        }
         let is_awaited = topology.is_in_step(name) || member.is_draining && name != shard.hub;
         let pause = if is_awaited || last_error.is_some() { RETRY_DELAY } else { POLL_INTERVAL };
         _ = tokio::time::timeout(pause, shard.changed_since(topology.version)).await;

@@ -91,6 +91,10 @@ pub(super) async fn respond(
             let topology = core.update_durably(|core, _| core.placement.topology()).await?;
             to_frame(Ok((&*topology, [])))
         }
+        Request::ExpectLetters(may_exist) => {
+            core.update(move |core, _| core.placement.expect_letters(may_exist)).await?;
+            to_frame(Ok(((), [])))
+        }
         Request::Lookup(names) => {
             let names: Result<Vec<_>, _> =
                 names.iter().map(|name| DeviceName::parse_name_or_class(name)).collect();

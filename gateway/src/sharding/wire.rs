@@ -22,6 +22,8 @@ pub(super) enum Request {
     /// Offers a topology, and asks for the member's status once that is durable.
     Status(Option<Box<Topology>>),
     Topology,
+    /// Tells a member whether the hub may have dead letters, whose retries need the member's delivery records.
+    ExpectLetters(bool),
     /// Asks for the caller's next entries, which are the response's data.
     PullFromHub(Pull),
     /// Asks a member for its next entries for the hub.

@@ -1,5 +1,6 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
+mod letters;
 mod options;
 pub(crate) mod rollback;
 mod stopping;

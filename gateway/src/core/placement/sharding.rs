@@ -85,6 +85,8 @@ pub(crate) struct Sharding {
 
     /// Whether this member has inhibited puts to its own transmission queue since it started.
     refuses_applications: bool,
+    /// Whether the hub may have dead letters. A member assumes so until the hub tells it otherwise.
+    expects_letters: bool,
     old_members: OldMembers,
 }
 
@@ -133,6 +135,7 @@ impl Sharding {
             sent_marks: BTreeSet::new(),
 
             refuses_applications: false,
+            expects_letters: true,
             old_members: OldMembers::recover(recovered),
         };
 

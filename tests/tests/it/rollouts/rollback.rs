@@ -1,5 +1,7 @@
 //! A bad version can be taken back, and the gateway says which version each shop has.
 
+use integration_tests::shards::name;
+
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_at_peer, put_version, received};
 use super::*;
@@ -20,7 +22,7 @@ fn wait_until_behind(hub: &Service, expected: &Value) {
     assert_eq!(behind(hub), *expected);
 }
 
-fn reject_next(owner: &Service, shop: &str) {
+pub(super) fn reject_next(owner: &Service, shop: &str) {
     let messages = format!("/v1/devices/{shop}/messages");
     let next = http::call(owner, &format!("GET {messages}/next"), &[], "");
     http::call(owner, &format!("POST {messages}/{}/reject?reason=2085", next.header("mq-uid")), &[], "");
@@ -350,4 +352,95 @@ fn rollback_at_a_peer_returns_the_shops_that_have_brought_the_bad_list() {
         assert_eq!(received(new, shop), ["good"]);
         succeeds(new, &format!("devices show {shop}"), &format!("has {}", good[0]));
     }
+}
+
+#[test]
+fn rollback_returns_a_shop_that_has_never_answered_for_the_bad_list() {
+    for limit in ["deliveries_max = 1\n", "in_doubt_seconds_max = 2\n"] {
+        with_and_without_member(limit, |hub, owner| {
+            add_shops(hub, 2);
+            put_version(hub, "/all", "good", CURRENT, 2);
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+            let bad = put_version(hub, "/all", "bad", CURRENT, 2);
+            let fetch = || http::call(owner, "GET /v1/devices/SHOP1/messages/next?wait=0", &[], "");
+            assert_eq!(fetch().body, "bad");
+            if limit.starts_with("deliveries") {
+                wait::until("the delivery limit", TIMEOUT, || (fetch().status != 200).then_some(()));
+            }
+            wait_for_report(hub, &bad, "/counts/waiting", 1);
+            wait::until("the letter", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+
+            succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 1 device");
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop).concat()), ["good", ""]);
+        });
+    }
+}
+
+#[test]
+fn list_that_is_put_while_a_member_is_added_can_be_rolled_back_there() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let [hub, member] = [&shards[0], &shards[1]];
+    add_shops(hub, 2);
+    let good = put_version(hub, "/all", "good", CURRENT, 2);
+    assert_eq!(received(hub, "SHOP1"), ["good"]);
+    shards.members(&format!("add {} --address {} --no-wait", name(1), shards.address(1))).assert_success();
+    let bad = put_version(hub, "/all", "bad", CURRENT, 2);
+    shards.members("drain GATE1").assert_success();
+    assert_eq!(received(member, "SHOP1"), ["bad"]);
+
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), &good);
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(member, shop)), [["good"], ["good"]]);
+}
+
+#[test]
+fn summary_counts_a_resent_shop_once_whichever_member_has_finished() {
+    for [has_old_finished, has_new_finished] in [[false, false], [true, false], [false, true]] {
+        let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        let hub = &shards[0];
+        let owner = |device: &str| -> &Service { &shards[shards.owner(device)] };
+        shards.add(1);
+        let shops = add_shops(hub, 24);
+        let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
+        let (at_hub, at_member): (Vec<_>, Vec<_>) = shops.iter().partition(|shop| shards.owner(shop) == 0);
+        let finished = if has_old_finished { &at_hub[..] } else { &at_hub[..1] };
+        let others = at_member.iter().filter(|_| has_new_finished);
+        for shop in finished.iter().chain(others) {
+            assert_eq!(received(owner(shop), shop), ["list"]);
+        }
+        shards.members("drain GATE1").assert_success();
+        succeeds(hub, &format!("deliveries resend {}", at_hub[0]), "again");
+        assert_eq!(received(owner(at_hub[0]), at_hub[0]), ["list"]);
+        for shop in &shops {
+            received(owner(shop), shop);
+        }
+
+        let summary = replies(hub, 1).remove(0);
+        let case = [has_old_finished, has_new_finished];
+        assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [24, 24], "{case:?}");
+        wait_for_report(hub, &id, "/copies", 24);
+    }
+}
+
+#[test]
+fn summary_counts_a_resent_shop_whose_old_member_is_the_last_to_finish() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let hub = &shards[0];
+    let shops = add_shops(hub, 24);
+    // This finds a shop whose slot stays at the hub.
+    shards.add(1);
+    let last = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
+    shards.members("drain M1").assert_success();
+    let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
+    for shop in shops.iter().filter(|shop| *shop != last) {
+        assert_eq!(received(hub, shop), ["list"]);
+    }
+    shards.add(1);
+    let moved = shops.iter().find(|shop| shards.owner(shop) == 1).unwrap();
+    succeeds(hub, &format!("deliveries resend {moved}"), "again");
+    assert_eq!(received(&shards[1], moved), ["list"]);
+    wait_for_report(hub, &id, "/copies", 24);
+    assert_eq!(received(hub, last), ["list"]);
+
+    let summary = replies(hub, 1).remove(0);
+    assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [24, 24]);
 }

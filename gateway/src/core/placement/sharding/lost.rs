@@ -36,7 +36,8 @@ impl Placement {
                 | Upstream::Part(_)
                 | Upstream::LetterRecords
                 | Upstream::Claims { .. }
-                | Upstream::Repeated { .. }
+                | Upstream::Repeated(_)
+                | Upstream::Correction { .. }
                 | Upstream::Vacated { .. }
                 | Upstream::Announced { .. } => false,
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),

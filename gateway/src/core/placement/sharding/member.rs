@@ -17,6 +17,7 @@ use super::claims::{ends_term, keep_for_recipients, store_recipients_keys};
 use super::note::{Part, Routed, Stub, Upstream};
 use super::original::{Original, to_trailer};
 use super::queues::{AppliedEntries, HUB_QUEUE, NOT_QUEUED, Refused};
+use super::repeats::uncount_earlier_copies;
 use super::resize::ShardingError;
 use super::route::to_entry;
 use super::topology::{Phase, Topology};
@@ -36,7 +37,7 @@ use crate::core::unit::reports::RequestedReport;
 use crate::core::unit::stores::Stores;
 
 /// The lane of the receipts and parts, and that of the messages that are routed again. Others are those of devices.
-const ANSWERS_LANE: u64 = 1;
+pub(super) const ANSWERS_LANE: u64 = 1;
 const REROUTE_LANE: u64 = 2;
 
 /// A report of the old owner about a step.
@@ -93,6 +94,15 @@ impl Placement {
             Some(_) if !sharding.is_accepted() => Err(ShardingError::OtherStore(sharding.name)),
             Some(_) => Ok(sharding),
         }
+    }
+
+    pub(in crate::core) fn may_hub_have_letters(&self) -> bool {
+        self.sharding.as_ref().is_some_and(|sharding| !sharding.is_hub && sharding.expects_letters)
+    }
+
+    /// Records what the hub has said about its dead letters.
+    pub(crate) fn expect_letters(&mut self, may_exist: bool) {
+        self.sharding.iter_mut().for_each(|sharding| sharding.expects_letters = may_exist);
     }
 
     /// Applies the hub's topology, if it is newer and is meant for this store.
@@ -233,14 +243,16 @@ impl Placement {
             }
             (Delivery::Device { device, message }, Routed::Release { scope, stub, release }) => {
                 unit.turn.batch.deduplicate(message.payload.clone());
-                let stored = Self::store_release(*device, *scope, message, release, unit);
+                // Only a new message can be refused, and only if no member has its group.
+                let is_unknown =
+                    release.is_summarized && release.wave.is_none() && !unit.stores.area.may_keep_for(device);
+                let mut applied = **release;
+                applied.is_summarized &= !is_unknown;
+                let stored = Self::store_release(*device, *scope, message, &applied, unit);
                 let is_stored = stored.map_err(refusal)?;
                 if may_miss_everyone(release) {
                     self.watch_copying(message, first_op, scope.len(), unit);
                 }
-                // Only a new message can be refused, and only if no member has its group.
-                let is_unknown =
-                    release.is_summarized && release.wave.is_none() && !unit.stores.area.may_keep_for(device);
                 let refused = is_unknown.then(|| unknown_group(transfer, *device, *origin, unit.turn));
                 send_receipt(*stub, is_stored && !is_unknown, refused, unit);
                 return Ok(Disposition::Moved);
@@ -273,8 +285,8 @@ impl Placement {
                 unit.stores.area.accept_versions(message.payload.clone(), unit.id);
                 return Ok(Disposition::Moved);
             }
-            (_, Routed::Repeated { version, devices }) => {
-                unit.stores.area.uncount_departed(*version, devices, &mut unit.turn.batch);
+            (_, Routed::Repeated { repeats, stub }) => {
+                uncount_earlier_copies(repeats, *stub, unit);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::ScheduledPart(part)) => {
@@ -519,7 +531,12 @@ fn apply_cancellation(
     stub.into_iter().for_each(|stub| send_receipt(stub, refused.is_none(), refused.clone(), unit));
 }
 
-fn send_receipt(stub: Stub, is_stored: bool, refused: Option<(Reason, OutboxEntry)>, unit: &mut Unit<'_>) {
+pub(super) fn send_receipt(
+    stub: Stub,
+    is_stored: bool,
+    refused: Option<(Reason, OutboxEntry)>,
+    unit: &mut Unit<'_>,
+) {
     let (refusal, entry) = refused.unzip();
     let note = Upstream::Receipt { stub, is_stored, refusal: refusal.map(|reason| reason.0) };
     send_to_hub(ANSWERS_LANE, &entry.unwrap_or_else(|| to_entry(None, &empty_message())), &note, unit);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
 
 use super::member::send_part;
-use super::note::{Part, Stub, Subject};
+use super::note::{Correction, Part, Stub, Subject};
 use super::route::Sender;
 use super::topology::MemberName;
 use super::{PREFIX, Sharding, to_json};
@@ -72,6 +72,8 @@ struct Tally {
     /// The members that have stored the message since their last part.
     awaited: BTreeSet<MemberName>,
     sum: Option<Part>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    corrections: Vec<Correction>,
     /// Whether copies may have been lost with a store, so that the moves need not add up.
     is_incomplete: bool,
     #[serde(skip)]
@@ -109,6 +111,11 @@ impl Ticket {
 
     pub(super) fn of_cancellation(answer: Option<Answer>) -> Self {
         Self { is_cancellation: true, ..Self::new(answer) }
+    }
+
+    /// Returns a ticket that holds a summary back until the members have sent their corrections.
+    pub(super) fn of_correction() -> Self {
+        Self::new(Some(Answer::Summary))
     }
 
     pub(super) fn set_sender(&mut self, sender: Sender, message: &DeviceMessage) {
@@ -295,6 +302,14 @@ impl Merges {
         }
     }
 
+    /// Adds a correction, unless the summary has been put.
+    pub(super) fn add_correction(&mut self, subject: Subject, correction: Correction, commit: &mut Commit) {
+        let key = (subject, Answer::Summary);
+        if self.tallies.contains_key(&key) {
+            self.change_tally(key, commit, |tally| tally.corrections.push(correction));
+        }
+    }
+
     /// Stops waiting for what a member's lost store would have sent. `is_queued` is as for [`Self::awaits_cancellation`].
     pub(super) fn give_up(
         &mut self,
@@ -383,7 +398,8 @@ impl Merges {
             self.unchecked.extend(keys);
         }
         while let Some(key) = self.unchecked.pop_first() {
-            let Some(Tally { awaited, sum, is_incomplete, envelope }) = self.tallies.get(&key) else {
+            let Some(Tally { awaited, sum, corrections, is_incomplete, envelope }) = self.tallies.get(&key)
+            else {
                 continue;
             };
             let is_moving = !is_incomplete && sum.as_ref().is_some_and(Part::has_copies_in_transit);
@@ -393,7 +409,7 @@ impl Merges {
             if key.1 == Answer::Summary && self.is_scheduled(key.0, area) {
                 self.delay(key, now);
             } else {
-                let summary = sum.clone().and_then(Part::into_summary);
+                let summary = sum.clone().and_then(|sum| sum.corrected(corrections).into_summary());
                 return Some((key, summary.map(|summary| (summary, envelope.clone()))));
             }
         }

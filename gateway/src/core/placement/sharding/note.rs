@@ -61,8 +61,8 @@ pub(crate) enum Routed {
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
     Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
-    /// Devices that have had a new copy of a version, at another member than their earlier one.
-    Repeated { version: Version, devices: Vec<DeviceName> },
+    /// It has a stub if the summary waits for the member's correction.
+    Repeated { repeats: Repeats, stub: Option<Stub> },
     /// The versions that the hub remembers, as the entry's data.
     Versions,
     /// A part of a message group that the hub holds.
@@ -128,8 +128,10 @@ pub(crate) enum Upstream {
     LetterRecords,
     /// The outcome of a message that owns keys.
     Claims { trail: Box<Trail>, change: ClaimChange },
-    /// See [`Routed::Repeated`].
-    Repeated { version: Version, devices: Vec<DeviceName> },
+    /// The hub passes it on to every member.
+    Repeated(Repeats),
+    /// A member's answer to [`Routed::Repeated`], if the summary would count a device twice or never.
+    Correction { subject: Subject, correction: Correction },
     /// A parked message that an operator has given to the entry's device. The entry's queue manager is its old address.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
@@ -140,6 +142,23 @@ pub(crate) enum Upstream {
     Vacated { epoch: u64 },
     /// The old owner has sent its last presence event for the slots of this step.
     Announced { epoch: u64, sequence: u64 },
+}
+
+/// Devices that have had a new copy of a version, at another member than their earlier one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Repeats {
+    pub(super) subject: Subject,
+    pub(super) version: Version,
+    /// Whether a pending part of the summary counts the new copies.
+    pub(super) is_in_part: bool,
+    pub(super) devices: Vec<DeviceName>,
+}
+
+/// Copies that the parts of a summary lack, or that they have but must not.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Correction {
+    Add(Vec<CopyReport>),
+    Remove(Vec<CopyReport>),
 }
 
 /// A member's share of a summary, or the sum of several.

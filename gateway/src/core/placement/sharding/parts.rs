@@ -2,7 +2,7 @@
 
 use mqe::area::CopyState;
 
-use super::note::Part;
+use super::note::{Correction, Part};
 use crate::core::placement::answers::{LISTED_MAX, Summary};
 use crate::schema::CopyReport;
 
@@ -25,6 +25,27 @@ impl Part {
     pub(super) fn has_copies_in_transit(&self) -> bool {
         !self.is_cancellation
             && self.report.as_ref().is_some_and(|report| report.counts.moved > self.imported)
+    }
+
+    pub(super) fn corrected(mut self, corrections: &[Correction]) -> Self {
+        for correction in corrections {
+            match correction {
+                Correction::Add(copies) => {
+                    self.retried.extend(copies.iter().cloned());
+                    self.count_retried();
+                }
+                Correction::Remove(copies) => copies.iter().for_each(|copy| self.remove(copy)),
+            }
+        }
+        self
+    }
+
+    fn remove(&mut self, copy: &CopyReport) {
+        self.report.iter_mut().for_each(|report| report.remove_copy(copy));
+        let is_same = |other: &CopyReport| other.name == copy.name && other.state == copy.state;
+        if let Some(index) = self.listed.iter().position(is_same) {
+            self.listed.remove(index);
+        }
     }
 
     /// Returns the answer, unless there are only retried copies, whose summary was put before.

@@ -126,7 +126,10 @@ impl Pull {
     pub(crate) fn omits(&self, note: &[u8]) -> bool {
         !self.knows_claims
             && (parse_note(note).is_ok_and(|note: Routed| note.is_optional())
-                || matches!(parse_note(note), Ok(Upstream::Claims { .. } | Upstream::Repeated { .. })))
+                || matches!(
+                    parse_note(note),
+                    Ok(Upstream::Claims { .. } | Upstream::Repeated(_) | Upstream::Correction { .. })
+                ))
     }
 
     pub(crate) fn senders_store(&self) -> StoreTag {

@@ -108,6 +108,9 @@ impl Placement {
         let original = original.as_ref();
         let entries = topology.scopes_of_all().into_iter().map(|(destination @ (member, is_held), scope)| {
             let mut release = release;
+            // Its supply brings the message, after the previous ones.
+            release.is_retained &=
+                !scope.is_empty() || topology.member(member).is_none_or(|it| !it.lacks_current);
             // The new owner's deferral lasts until it has the entry in its held lane.
             let step = topology.step.as_ref().filter(|_| !is_held);
             release.deferral = step.map(|step| {

@@ -90,6 +90,8 @@ pub(crate) struct MemberStatus {
     pub(crate) program: Option<String>,
     /// Whether a node that can take over its store has an older program.
     pub(crate) has_older_node: bool,
+    /// Whether it keeps the records that the retries of dead letters need. Version 0.1.14 does not report that.
+    pub(crate) expects_letters: Option<bool>,
     /// When the hub asked for this status.
     #[serde(skip)]
     pub(crate) asked_at: Option<Instant>,
@@ -140,6 +142,7 @@ impl Placement {
             is_empty: devices + usage.messages + stores.area.parked_totals().0 + queued + pending == 0,
             rollouts,
             takes_letter_records: true,
+            expects_letters: Some(sharding.expects_letters),
             program: Some(env!("CARGO_PKG_VERSION").to_owned()),
             has_older_node: storage.has_older_node(),
             ..MemberStatus::default()

@@ -320,8 +320,14 @@ impl Placement {
                 unit.stage_state(None);
                 Ok(())
             }
-            Upstream::Repeated { version, devices } => {
-                self.pass_on_repeated_copies(*version, devices, unit);
+            Upstream::Repeated(repeats) => {
+                self.pass_on_repeated_copies(repeats, unit);
+                Ok(())
+            }
+            Upstream::Correction { subject, correction } => {
+                if let Some(sharding) = &mut self.sharding {
+                    sharding.merges.add_correction(*subject, correction.clone(), &mut unit.record);
+                }
                 Ok(())
             }
             Upstream::Event => self.put_members_event(q_mgr, message, unit),

@@ -314,6 +314,7 @@ impl CopyStep<'_> {
             CopyDecision::Hold { due_ms } => {
                 // The original has reported the arrival.
                 copy.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
+                self.messages.on_copy_held(self.original, member.number);
                 self.held.push(HeldCopy { member: member.name, number: member.number, copy, due_ms });
                 Ok(())
             }

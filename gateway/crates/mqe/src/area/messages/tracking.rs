@@ -54,6 +54,7 @@ pub(crate) use options::ignored_request;
 use rank::PutTimes;
 pub(crate) use reconcile::Need;
 use reconcile::RepeatedCopies;
+pub use reconcile::RepeatsElsewhere;
 pub use reconcile::{Difference, RollbackCounts, Stuck, VersionStanding};
 pub(super) use record::LAST_ID;
 use record::Record;
@@ -109,7 +110,7 @@ pub(crate) struct Tracking {
     halting: BTreeMap<Version, CopyRef>,
     repeated: RepeatedCopies,
     /// The devices among those whose earlier copies are at other members.
-    repeated_elsewhere: Vec<(Version, Vec<DeviceNumber>)>,
+    repeated_elsewhere: Vec<RepeatsElsewhere<DeviceNumber>>,
     /// The owed versions whose last copies matched no subscription of their devices' connections.
     unmatched: BTreeSet<(DeviceNumber, Version)>,
     /// The last put that was older than a version which had arrived before it, and that version.
@@ -174,12 +175,11 @@ impl Tracking {
                 copy.is_uncollected = is_uncollected;
             });
             self.restore_retried(at, number, state);
-            if state == CopyState::Delivered && !self.versions.is_empty() {
+            if state == CopyState::Delivered {
                 self.on_delivered(at.record, number);
             }
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
             self.end_deferral(id);
-            self.restore_unretried(id);
             self.records.end_copying(id, Some((number, state)));
             self.forget_kept(id, now_ms);
         }

@@ -7,7 +7,9 @@ use store::{Batch, UnitId};
 use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{TrackingError, Version};
-use crate::area::messages::{CopyRef, CopyState, RollbackCounts, Stuck, Transaction, VersionStanding};
+use crate::area::messages::{
+    CopyRef, CopyState, CopyView, RepeatsElsewhere, RollbackCounts, Stuck, Transaction, VersionStanding,
+};
 use crate::area::registry::Recipient;
 
 /// The number of pairs of a device and a key that one page examines.
@@ -80,20 +82,29 @@ impl Area {
 
     /// Returns the devices that have had a new copy of a version, while another member counts their earlier one.
     #[doc(hidden)]
-    pub fn take_repeated_elsewhere(&mut self) -> Vec<(Version, Vec<DeviceName>)> {
+    pub fn take_repeated_elsewhere(&mut self) -> Vec<RepeatsElsewhere<DeviceName>> {
         let name_of = |number| Some(self.registry.get(number)?.name);
-        let repeated = self.messages.take_repeated_elsewhere().into_iter();
-        repeated
-            .map(|(version, numbers)| (version, numbers.into_iter().filter_map(name_of).collect()))
-            .collect()
+        let with_names = |RepeatsElsewhere { version, msg_id, is_in_part, devices }| {
+            let devices = Vec::into_iter(devices).filter_map(name_of).collect();
+            RepeatsElsewhere { version, msg_id, is_in_part, devices }
+        };
+        self.messages.take_repeated_elsewhere().into_iter().map(with_names).collect()
     }
 
-    /// Stops counting the copies of a version that these devices have had before they left.
+    /// Stops counting the copies of a version that these devices have had before they left. Returns those that the summary must
+    /// lose if a part counts the new copies, or else gain.
     #[doc(hidden)]
-    pub fn uncount_departed(&mut self, version: Version, devices: &[DeviceName], batch: &mut Batch) {
+    pub fn uncount_departed(
+        &mut self,
+        version: Version,
+        is_new_in_part: bool,
+        devices: &[DeviceName],
+        batch: &mut Batch,
+    ) -> Vec<CopyView> {
         let has_left = |number| self.registry.former_name(number).is_some_and(|name| devices.contains(&name));
-        self.messages.uncount_earlier(version, has_left);
+        let miscounted = self.messages.uncount_earlier(version, is_new_in_part, has_left);
         self.messages.commit(Transaction::default(), batch);
+        miscounted
     }
 
     /// Returns whether any retained message or rollout is remembered.

@@ -27,6 +27,7 @@ const CONFIRMED_MAX: usize = 100;
 const RECEIPT_SHIFT: u32 = 2;
 const HAS_RECEIPT: u8 = 1 << 4;
 const REMINDERS_SHIFT: u32 = 5;
+const IS_IN_DOUBT: u8 = 1 << 7;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
 /// A copy that does not count at the new gateway. That needs it to accept a repeat of its result, or if it has none, to withhold
@@ -81,14 +82,12 @@ impl Tracking {
     }
 
     /// Returns a device's last confirmed copies, oldest first, so that no older message follows them. Another member knows
-    /// retained messages and rollouts from their receipts, and a pending copy moves by itself.
+    /// retained messages and rollouts from their receipts.
     fn last_confirmed(&self, number: DeviceNumber) -> Vec<CopyRef> {
         let records = &self.records;
-        let is_pending = |at: CopyRef| records.copy_at(at).is_some_and(|copy| copy.state.is_pending());
-        let is_needed = |(slot, at): &&(Slot, CopyRef)| {
+        let is_needed = |(_, at): &&(Slot, CopyRef)| {
             records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
                 && records.get(at.record).is_some_and(|record| record.version().is_none() || !self.is_sharded)
-                && !records.replaceable.range(slot.copies(false)).any(|(_, other)| is_pending(*other))
         };
         let own = records.replaceable.range(Slot::all_of(number));
         let mut copies = Vec::from_iter(own.filter(is_needed).map(|(_, at)| *at));
@@ -181,7 +180,8 @@ impl Messages {
                 out.put_u64(version.0);
                 head.write(&mut out);
                 let reminders = tracking.versions.reminders(version, number).bits() << REMINDERS_SHIFT;
-                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | reminders);
+                let doubt = if tracking.versions.is_in_doubt(version, number) { IS_IN_DOUBT } else { 0 };
+                out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | reminders | doubt);
             }
         }
         for at in tracking.last_confirmed(number) {
@@ -238,6 +238,9 @@ impl Messages {
             self.tracking.versions.set_receipt(version, to.number, receipt);
             let reminders = Reminders::from_bits(bits >> REMINDERS_SHIFT);
             self.tracking.versions.change_reminders(version, to.number, |own| *own = reminders);
+            if bits & IS_IN_DOUBT != 0 {
+                self.tracking.versions.set_in_doubt(version, to.number);
+            }
         }
         for (version, ..) in imported.versions {
             self.tracking.take_back_if_recalled(version, to.number);

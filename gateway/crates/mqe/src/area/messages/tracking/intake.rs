@@ -419,7 +419,7 @@ impl Messages {
                     || self
                         .tracking
                         .departed_copy(registry, to.number, &record)
-                        .is_some_and(|(at, _)| self.obsolete_outcome(to, at.record).is_some()));
+                        .is_some_and(|(at, _)| self.outcome_despite_halt(to, at.record).is_some()));
             Box::new(NewRecord {
                 source,
                 is_returning,
@@ -527,6 +527,7 @@ impl Messages {
         let copy =
             DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
+        self.tracking.hide_if_retried(record, to.number);
         if let Some(outcome) = obsolete {
             if is_new {
                 self.note_if_outranked_on_arrival(to, record);
@@ -571,7 +572,6 @@ impl Messages {
         tx: &mut Transaction,
     ) {
         self.tracking.end_deferral(original);
-        self.tracking.restore_unretried(original);
         if has_copies {
             self.tracking.records.end_copying(original, None);
             if !self.keep(original) {
@@ -595,12 +595,21 @@ impl Messages {
         new: NewRecord,
         commit: &mut Commit,
     ) -> Option<Id> {
-        let NewRecord { mut record, reply, .. } = new;
+        let NewRecord { mut record, reply, is_outdated, .. } = new;
         let is_sharded = self.tracking.is_sharded;
         let may_return = !is_sharded || (record.origin == Origin::Local && !record.is_copying);
         if may_return && let Some((at, other)) = self.tracking.departed_copy(registry, to.number, &record) {
             record.is_cancelled |= other.is_cancelled;
-            let is_first_entry = self.tracking.is_refusal(at, other);
+            // A halt withholds the copies in its records, but not the retry of one that has failed.
+            let is_retried_in_halt = self.tracking.is_halted(other)
+                && !other.is_cancelled
+                && !is_outdated
+                && record.extras.as_ref().is_some_and(|extras| extras.is_retried_letter);
+            if is_retried_in_halt {
+                record.continue_as_retry(other);
+            }
+            let is_superseded = self.tracking.superseding_version(registry, to.number, &record).is_some();
+            let is_first_entry = self.tracking.is_refusal(at, other) || is_retried_in_halt || is_superseded;
             self.tracking.records.update(at, |copy| copy.has_returned = true);
             if !record.is_copying && !is_first_entry {
                 if is_sharded {

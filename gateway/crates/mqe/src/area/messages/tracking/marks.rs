@@ -1,4 +1,4 @@
-//! What each version is to each device, in six bits. They outlast the delivery records, and move with a device.
+//! What each version is to each device, in eight bits. They outlast the delivery records, and move with a device.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ use crate::area::common::{DeviceNumber, Version, keys};
 const CHUNK: u32 = 512;
 /// The number of chunks for each kind of value. Version 0.1.14 takes the later kinds for the marks of devices that cannot exist.
 const CHUNKS_PER_KIND: u32 = 1 << 30;
-/// The kinds of value: marks, reminders and receipts.
-const KINDS: usize = 3;
+/// The kinds of value: marks, reminders, receipts and doubts.
+const KINDS: usize = 4;
 /// The lower bit of each pair in a byte.
 const LOW_BITS: u8 = 0b0101_0101;
 
@@ -51,6 +51,10 @@ pub(super) struct Reminders {
     pub(super) is_uncounted: bool,
 }
 
+/// Whether the device may have the version all the same, because its copy was sent, and then given up without an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Doubt(pub(super) bool);
+
 /// A value of two bits that is stored for each version and device.
 pub(super) trait Bits: Copy {
     const KIND: usize;
@@ -78,6 +82,15 @@ impl Bits for Receipt {
 
     fn bits(self) -> u8 {
         self as u8
+    }
+}
+
+impl Bits for Doubt {
+    const KIND: usize = 3;
+    const ALL: [Self; 4] = [Self(false), Self(true), Self(false), Self(true)];
+
+    fn bits(self) -> u8 {
+        self.0.into()
     }
 }
 

@@ -18,6 +18,9 @@ const STREAMS_MAX: usize = 1_000;
 /// A source and a priority.
 type Stream = (QMgrName, u8);
 
+/// The stream of a message that is older than the last start, or has come from another store.
+const UNKNOWN_STREAM: Stream = (QMgrName::BLANK, u8::MAX);
+
 /// A record with its id, which gives the order of arrival.
 pub(super) type Ranked<'a> = (Id, &'a Record);
 
@@ -48,9 +51,16 @@ impl PutTimes {
         }
     }
 
+    /// Returns whether a message with any key has a later time.
+    pub(super) fn has_later_than(&self, record: &Record) -> bool {
+        record.put_time().effective < self.latest
+    }
+
     /// Records the time of a message that a device may already have.
     pub(super) fn note_confirmed(&mut self, record: &Record) {
-        self.latest = self.latest.max(record.put_time().effective);
+        let put = record.put_time().effective;
+        self.latest = self.latest.max(put);
+        self.advance(UNKNOWN_STREAM, Slot::new(DeviceNumber::NONE, record).key(), put);
     }
 
     /// Records a message's time. Marks it as overtaken if that is in order in its own stream, but earlier than another's.

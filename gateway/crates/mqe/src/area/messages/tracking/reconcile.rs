@@ -23,6 +23,7 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
 pub(super) use recount::RepeatedCopies;
+pub use recount::RepeatsElsewhere;
 pub use standing::{Difference, RollbackCounts, Stuck, VersionStanding};
 
 /// The maximum number of copies that one step of a halt examines.
@@ -54,7 +55,7 @@ impl Tracking {
     }
 
     /// Returns whether a record's waiting copies must not be sent. A retry goes to devices that have had the version.
-    fn is_halted(&self, record: &Record) -> bool {
+    pub(super) fn is_halted(&self, record: &Record) -> bool {
         self.head_of(record).is_some_and(|head| head.is_halted) && !record.is_retry()
     }
 
@@ -63,6 +64,13 @@ impl Tracking {
     fn covers(&self, record: &Record, state: CopyState) -> bool {
         let is_recalled = || self.head_of(record).is_some_and(|head| head.is_recalled);
         state == CopyState::Delivered || !(state.is_pending() || state.has_lapsed() || is_recalled())
+    }
+
+    /// Returns whether a copy is a confirmed message with a key, but no version. It must stay in the index until its device
+    /// confirms a later one, which may never arrive.
+    fn stands_for_receipt(&self, at: CopyRef) -> bool {
+        self.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Delivered)
+            && self.records.get(at.record).is_some_and(|it| it.key.is_some() && it.version().is_none())
     }
 
     /// Iterates over the records of a version's releases.
@@ -160,11 +168,19 @@ impl Messages {
     /// Returns the outcome of a message that the device should no longer get. `id` is that of its record.
     pub(crate) fn obsolete_outcome(&self, to: &Recipient, id: Id) -> Option<Outcome> {
         let record = self.tracking.records.get(id)?;
+        let is_withheld = self.tracking.is_halted(record)
+            && record.extras.as_ref().is_none_or(|extras| extras.unreleased.is_none());
+        if is_withheld { Some(Outcome::Cancelled) } else { self.outcome_despite_halt(to, id) }
+    }
+
+    /// Like [`Self::obsolete_outcome`], for the retry of a dead letter.
+    pub(super) fn outcome_despite_halt(&self, to: &Recipient, id: Id) -> Option<Outcome> {
+        let record = self.tracking.records.get(id)?;
         match record.extras.as_ref().and_then(|extras| extras.unreleased) {
             Some(Ending::Replaced) => Some(Outcome::Replaced),
             Some(Ending::Expired) => Some(Outcome::Expired),
             Some(_) => Some(Outcome::Cancelled),
-            None if record.is_cancelled || self.tracking.is_halted(record) => Some(Outcome::Cancelled),
+            None if record.is_cancelled => Some(Outcome::Cancelled),
             None => self.is_outranked(to, (id, record)).then_some(Outcome::Replaced),
         }
     }
@@ -192,7 +208,7 @@ impl Messages {
     /// Makes a new copy replaceable, and withdraws the older versions that are waiting.
     pub(super) fn replace_older(&mut self, to: &Recipient, at: CopyRef, tx: &mut Transaction) {
         let Some(record) = self.tracking.records.get(at.record) else { return };
-        let slot = Slot::new(to.number, record);
+        let own_slot = Slot::new(to.number, record);
         let any_key = self.is_newest_only(to, &record.queue);
         for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
             let is_finished =
@@ -200,7 +216,9 @@ impl Messages {
             if is_finished {
                 self.tracking.cover_older(older, any_key);
             }
-            if self.withdraw_copy(to, older, Outcome::Replaced, tx) {
+            if self.withdraw_copy(to, older, Outcome::Replaced, tx)
+                || slot == own_slot && self.tracking.stands_for_receipt(older)
+            {
                 continue;
             }
             let can_go_back = || self.tracking.versions.in_use_with(slot.key(), false).next().is_some();
@@ -211,7 +229,7 @@ impl Messages {
                 self.tracking.records.set_replaceable(slot, older, false);
             }
         }
-        self.tracking.records.set_replaceable(slot, at, true);
+        self.tracking.records.set_replaceable(own_slot, at, true);
     }
 
     /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut};
 use mq_wire::{Chars, MsgId, QName, UserId};
 use store::Id;
 
-use super::extras::{Extras, Kept};
+use super::extras::{Extras, Kept, Selection};
 use super::options::Options;
 use super::results::StoredResult;
 use crate::area::common::{DeviceNumber, Version, keys};
@@ -209,15 +209,37 @@ impl Record {
         self.totals.replaceable > 0 || (has_letters && (self.is_cancelled || self.key.is_some()))
     }
 
+    /// Returns whether it is a retry whose devices count with their earlier failures again if their copies are dropped. That is
+    /// impossible if those are in another store.
+    pub(super) fn restores_failures(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| matches!(extras.selection, Some(Selection::Failed)))
+    }
+
+    /// Makes it count as a retry in the wave of another record.
+    pub(super) fn continue_as_retry(&mut self, other: &Self) {
+        let place = other.put_time_extras();
+        let extras = self.extras.get_or_insert_default();
+        extras.version = other.version();
+        extras.wave = other.wave();
+        extras.counts_as_put = place.counts_as_put;
+        extras.put_before_schedule = place.put_before_schedule;
+        extras.continues_retry = true;
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.is_copying
             || self.totals.counts[CopyState::Waiting] + self.totals.counts[CopyState::InDoubt] > 0
             || self.extras.as_ref().is_some_and(|extras| extras.is_held() || extras.results.awaited > 0)
     }
 
-    /// Returns whether it has only results that count at another gateway or member, or only keeps a previous version.
+    /// Returns whether it has only results that count at another gateway or member, only keeps a previous version, or is a
+    /// member's record of a retained message that was withdrawn while the member lacked its group.
     pub(super) fn is_uncounted(&self) -> bool {
         (self.origin == Origin::Imported && self.version().is_none()
+            || self.version().is_some()
+                && self.is_summarized()
+                && self.is_cancelled
+                && self.origin == Origin::Local
             || self.kept().is_some_and(|it| it.is_previous))
             && self.totals.counts == CopyCounts::default()
     }

@@ -78,11 +78,16 @@ impl Records {
             for (at, _, copy) in self.all_copies(CopyRef::all_in(*id)).filter(|(.., copy)| is_relevant(copy))
             {
                 let slot = Slot::new(copy.number, record);
-                // A later copy that has lapsed has uncovered this one.
-                let has_lapsed = |at| self.copy_at(at).is_some_and(|later| later.state.has_lapsed());
+                // A later copy that has lapsed has uncovered this one, and a pending one may yet do so.
+                let is_confirmed = copy.state == CopyState::Delivered && record.version().is_none();
+                let is_passable = |later: DeviceCopy| {
+                    later.state.has_lapsed()
+                        || later.state.is_pending() && is_confirmed && record.key.is_some()
+                };
                 let is_newest = || {
                     let mut later = replaceable.range(slot.copies(false));
-                    later.all(|(_, at)| !copy.state.has_lapsed() && has_lapsed(*at))
+                    later
+                        .all(|(_, at)| !copy.state.has_lapsed() && self.copy_at(*at).is_some_and(is_passable))
                 };
                 if copy.state.is_pending() || (copy.state != CopyState::Replaced && is_newest()) {
                     replaceable.insert((slot, at));

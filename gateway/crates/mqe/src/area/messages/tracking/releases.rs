@@ -14,7 +14,7 @@ use super::record::{CopyRef, LAST_ID, Origin, Record};
 use super::requests::reply_envelope;
 use super::versions::Subject;
 use crate::area::common::{
-    Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
+    Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Plan;
@@ -214,6 +214,11 @@ impl Messages {
             extras.counts_as_put =
                 release.counts_as_put.or(extras.counts_as_put).filter(|it| *it != record.put_at);
             extras.unreleased = release.unreleased;
+            // The member keeps it only for devices that may come later.
+            extras.is_summarized = self.tracking.is_sharded
+                && release.is_retained
+                && release.wave.is_none()
+                && !release.is_summarized;
             let deferral = release.deferral.map(Box::new);
             extras.kept = release.is_retained.then(|| Kept { deferral, ..kept(message, true) });
         }
@@ -229,12 +234,7 @@ impl Messages {
 
     /// Applies what a release or an ordinary group message does besides making copies.
     pub(super) fn apply_release(&mut self, record: &Record, release: Option<&Release>, tx: &mut Transaction) {
-        if let Some(&Release { version, wave, is_running, is_halted, audience, replaces_current, .. }) =
-            release
-        {
-            if audience == Audience::Failed {
-                self.tracking.hide_failures(version);
-            }
+        if let Some(&Release { version, wave, is_running, is_halted, replaces_current, .. }) = release {
             let held_as = if version == Version::of_arrival(record.msg_id) {
                 Some(self.tracking.records.last_id().as_u64())
             } else {
@@ -294,9 +294,19 @@ impl Messages {
     /// Makes a new record's message the current one, unless its version has been before or a newer one is.
     pub(super) fn make_current(&mut self, record: &mut Record) {
         let Some(version) = record.version().filter(|_| record.kept().is_some()) else { return };
-        let Tracking { kept: index, records, versions, .. } = &mut self.tracking;
+        let Tracking { kept: index, records, versions, put_times, .. } = &mut self.tracking;
         let mut current = index.current.iter().filter_map(|id| records.get(*id));
-        let other = current.find(|other| other.has_subject_of(record));
+        // A later message that is not retained has left nothing current.
+        let has_ended_it = |other: &&Record| {
+            other.has_subject_of(record)
+                && other.version().is_none()
+                && other.kept().is_none()
+                && other.put_time().compare(record.put_time()).is_gt()
+        };
+        let to_groups = put_times.has_later_than(record).then_some(&records.to_groups).into_iter().flatten();
+        let other = current
+            .find(|other| other.has_subject_of(record))
+            .or_else(|| to_groups.filter_map(|id| records.get(*id)).find(has_ended_it));
         if other.is_none() && versions.get(version).is_none_or(|head| !head.was_current) {
             return versions.update(version, record.msg_id, self.now.wall_ms, |head| {
                 head.is_current = true;

@@ -7,7 +7,7 @@ use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Commit;
 
-use super::marks::{Bits, Mark, Marks, Receipt, Reminders, head_key};
+use super::marks::{Bits, Doubt, Mark, Marks, Receipt, Reminders, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
 use super::replace::{Key, Slot};
@@ -71,6 +71,8 @@ pub(super) struct Versions {
     running: BTreeSet<(MsgId, Version)>,
     in_use: BTreeSet<(Key, Version)>,
     by_key: BTreeSet<(Key, PutTime, Version)>,
+    /// The versions that any device has had in doubt.
+    doubted: BTreeSet<(Key, Version)>,
     /// The devices that may be owed a current version.
     owing: BTreeSet<DeviceNumber>,
     changed_heads: BTreeSet<Version>,
@@ -152,6 +154,9 @@ impl Versions {
     pub(super) fn finish_recovery(&mut self) {
         let current = self.heads.iter().filter(|(_, head)| head.is_current);
         self.owing.extend(current.flat_map(|(version, _)| self.marks.with(*version, Mark::Owed)));
+        let doubted =
+            self.by_key.iter().filter(|(.., it)| self.marks.with(*it, Doubt(true)).next().is_some());
+        self.doubted.extend(doubted.map(|(key, _, version)| (*key, *version)));
     }
 
     /// Iterates over the versions in use with a key, or with any key of its queue.
@@ -294,6 +299,18 @@ impl Versions {
         }
     }
 
+    pub(super) fn is_in_doubt(&self, version: Version, number: DeviceNumber) -> bool {
+        self.marks.get::<Doubt>(version, number).0
+    }
+
+    /// Records that a device may have a version, until it confirms any message with that key.
+    pub(super) fn set_in_doubt(&mut self, version: Version, number: DeviceNumber) {
+        if let Some(subject) = self.get(version).and_then(|head| head.subject) {
+            self.marks.set(version, number, Doubt(true));
+            self.doubted.insert((subject.key, version));
+        }
+    }
+
     /// Iterates over the versions with a key that were put after a time.
     pub(super) fn later_than(&self, key: Key, time: PutTime) -> impl Iterator<Item = Version> {
         let with_key =
@@ -311,6 +328,9 @@ impl Versions {
 
     /// Records the last message with a key that a device has confirmed. That need not be a version.
     pub(super) fn set_held(&mut self, key: Key, number: DeviceNumber, version: Option<Version>) {
+        for (_, doubted) in self.doubted.range((key, Version(0))..=(key, Version(u64::MAX))) {
+            self.marks.set(*doubted, number, Doubt(false));
+        }
         if let Some((earlier, _)) = self.held(key, number) {
             let is_void = self.mark(earlier, number) == Mark::Unserved;
             self.set_receipt(earlier, number, if is_void { Receipt::Again } else { Receipt::None });
@@ -351,6 +371,7 @@ impl Versions {
 
         if let Some(subject) = self.heads.remove(&version).and_then(|head| head.subject) {
             self.by_key.remove(&(subject.key, subject.put_time, version));
+            self.doubted.remove(&(subject.key, version));
         }
         self.changed_heads.remove(&version);
         self.marks.remove(version, commit);

@@ -6,7 +6,6 @@ use mq_wire::{MsgId, QName, UserId};
 use store::Id;
 
 use super::Tracking;
-use super::extras::Selection;
 use super::record::{CopyCounts, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record};
 use super::requests::DueSummary;
 use super::results::ResultState;
@@ -271,6 +270,11 @@ impl DeliveryView {
     fn add(&mut self, record: &Record, put: &Record) {
         let mut counts = record.totals.counts;
         counts[CopyState::Waiting] += u64::from(record.held_copy().is_some());
+        let mut discarded_letters = u64::from(record.totals.discarded_letters);
+        if record.restores_failures() {
+            counts[CopyState::DeadLettered] = 0;
+            discarded_letters = 0;
+        }
         if self.addresses.len() < ADDRESSES_MAX && !self.addresses.contains(&(put.queue, put.address)) {
             self.addresses.push((put.queue, put.address));
         }
@@ -278,8 +282,8 @@ impl DeliveryView {
         self.is_copying |= record.is_copying;
         self.is_cancelled &= record.is_cancelled;
         CopyState::ALL.iter().for_each(|(state, _)| self.counts[*state] += counts[*state]);
-        self.counts[CopyState::DeadLettered] -= u64::from(record.totals.discarded_letters);
-        self.counts[CopyState::Discarded] += u64::from(record.totals.discarded_letters);
+        self.counts[CopyState::DeadLettered] -= discarded_letters;
+        self.counts[CopyState::Discarded] += discarded_letters;
 
         let Some(extras) = &record.extras else { return };
         let results = &extras.results;
@@ -303,8 +307,7 @@ impl DeliveryView {
         }
         if let Some(wave) = extras.wave.map(usize::from).filter(|_| extras.unreleased.is_none()) {
             self.waves.resize(self.waves.len().max(wave + 1), WaveCounts::default());
-            // If a retry is dropped, the earlier failure counts again, unless that is in another store.
-            let is_restored = matches!(extras.selection, Some(Selection::Failed));
+            let is_restored = record.restores_failures();
             let dropped = counts[CopyState::Expired] + counts[CopyState::Discarded];
             let refused = counts[CopyState::DeadLettered];
             let waiting = counts[CopyState::Waiting] + counts[CopyState::InDoubt];
@@ -340,7 +343,10 @@ impl Messages {
             let held = record.held_copy().filter(|_| first >= from).map(|link| {
                 (first, None, DeviceCopy { number: DeviceNumber(link.number), ..DeviceCopy::default() })
             });
-            records.copies(first.max(from)..=last).chain(held).map(move |copy| (copy, record))
+            let counted = records
+                .copies(first.max(from)..=last)
+                .filter(|(.., copy)| copy.state != CopyState::DeadLettered || !record.restores_failures());
+            counted.chain(held).map(move |copy| (copy, record))
         });
         copies.map(|((at, id, copy), record)| {
             let is_in_flight =

@@ -10,7 +10,7 @@ use crate::area::common::{DeviceNumber, TrackingError, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
-use crate::area::messages::tracking::marks::{Mark, Receipt};
+use crate::area::messages::tracking::marks::{Doubt, Mark, Receipt};
 use crate::area::messages::tracking::record::{CopyRef, Origin, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::Subject;
@@ -42,6 +42,9 @@ impl Tracking {
     pub(crate) fn take_back_if_recalled(&mut self, version: Version, number: DeviceNumber) {
         let Some(head) = self.versions.get(version).filter(|head| head.is_recalled) else { return };
         let Some(subject) = head.subject else { return };
+        if self.versions.is_in_doubt(version, number) {
+            self.versions.set_held(subject.key, number, Some(version));
+        }
         if self.versions.receipt(version, number) == Receipt::Held
             && self.versions.mark(version, number) != Mark::Unserved
         {
@@ -106,7 +109,11 @@ impl Messages {
                 head.is_running = false;
                 head.was_current = true;
             });
-            for number in Vec::from_iter(self.tracking.versions.devices_with(version, Receipt::Held)) {
+            let versions = &self.tracking.versions;
+            let holders = versions
+                .devices_with(version, Receipt::Held)
+                .chain(versions.devices_with(version, Doubt(true)));
+            for number in Vec::from_iter(holders) {
                 self.tracking.take_back_if_recalled(version, number);
             }
             let arrivals = self.tracking.versions.devices_with(version, Receipt::Again);

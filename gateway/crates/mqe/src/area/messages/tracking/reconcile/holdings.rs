@@ -12,6 +12,7 @@ use crate::area::messages::queue::Entry;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
+use crate::area::messages::tracking::rank::is_newer;
 use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Origin};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::Head;
@@ -23,10 +24,20 @@ impl Tracking {
     pub(crate) fn on_delivered(&mut self, id: Id, number: DeviceNumber) {
         let Some(record) = self.records.get(id).filter(|record| record.key.is_some()) else { return };
         let version = record.version();
-        let key = Slot::new(number, record).key();
+        let slot = Slot::new(number, record);
+        let key = slot.key();
+        let is_superseded = |at: &CopyRef| {
+            self.stands_for_receipt(*at)
+                && self.records.get(at.record).is_some_and(|it| is_newer((id, record), (at.record, it)))
+        };
+        let earlier = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
+        let superseded = Vec::from_iter(earlier.filter(is_superseded));
         let in_use = self.versions.in_use_with(key, false).filter(|_| record.origin == Origin::Local);
         for (assumed, _) in Vec::from_iter(in_use.filter(|(it, _)| self.is_assumed(*it, number))) {
             self.versions.set_receipt(assumed, number, Receipt::None);
+        }
+        for at in superseded {
+            self.records.forget_replaceable(slot, at);
         }
         self.versions.set_held(key, number, version);
         if let Some(version) = version {
@@ -123,6 +134,11 @@ impl Messages {
         entry: &Entry,
         outcome: Outcome,
     ) {
+        let is_unanswered = match outcome {
+            Outcome::Forced(_) => true,
+            Outcome::Undeliverable(_) => entry.deliveries() > self.attempts_of(number, entry.id).releases,
+            _ => false,
+        };
         let tracking = &mut self.tracking;
         let found = if tracking.versions.is_empty() { None } else { tracking.records.find(entry.id) };
         let Some(at) = found else { return };
@@ -154,11 +170,19 @@ impl Messages {
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
             _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),
         }
+        if is_unanswered {
+            tracking.versions.set_in_doubt(version, number);
+            tracking.take_back_if_recalled(version, number);
+        }
     }
 
     /// Records that a member has had its turn in a release. A new copy at `copy` stands for those that were dropped.
     pub(crate) fn mark_served(&mut self, original: Id, number: DeviceNumber, copy: Option<CopyRef>) {
-        let Some((version, _)) = self.tracking.selection(original) else { return };
+        let Some((version, selection)) = self.tracking.selection(original) else { return };
+        // A failure stands unless the device has got a copy.
+        if matches!(selection, Selection::Failed) {
+            return;
+        }
         if let Some(copy) = copy {
             self.tracking.repeated.entry(version).or_default().insert(number, copy);
         }

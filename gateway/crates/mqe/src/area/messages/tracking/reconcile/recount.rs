@@ -1,24 +1,40 @@
 //! Counts a device once for each version, however many copies it gets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use mq_wire::MsgId;
 use store::Id;
 
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
-use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
 use crate::area::messages::tracking::record::{CopyRef, CopyState, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::results::ResultState;
 use crate::area::messages::tracking::versions::Head;
+use crate::area::messages::tracking::view::CopyView;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::Registry;
 
 /// For each version, the devices that get a further copy, with the place from which it is appended.
 pub(crate) type RepeatedCopies = BTreeMap<Version, BTreeMap<DeviceNumber, CopyRef>>;
+
+/// Devices that have had a new copy of a version, at another member than their earlier one.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RepeatsElsewhere<Device> {
+    /// The version.
+    pub version: Version,
+    /// Its message.
+    pub msg_id: MsgId,
+    /// Whether this member's pending part of the summary counts the new copies.
+    pub is_in_part: bool,
+    /// The devices.
+    pub devices: Vec<Device>,
+}
 
 impl Tracking {
     /// Returns whether a device has had a copy of a version, and is to get another.
@@ -35,7 +51,7 @@ impl Tracking {
         self.mark(version, number) == Mark::Served && self.versions.reminders(version, number).is_uncounted
     }
 
-    /// Returns the version of a retried dead letter that no record counts, if that was cancelled or its device has another copy.
+    /// Returns the version of a retried dead letter that no record counts for its device, if that was cancelled or its device has another copy.
     pub(in crate::area::messages::tracking) fn superseding_version(
         &self,
         registry: &Registry,
@@ -43,7 +59,9 @@ impl Tracking {
         letter: &Record,
     ) -> Option<Head> {
         let is_retry = letter.extras.as_ref().is_some_and(|extras| extras.is_retried_letter);
-        if !is_retry || letter.is_copying || self.departed_copy(registry, number, letter).is_some() {
+        let is_own = |(at, _)| self.records.copy_at(at).is_some_and(|copy| copy.number == number);
+        if !is_retry || letter.is_copying || self.departed_copy(registry, number, letter).is_some_and(is_own)
+        {
             return None;
         }
         let slot = Slot::new(number, letter);
@@ -66,25 +84,58 @@ impl Tracking {
             let is_earlier = |at: CopyRef, number| {
                 devices.get(&number).is_some_and(|new: &CopyRef| at.record != new.record || at < *new)
             };
-            let found = self.uncount(version, is_earlier);
-            devices.retain(|number, _| !found.contains(number));
-            if self.is_sharded && !devices.is_empty() {
-                self.repeated_elsewhere.push((version, devices.into_keys().collect()));
+            let earlier = self.finished_copies(version, is_earlier);
+            self.uncount(&earlier);
+            let Some(Head { msg_id, .. }) = self.versions.get(version).filter(|_| self.is_sharded) else {
+                continue;
+            };
+            let latest = BTreeMap::from_iter(earlier.into_iter().map(|(at, number)| (number, at)));
+            for (number, earlier) in latest {
+                if let Some(place) = devices.remove(&number) {
+                    self.keep_in_part(number, earlier, place);
+                }
+            }
+            for is_in_part in [false, true] {
+                let selected = devices.iter().filter(|(_, place)| self.is_in_part(**place) == is_in_part);
+                let devices = Vec::from_iter(selected.map(|(number, _)| *number));
+                if !devices.is_empty() {
+                    self.repeated_elsewhere.push(RepeatsElsewhere { version, msg_id, is_in_part, devices });
+                }
             }
         }
     }
 
-    /// Leaves the selected finished copies of a version out of the counts, and returns their devices.
-    fn uncount(
-        &mut self,
+    fn is_in_part(&self, at: CopyRef) -> bool {
+        self.records.get(at.record).is_some_and(|record| self.part_reply(at, record).is_some())
+    }
+
+    /// Has a member's pending part of a summary report a device's new copy in place of an earlier one, even if an earlier part
+    /// has covered the new one's record.
+    fn keep_in_part(&mut self, number: DeviceNumber, earlier: CopyRef, place: CopyRef) {
+        if !self.is_in_part(earlier) || self.is_in_part(place) {
+            return;
+        }
+        let (_, last) = CopyRef::all_in(place.record).into_inner();
+        let new = self.records.copies(place..=last).find(|(.., copy)| copy.number == number);
+        if let Some((at, ..)) = new {
+            self.records.update(at, |copy| copy.is_return = true);
+        }
+    }
+
+    fn finished_copies(
+        &self,
         version: Version,
         is_selected: impl Fn(CopyRef, DeviceNumber) -> bool,
-    ) -> BTreeSet<DeviceNumber> {
+    ) -> Vec<(CopyRef, DeviceNumber)> {
         let finished = self.copies_of(version).filter(|(at, copy)| {
             !copy.state.is_pending() && copy.state != CopyState::Moved && is_selected(*at, copy.number)
         });
-        let finished = Vec::from_iter(finished.map(|(at, copy)| (at, copy.number)));
-        for (at, _) in &finished {
+        finished.map(|(at, copy)| (at, copy.number)).collect()
+    }
+
+    /// Leaves finished copies out of the counts.
+    fn uncount(&mut self, copies: &[(CopyRef, DeviceNumber)]) {
+        for (at, _) in copies {
             self.records.update(*at, |copy| {
                 copy.has_returned = true;
                 // No retry continues it now: see `superseding_version`.
@@ -93,37 +144,22 @@ impl Tracking {
                 }
             });
         }
-        finished.into_iter().map(|(_, number)| number).collect()
     }
 
-    /// Leaves a version's failed copies out of the counts, because new ones will stand for them.
-    pub(crate) fn hide_failures(&mut self, version: Version) {
-        let failed = self.copies_of(version).filter(|(_, copy)| {
+    /// Leaves a device's failure out of the counts, if it has just got a copy in the record of a retry.
+    pub(crate) fn hide_if_retried(&mut self, id: Id, number: DeviceNumber) {
+        let Some(record) = self.records.get(id).filter(|record| record.is_retry()) else { return };
+        let Some(version) = record.version().filter(|it| self.mark(*it, number) == Mark::Failed) else {
+            return;
+        };
+        let failed = self.reporting_copies(number, record.msg_id).filter(|(at, copy)| {
             copy.result.state().is_some_and(ResultState::is_failure)
-                && self.mark(version, copy.number) == Mark::Failed
+                && self.records.get(at.record).and_then(Record::version) == Some(version)
         });
-        for at in Vec::from_iter(failed.map(|(at, ..)| at)) {
+        for at in Vec::from_iter(failed.map(|(at, _)| at)) {
             self.records.update(at, |copy| copy.has_returned = true);
         }
-    }
-
-    /// Counts the failures again for which a retry has made no copy, as for a device that has left the group.
-    pub(crate) fn restore_unretried(&mut self, original: Id) {
-        let Some((version, Selection::Failed)) = self.selection(original) else { return };
-        let copies = self.releases_of(version).flat_map(|id| self.records.all_copies(CopyRef::all_in(id)));
-
-        let mut hidden = BTreeMap::new();
-        let mut counted = BTreeSet::new();
-        for (at, _, copy) in copies.filter(|(.., copy)| self.mark(version, copy.number) == Mark::Failed) {
-            if !copy.has_returned {
-                counted.insert(copy.number);
-            } else if copy.result.state().is_some_and(ResultState::is_failure) {
-                hidden.insert(copy.number, at);
-            }
-        }
-        for (_, at) in hidden.into_iter().filter(|(number, _)| !counted.contains(number)) {
-            self.records.update(at, |copy| copy.has_returned = false);
-        }
+        self.versions.set_mark(version, number, Mark::Served);
     }
 }
 
@@ -155,11 +191,30 @@ impl Messages {
         })
     }
 
-    pub(crate) fn take_repeated_elsewhere(&mut self) -> Vec<(Version, Vec<DeviceNumber>)> {
+    pub(crate) fn on_copy_held(&mut self, original: Id, number: DeviceNumber) {
+        self.tracking.hide_if_retried(original, number);
+    }
+
+    pub(crate) fn take_repeated_elsewhere(&mut self) -> Vec<RepeatsElsewhere<DeviceNumber>> {
         std::mem::take(&mut self.tracking.repeated_elsewhere)
     }
 
-    pub(crate) fn uncount_earlier(&mut self, version: Version, is_selected: impl Fn(DeviceNumber) -> bool) {
-        self.tracking.uncount(version, |_, number| is_selected(number));
+    /// Leaves the finished copies of devices that have left out of the counts. Returns those for which the summary needs a
+    /// correction: they are in an earlier part if the new copies are in a pending one, and otherwise in this member's pending part.
+    pub(crate) fn uncount_earlier(
+        &mut self,
+        version: Version,
+        is_new_in_part: bool,
+        has_left: impl Fn(DeviceNumber) -> bool,
+    ) -> Vec<CopyView> {
+        let earlier = self.tracking.finished_copies(version, |_, number| has_left(number));
+        let miscounted = earlier.iter().filter(|(at, _)| self.tracking.is_in_part(*at) != is_new_in_part);
+        let view_of = |(at, _): &(CopyRef, DeviceNumber)| {
+            let view = self.copies(self.tracking.records.get(at.record)?.msg_id, *at).next();
+            view.filter(|view| view.at == *at && !(is_new_in_part && view.is_summarized))
+        };
+        let views = miscounted.filter_map(view_of).collect();
+        self.tracking.uncount(&earlier);
+        views
     }
 }

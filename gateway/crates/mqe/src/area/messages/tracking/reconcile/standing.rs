@@ -158,6 +158,7 @@ impl Tracking {
                 let held = self.versions.held(key, device.number);
                 let holds_it = held.is_some_and(|(held, _)| held == version)
                     || self.is_assumed(version, device.number)
+                    || self.versions.is_in_doubt(version, device.number)
                     || in_doubt.contains(&device.number.0);
                 let others = self.versions.in_use_with(key, false).filter(|(other, it)| {
                     *other != version && (self.is_for(*other, it, device) || Some(*other) == restored)
