@@ -46,7 +46,8 @@ pub(super) struct PutTimes {
 impl PutTimes {
     pub(super) fn recover(&mut self, record: &Record) {
         let is_held = record.extras.as_ref().is_some_and(|extras| extras.is_held());
-        if record.key.is_some() && record.totals.next_position > 0 && !is_held {
+        let may_have_copies = record.totals.next_position > 0 || record.is_copying || record.kept().is_some();
+        if record.key.is_some() && may_have_copies && !is_held {
             self.note_confirmed(record);
         }
     }
