@@ -263,6 +263,8 @@ fn copy_bytes_max(message: &Message) -> u64 {
         message.wants_summary,
         message.is_retained,
         message.not_before.is_some(),
+        // The trail of a scheduled message has its due time.
+        message.not_before.is_some(),
     ];
     let with_timeout = [message.result_seconds.is_some(), message.has_waves];
     let properties: u64 = single.into_iter().chain(with_timeout).chain(with_timeout).map(u64::from).sum();

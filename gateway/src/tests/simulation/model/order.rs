@@ -79,8 +79,11 @@ impl Model<'_> {
     /// Returns whether the gateway can complete a message, and continue over another protocol, while the device is still
     /// downloading it.
     pub(super) fn may_be_in_transit(&self, message: &Message, device: usize) -> bool {
-        self.scenario.devices[device].has_two_receivers()
-            && (self.guarantee(device) == Guarantee::AtMostOnce || self.may_be_given_up(message, device))
+        let plan = self.scenario.devices[device];
+        // An MQTT device downloads over HTTP.
+        let downloads = self.scenario.has(Feature::Downloads) && plan.mqtt().is_some();
+        plan.has_two_receivers() && self.guarantee(device) == Guarantee::AtMostOnce
+            || (plan.has_two_receivers() || downloads) && self.may_be_given_up(message, device)
     }
 
     /// Returns whether a message must enter a device's queue before another.

@@ -44,9 +44,9 @@ impl Model<'_> {
 
     /// Returns whether a cancelled or replaced copy was discarded for a device that can lose track of what it was sent.
     pub(super) fn is_withdrawn_in_doubt(&self, message: &Message, device: usize) -> bool {
-        let may_lose_track = self.scenario.devices.get(device).is_some_and(|plan| match plan.mqtt() {
-            Some(client) => client.session != Session::Persistent,
-            None => plan.has_two_receivers(),
+        let may_lose_track = self.scenario.devices.get(device).is_some_and(|plan| {
+            plan.has_two_receivers()
+                || plan.mqtt().is_some_and(|client| client.session != Session::Persistent)
         });
         may_lose_track
             && self.is_recorded(message, device, "discarded")

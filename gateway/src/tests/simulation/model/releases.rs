@@ -98,7 +98,10 @@ impl Model<'_> {
     /// version again also gets the next one again.
     pub(super) fn repeats_at(&self, message: &Message, device: usize) -> usize {
         if message.route != Route::ToTills {
-            return 0;
+            // The operator has parked the letter of a copy that was given up, and released it.
+            let is_put_again =
+                self.count(message, &Event::LetterSetAside) > 0 && self.may_reach_in_doubt_limit(message);
+            return if is_put_again { self.park_releases(message) } else { 0 };
         }
         let resent = self
             .scenario
@@ -114,7 +117,7 @@ impl Model<'_> {
         let is_taken_back = |other: &&Message| {
             other.number != message.number
                 && self.count(other, &Event::RollbackRequested) > 0
-                && self.count(other, &Event::Read { device }) > 0
+                && (self.count(other, &Event::Read { device }) > 0 || self.may_be_given_up(other, device))
         };
         resends
             + self.scenario.versions().filter(is_taken_back).count()

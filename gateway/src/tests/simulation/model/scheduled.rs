@@ -110,8 +110,12 @@ impl Model<'_> {
         let Some(due) = scheduled.not_before else { return false };
         let period =
             Period { start: self.timeline(scheduled).taken, end: due.min(self.timeline(other).taken) };
+        // A request applies only once its device has moved, which stores the scheduled message again.
+        let mut later_stays = self.timeline(scheduled).periods_in(Location::DeviceStore).skip(1);
+        let has_applied = later_stays.any(|stay| period.contains(stay.start));
+        let requested = Period { start: if has_applied { Duration::ZERO } else { period.start }, ..period };
         [scheduled, other].iter().all(|message| message.recipients().eq([ROAMING_DEVICE]))
-            && self.occurred_in(period, |event| *event == Event::ScheduleMoveRequested)
+            && self.occurred_in(requested, |event| *event == Event::ScheduleMoveRequested)
     }
 
     /// Returns whether a scheduled message was still at the peer when its device had moved back and another took the direct route.

@@ -182,7 +182,8 @@ impl Operator<'_> {
             Reason::Q_FULL | Reason::Q_SPACE_NOT_AVAILABLE | Reason::UNKNOWN_REMOTE_Q_MGR => true,
             reason => reason == Reason::PUT_INHIBITED && is_for_devices,
         };
-        !has_other_remedy || is_for_devices && self.is_filled_by_crowd(status)
+        let lacks_space = Reason(message.reason) == Reason::Q_SPACE_NOT_AVAILABLE;
+        !has_other_remedy || is_for_devices && lacks_space && self.is_filled_by_crowd(status)
     }
 
     /// Returns whether no space has been freed for a while, and only the crowd has messages.
