@@ -444,3 +444,28 @@ fn summary_counts_a_resent_shop_whose_old_member_is_the_last_to_finish() {
     let summary = replies(hub, 1).remove(0);
     assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [24, 24]);
 }
+
+#[test]
+fn rollback_returns_the_shops_whose_slots_were_moving_during_both_puts() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    shards.add(1);
+    let shops = add_shops(&shards[0], 24);
+    shards.gateways[1].kill();
+    shards.members("drain GATE1 --no-wait").assert_success();
+    wait::until("a step", TIMEOUT, || shards.report()["step"].is_object().then_some(()));
+    let [_, bad] = ["good", "bad"].map(|text| put(&shards[0], "PRICES%/all", text, RETAIN));
+    wait::until("the routing", TIMEOUT, || (shards[0].depth("GATE1") == 0).then_some(()));
+    shards.restart(1);
+    wait::until("the end of the drain", TIMEOUT, || shards.is_settled().then_some(()));
+    let [hub, member] = [&shards[0], &shards[1]];
+    wait_for_report(hub, &bad, "/counts/waiting", 24);
+    for shop in &shops {
+        assert_eq!(received(member, shop), ["bad"]);
+    }
+
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 24 devices");
+    for shop in &shops {
+        assert_eq!(received(member, shop), ["good"], "{shop}");
+    }
+    assert_eq!(hub.problems(), "");
+}

@@ -79,7 +79,7 @@ impl Tracking {
         record.extras.get_or_insert_default().held_as = held.or_else(announced);
     }
 
-    /// Ends the deferral of a current message, if the original whose copying has ended was its release to the deferred slots.
+    /// Ends the deferral of a current or previous message, if the original whose copying has ended was its release to the deferred slots.
     /// Until then, a copy of the current message would overtake the earlier ones in those slots.
     pub(super) fn end_deferral(&mut self, original: Id) {
         let Some(record) = self.records.get(original).filter(|record| record.version().is_some()) else {
@@ -95,7 +95,7 @@ impl Tracking {
                     && current.kept().and_then(|kept| kept.deferral.as_deref()).is_some_and(is_released)
             })
         };
-        if let Some(id) = self.kept.current.iter().copied().find(is_deferred) {
+        if let Some(id) = self.kept.current.iter().chain(&self.kept.previous).copied().find(is_deferred) {
             self.records.change_extras(id, |extras| {
                 if let Some(deferral) = extras.kept.as_mut().and_then(|kept| kept.deferral.as_mut()) {
                     deferral.last_epoch = Deferral::RELEASED;
@@ -307,13 +307,17 @@ impl Messages {
         let other = current
             .find(|other| other.has_subject_of(record))
             .or_else(|| to_groups.filter_map(|id| records.get(*id)).find(has_ended_it));
-        if other.is_none() && versions.get(version).is_none_or(|head| !head.was_current) {
+        // The release to moving slots comes again, after later messages.
+        let is_new = versions.get(version).is_none_or(|head| !head.was_current);
+        if other.is_none() && is_new {
             return versions.update(version, record.msg_id, self.now.wall_ms, |head| {
                 head.is_current = true;
                 head.was_current = true;
             });
         }
-        if let Some(other) = other.filter(|it| it.version() != Some(version) && record.has_known_arrival()) {
+        if let Some(other) =
+            other.filter(|it| is_new && it.version() != Some(version) && record.has_known_arrival())
+        {
             let by = other.msg_id;
             self.tracking.note_outranked(record.msg_id, by);
         }
