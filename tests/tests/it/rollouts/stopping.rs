@@ -305,3 +305,20 @@ fn failures_halt_a_rollout_while_a_member_is_down_and_the_halt_ends_if_they_prov
         }
     }
 }
+
+#[test]
+fn copy_in_doubt_is_withheld_from_a_new_session_until_the_rollout_is_resumed() {
+    let gateway = start(&[LISTED]);
+    let id = start_rollout(&gateway, "");
+    Client::connect_and_subscribe(&gateway, "SHOP2", QoS::AtLeastOnce).expect_message("list");
+    answer(&gateway, "SHOP1", &id, "failed");
+    wait_for_report(&gateway, &id, "/counts/cancelled", 2);
+    put(&gateway, "NEWS%SHOP2", "news", "");
+    let mut client = Client::connect_and_subscribe(&gateway, "SHOP2", QoS::AtLeastOnce);
+    let news = client.expect_message("news");
+    client.send(Packet::PubAck(mqtt::PubAck::new(news.pkid, None)));
+
+    succeeds(&gateway, &format!("deliveries resume {id}"), "");
+    client.expect_message("list");
+    wait_for_report(&gateway, &id, "/copies", 6);
+}

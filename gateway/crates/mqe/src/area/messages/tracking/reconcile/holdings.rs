@@ -145,6 +145,7 @@ impl Messages {
         let Some(record) = tracking.records.get(at.record) else { return };
         let version = record.version();
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
+        let is_withheld = tracking.is_halted(record);
         let is_displaced = outcome == Outcome::Displaced && is_waiting && entry.deliveries() == 0;
         let is_at_peer = outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded;
         let slot = (is_displaced || is_at_peer).then(|| Slot::new(number, record));
@@ -166,6 +167,10 @@ impl Messages {
                 if self.mailboxes[number].is_unmatched(entry.id) {
                     tracking.unmatched.insert((number, version));
                 }
+            }
+            // The device's new store lacks it, and would have got it but for the halt.
+            Outcome::Forced(None) if is_withheld && !is_waiting => {
+                tracking.on_copy_dropped(at.record, number, Outcome::Cancelled)
             }
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
             _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),
