@@ -1,5 +1,7 @@
 //! The retry of a dead letter brings its version to a shop that needs it, and to no other.
 
+use integration_tests::shards::name;
+
 use super::rollback::reject_next;
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_version, received};
@@ -50,9 +52,7 @@ fn letter_of_the_pilot_that_has_halted_a_rollout_is_delivered() {
 
         retry_letters(hub, 3);
         assert_eq!(received(owner, "SHOP1"), ["list", "news"]);
-        if report(hub, &id)["rollout"]["state"] == "paused" {
-            succeeds(hub, &format!("deliveries resume {id}"), "");
-        }
+        succeeds(hub, &format!("deliveries resume {id}"), "");
         wait_for_report(hub, &id, "/counts/waiting", 1);
         assert_eq!(["SHOP1", "SHOP3"].map(|shop| received(owner, shop).join(" ")), ["", "news list"]);
         assert_eq!(report(hub, &id)["copies"], 3);
@@ -121,4 +121,58 @@ fn shop_that_rejects_a_retry_counts_once() {
 
         assert_eq!(report(hub, &id)["copies"], 2);
     });
+}
+
+#[test]
+fn replacement_pilot_gets_a_rollout_once_and_its_summary_comes_although_the_letter_has_moved() {
+    for is_replaced in [false, true] {
+        let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        let [hub, member] = [&shards[0], &shards[1]];
+        add_shops(hub, 3);
+        let id = put_version(hub, "/all", "list", &format!("{WAVES} {SUMMARY}"), 2);
+        assert_eq!(received(hub, "SHOP2"), ["list"]);
+        reject_next(hub, "SHOP1");
+        assert_eq!(replies(hub, 1)[0]["rollout"]["state"], "paused");
+        shards.add(1);
+        shards.members("drain GATE1").assert_success();
+        if is_replaced {
+            succeeds(hub, "devices remove SHOP1 --yes && gw devices add SHOP1", "");
+        }
+
+        retry_letters(hub, 3);
+        assert_eq!(received(member, "SHOP1"), ["list", "news"]);
+        succeeds(hub, &format!("deliveries resume {id}"), "");
+        wait_for_report(hub, &id, "/counts/waiting", 1);
+        assert_eq!(["SHOP1", "SHOP3"].map(|shop| received(member, shop).join(" ")), ["", "news list"]);
+        let summary = replies(hub, 1).remove(0);
+        assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [3, 3]);
+    }
+}
+
+#[test]
+fn summary_counts_a_shop_once_that_is_resent_its_list_after_each_of_two_moves() {
+    let shards = Shards::start(GATEWAY, Layout { members: 2, config: LISTED, ..Layout::default() });
+    let hub = &shards[0];
+    shards.add(1);
+    shards.add(2);
+    let owner = |device: &str| -> &Service { &shards[shards.owner(device)] };
+    let shops = add_shops(hub, 24);
+    put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
+    let moving = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
+    reject_next(hub, moving);
+    wait_for_letters(hub, 1);
+    for _ in 0..2 {
+        shards.members(&format!("drain {}", name(shards.owner(moving)))).assert_success();
+        succeeds(hub, &format!("deliveries resend {moving}"), "again");
+        assert_eq!(received(owner(moving), moving), ["list"]);
+    }
+    for shop in &shops {
+        received(owner(shop), shop);
+    }
+
+    let summary = replies(hub, 1).remove(0);
+    assert_eq!(
+        [&summary["copies"], &summary["counts"]["delivered"], &summary["missing"]],
+        [&json!(24), &json!(24), &json!([])]
+    );
 }

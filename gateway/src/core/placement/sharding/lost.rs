@@ -37,7 +37,7 @@ impl Placement {
                 | Upstream::LetterRecords
                 | Upstream::Claims { .. }
                 | Upstream::Repeated(_)
-                | Upstream::Correction { .. }
+                | Upstream::Uncounted { .. }
                 | Upstream::Vacated { .. }
                 | Upstream::Announced { .. } => false,
                 note => send_to_hub(lane_of(entry.device), entry, &note, unit).is_some(),

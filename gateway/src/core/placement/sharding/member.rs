@@ -285,8 +285,8 @@ impl Placement {
                 unit.stores.area.accept_versions(message.payload.clone(), unit.id);
                 return Ok(Disposition::Moved);
             }
-            (_, Routed::Repeated { repeats, stub }) => {
-                uncount_earlier_copies(repeats, *stub, unit);
+            (_, Routed::Repeated(repeats)) => {
+                uncount_earlier_copies(repeats, unit);
                 return Ok(Disposition::Moved);
             }
             (_, Routed::ScheduledPart(part)) => {
@@ -531,12 +531,7 @@ fn apply_cancellation(
     stub.into_iter().for_each(|stub| send_receipt(stub, refused.is_none(), refused.clone(), unit));
 }
 
-pub(super) fn send_receipt(
-    stub: Stub,
-    is_stored: bool,
-    refused: Option<(Reason, OutboxEntry)>,
-    unit: &mut Unit<'_>,
-) {
+fn send_receipt(stub: Stub, is_stored: bool, refused: Option<(Reason, OutboxEntry)>, unit: &mut Unit<'_>) {
     let (refusal, entry) = refused.unzip();
     let note = Upstream::Receipt { stub, is_stored, refusal: refusal.map(|reason| reason.0) };
     send_to_hub(ANSWERS_LANE, &entry.unwrap_or_else(|| to_entry(None, &empty_message())), &note, unit);

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
 
 use super::member::send_part;
-use super::note::{Correction, Part, Stub, Subject};
+use super::note::{Part, Stub, Subject};
+use super::parts::Corrections;
 use super::route::Sender;
 use super::topology::MemberName;
 use super::{PREFIX, Sharding, to_json};
@@ -72,8 +73,8 @@ struct Tally {
     /// The members that have stored the message since their last part.
     awaited: BTreeSet<MemberName>,
     sum: Option<Part>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    corrections: Vec<Correction>,
+    #[serde(default)]
+    corrections: Corrections,
     /// Whether copies may have been lost with a store, so that the moves need not add up.
     is_incomplete: bool,
     #[serde(skip)]
@@ -111,11 +112,6 @@ impl Ticket {
 
     pub(super) fn of_cancellation(answer: Option<Answer>) -> Self {
         Self { is_cancellation: true, ..Self::new(answer) }
-    }
-
-    /// Returns a ticket that holds a summary back until the members have sent their corrections.
-    pub(super) fn of_correction() -> Self {
-        Self::new(Some(Answer::Summary))
     }
 
     pub(super) fn set_sender(&mut self, sender: Sender, message: &DeviceMessage) {
@@ -302,14 +298,6 @@ impl Merges {
         }
     }
 
-    /// Adds a correction, unless the summary has been put.
-    pub(super) fn add_correction(&mut self, subject: Subject, correction: Correction, commit: &mut Commit) {
-        let key = (subject, Answer::Summary);
-        if self.tallies.contains_key(&key) {
-            self.change_tally(key, commit, |tally| tally.corrections.push(correction));
-        }
-    }
-
     /// Stops waiting for what a member's lost store would have sent. `is_queued` is as for [`Self::awaits_cancellation`].
     pub(super) fn give_up(
         &mut self,
@@ -439,6 +427,19 @@ impl Placement {
             merges.delay(key, now);
         }
         Some((key.0.0, outcome))
+    }
+
+    /// Changes the corrections of a summary, unless that has been put.
+    pub(super) fn correct_summary(
+        &mut self,
+        subject: Subject,
+        unit: &mut Unit<'_>,
+        change: impl FnOnce(&mut Corrections),
+    ) {
+        let key = (subject, Answer::Summary);
+        if let Some(sharding) = self.sharding.as_mut().filter(|it| it.merges.tallies.contains_key(&key)) {
+            sharding.merges.change_tally(key, &mut unit.record, |tally| change(&mut tally.corrections));
+        }
     }
 
     /// Counts a held message as ended without a copy.

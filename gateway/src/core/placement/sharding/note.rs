@@ -61,8 +61,8 @@ pub(crate) enum Routed {
     Duplicate { device: String, subject: Subject, why: String },
     /// A message with keys that the hub holds for a device, which only the member can tell from a misspelt one.
     Scheduled { device: String, due_ms: u64, trail: Box<Trail> },
-    /// It has a stub if the summary waits for the member's correction.
-    Repeated { repeats: Repeats, stub: Option<Stub> },
+    /// See [`Upstream::Repeated`].
+    Repeated(Repeats),
     /// The versions that the hub remembers, as the entry's data.
     Versions,
     /// A part of a message group that the hub holds.
@@ -130,8 +130,8 @@ pub(crate) enum Upstream {
     Claims { trail: Box<Trail>, change: ClaimChange },
     /// The hub passes it on to every member.
     Repeated(Repeats),
-    /// A member's answer to [`Routed::Repeated`], if the summary would count a device twice or never.
-    Correction { subject: Subject, correction: Correction },
+    /// The copies that a member has taken out of its pending part of a summary, because of [`Routed::Repeated`].
+    Uncounted { subject: Subject, copies: Vec<CopyReport> },
     /// A parked message that an operator has given to the entry's device. The entry's queue manager is its old address.
     Redirect,
     /// The outcome of an entry with a stub. One that is refused has its message.
@@ -152,13 +152,6 @@ pub(crate) struct Repeats {
     /// Whether a pending part of the summary counts the new copies.
     pub(super) is_in_part: bool,
     pub(super) devices: Vec<DeviceName>,
-}
-
-/// Copies that the parts of a summary lack, or that they have but must not.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Correction {
-    Add(Vec<CopyReport>),
-    Remove(Vec<CopyReport>),
 }
 
 /// A member's share of a summary, or the sum of several.
@@ -189,7 +182,7 @@ impl Routed {
                 | Self::KeepForRecipients { .. }
                 | Self::RecipientsKeys
                 | Self::Versions
-                | Self::Repeated { .. }
+                | Self::Repeated(_)
                 | Self::Duplicate { .. }
                 | Self::Scheduled { .. }
                 | Self::ScheduledPart(_)
@@ -222,7 +215,7 @@ impl Routed {
             | Self::KeepForRecipients { .. }
             | Self::RecipientsKeys
             | Self::Versions
-            | Self::Repeated { .. }
+            | Self::Repeated(_)
             | Self::Duplicate { .. }
             | Self::Scheduled { .. }
             | Self::ScheduledPart(_)

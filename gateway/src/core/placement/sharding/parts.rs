@@ -1,10 +1,32 @@
 //! Adds up the members' parts of a summary.
 
-use mqe::area::CopyState;
+use mqe::DeviceName;
+use mqe::area::{CopyState, ResultState};
+use serde::{Deserialize, Serialize};
 
-use super::note::{Correction, Part};
+use super::note::Part;
 use crate::core::placement::answers::{LISTED_MAX, Summary};
 use crate::schema::CopyReport;
+
+/// What makes the sum of the parts count a device once, although it has had copies at several members.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Corrections {
+    /// The copies that members have left out of their parts.
+    pub(super) uncounted: Vec<CopyReport>,
+    /// The device of each further copy in a part.
+    pub(super) repeated: Vec<DeviceName>,
+}
+
+/// Returns a copy that a summary counts, but does not list.
+fn successful_copy() -> CopyReport {
+    CopyReport {
+        name: None,
+        id: None,
+        state: CopyState::Delivered.name().to_owned(),
+        result: Some(ResultState::Applied.name().to_owned()),
+        text: None,
+    }
+}
 
 impl Part {
     pub(super) fn add(&mut self, other: Self) {
@@ -27,25 +49,16 @@ impl Part {
             && self.report.as_ref().is_some_and(|report| report.counts.moved > self.imported)
     }
 
-    pub(super) fn corrected(mut self, corrections: &[Correction]) -> Self {
-        for correction in corrections {
-            match correction {
-                Correction::Add(copies) => {
-                    self.retried.extend(copies.iter().cloned());
-                    self.count_retried();
-                }
-                Correction::Remove(copies) => copies.iter().for_each(|copy| self.remove(copy)),
-            }
+    pub(super) fn corrected(mut self, corrections: &Corrections) -> Self {
+        self.retried.extend_from_slice(&corrections.uncounted);
+        self.count_retried();
+        let Some(report) = &mut self.report else { return self };
+        for name in corrections.repeated.iter().map(DeviceName::to_string) {
+            let missing = self.listed.iter().position(|copy| copy.name.as_ref() == Some(&name));
+            let copy = missing.map(|index| self.listed.remove(index));
+            report.remove_copy(&copy.unwrap_or_else(successful_copy));
         }
         self
-    }
-
-    fn remove(&mut self, copy: &CopyReport) {
-        self.report.iter_mut().for_each(|report| report.remove_copy(copy));
-        let is_same = |other: &CopyReport| other.name == copy.name && other.state == copy.state;
-        if let Some(index) = self.listed.iter().position(is_same) {
-            self.listed.remove(index);
-        }
     }
 
     /// Returns the answer, unless there are only retried copies, whose summary was put before.

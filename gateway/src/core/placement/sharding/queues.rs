@@ -128,7 +128,7 @@ impl Pull {
             && (parse_note(note).is_ok_and(|note: Routed| note.is_optional())
                 || matches!(
                     parse_note(note),
-                    Ok(Upstream::Claims { .. } | Upstream::Repeated(_) | Upstream::Correction { .. })
+                    Ok(Upstream::Claims { .. } | Upstream::Repeated(_) | Upstream::Uncounted { .. })
                 ))
     }
 

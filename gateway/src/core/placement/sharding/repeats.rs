@@ -3,9 +3,8 @@
 use mqe::area::RepeatsElsewhere;
 
 use super::claims::empty_entry;
-use super::member::{ANSWERS_LANE, send_receipt, send_to_hub};
-use super::merge::Ticket;
-use super::note::{Correction, Repeats, Routed, Stub, Subject, Upstream};
+use super::member::{ANSWERS_LANE, send_to_hub};
+use super::note::{Repeats, Routed, Subject, Upstream};
 use crate::core::placement::Placement;
 use crate::core::placement::answers::copy_report;
 use crate::core::turn::Turn;
@@ -27,36 +26,23 @@ impl Placement {
 
     /// Passes that on to the members, of which one counts each device's earlier copy.
     pub(super) fn pass_on_repeated_copies(&mut self, repeats: &Repeats, unit: &mut Unit<'_>) {
-        let topology = self.topology();
-        let destinations = topology.members.iter().map(|member| (member.name, false));
-        let note = |stub| Routed::Repeated { repeats: repeats.clone(), stub };
-        // Version 0.1.14 would send no receipt.
-        if repeats.is_in_part && !unit.stores.area.has_older_reader() {
-            let entries = destinations.map(|destination| (destination, |stub| note(Some(stub))));
-            return self.route_with_ticket(
-                repeats.subject.0,
-                Ticket::of_correction(),
-                entries,
-                &empty_entry(),
-                unit,
-            );
+        if repeats.is_in_part {
+            self.correct_summary(repeats.subject, unit, |it| it.repeated.extend_from_slice(&repeats.devices));
         }
-        for destination in destinations {
-            self.add_routed(destination, &empty_entry(), &note(None), unit);
+        let note = Routed::Repeated(repeats.clone());
+        for member in &self.topology().members {
+            self.add_routed((member.name, false), &empty_entry(), &note, unit);
         }
     }
 }
 
-/// Leaves a member's earlier copies out of the counts, and corrects the summary.
-pub(super) fn uncount_earlier_copies(repeats: &Repeats, stub: Option<Stub>, unit: &mut Unit<'_>) {
-    let Repeats { subject, version, is_in_part, ref devices } = *repeats;
-    let miscounted = unit.stores.area.uncount_departed(version, is_in_part, devices, &mut unit.turn.batch);
-    let copies = Vec::from_iter(miscounted.into_iter().map(|copy| copy_report(copy, unit.stores)));
+/// Leaves a member's earlier copies out of the counts. The summary still needs them, as the hub may subtract them.
+pub(super) fn uncount_earlier_copies(repeats: &Repeats, unit: &mut Unit<'_>) {
+    let unreported =
+        unit.stores.area.uncount_departed(repeats.version, &repeats.devices, &mut unit.turn.batch);
+    let copies = Vec::from_iter(unreported.into_iter().map(|copy| copy_report(copy, unit.stores)));
     if !copies.is_empty() {
-        let correction = if is_in_part { Correction::Remove(copies) } else { Correction::Add(copies) };
-        send_to_hub(ANSWERS_LANE, &empty_entry(), &Upstream::Correction { subject, correction }, unit);
-    }
-    if let Some(stub) = stub {
-        send_receipt(stub, false, None, unit);
+        let note = Upstream::Uncounted { subject: repeats.subject, copies };
+        send_to_hub(ANSWERS_LANE, &empty_entry(), &note, unit);
     }
 }

@@ -324,10 +324,10 @@ impl Placement {
                 self.pass_on_repeated_copies(repeats, unit);
                 Ok(())
             }
-            Upstream::Correction { subject, correction } => {
-                if let Some(sharding) = &mut self.sharding {
-                    sharding.merges.add_correction(*subject, correction.clone(), &mut unit.record);
-                }
+            Upstream::Uncounted { subject, copies } => {
+                self.correct_summary(*subject, unit, |corrections| {
+                    corrections.uncounted.extend_from_slice(copies)
+                });
                 Ok(())
             }
             Upstream::Event => self.put_members_event(q_mgr, message, unit),

@@ -91,20 +91,19 @@ impl Area {
         self.messages.take_repeated_elsewhere().into_iter().map(with_names).collect()
     }
 
-    /// Stops counting the copies of a version that these devices have had before they left. Returns those that the summary must
-    /// lose if a part counts the new copies, or else gain.
+    /// Stops counting the copies of a version that these devices have had before they left. Returns those that a pending
+    /// part of the summary would have reported.
     #[doc(hidden)]
     pub fn uncount_departed(
         &mut self,
         version: Version,
-        is_new_in_part: bool,
         devices: &[DeviceName],
         batch: &mut Batch,
     ) -> Vec<CopyView> {
         let has_left = |number| self.registry.former_name(number).is_some_and(|name| devices.contains(&name));
-        let miscounted = self.messages.uncount_earlier(version, is_new_in_part, has_left);
+        let unreported = self.messages.uncount_earlier(version, has_left);
         self.messages.commit(Transaction::default(), batch);
-        miscounted
+        unreported
     }
 
     /// Returns whether any retained message or rollout is remembered.

@@ -481,6 +481,7 @@ impl Messages {
                     let replaces = !is_expired && !is_travelling;
                     let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
                     let is_overflow = new.is_overflow;
+                    let is_returning = new.is_returning && !new.is_outdated;
                     if let Some(record) = self.add_record(registry, to, id, *new, tx) {
                         if is_overflow {
                             self.tracking.mark_overflow(record);
@@ -488,6 +489,8 @@ impl Messages {
                         self.add_copy(to, record, (id, length), rules, tx);
                         if superseding.is_some() {
                             self.uncount_copy(id);
+                        } else if is_returning {
+                            self.tracking.mark_returned(record, number);
                         }
                         if let Some((result, at)) = early_result.zip(self.tracking.records.find(id)) {
                             self.tracking.set_result(at, &result);
@@ -610,6 +613,9 @@ impl Messages {
             }
             let is_superseded = self.tracking.superseding_version(registry, to.number, &record).is_some();
             let is_first_entry = self.tracking.is_refusal(at, other) || is_retried_in_halt || is_superseded;
+            if is_retried_in_halt || is_superseded {
+                self.tracking.uncount([at]);
+            }
             self.tracking.records.update(at, |copy| copy.has_returned = true);
             if !record.is_copying && !is_first_entry {
                 if is_sharded {

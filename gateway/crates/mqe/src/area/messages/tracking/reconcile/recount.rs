@@ -21,7 +21,7 @@ use crate::area::registry::Registry;
 /// For each version, the devices that get a further copy, with the place from which it is appended.
 pub(crate) type RepeatedCopies = BTreeMap<Version, BTreeMap<DeviceNumber, CopyRef>>;
 
-/// Devices that have had a new copy of a version, at another member than their earlier one.
+/// Devices that have had a new copy of a version, while another member or the hub counts their earlier one.
 #[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
@@ -85,14 +85,17 @@ impl Tracking {
                 devices.get(&number).is_some_and(|new: &CopyRef| at.record != new.record || at < *new)
             };
             let earlier = self.finished_copies(version, is_earlier);
-            self.uncount(&earlier);
+            self.uncount(earlier.iter().map(|(at, _)| *at));
             let Some(Head { msg_id, .. }) = self.versions.get(version).filter(|_| self.is_sharded) else {
                 continue;
             };
             let latest = BTreeMap::from_iter(earlier.into_iter().map(|(at, number)| (number, at)));
             for (number, earlier) in latest {
-                if let Some(place) = devices.remove(&number) {
+                let Some(place) = devices.get(&number).copied() else { continue };
+                // Only the hub can take the earlier copy out of a part that has been sent.
+                if self.is_in_part(earlier) || !self.is_in_part(place) {
                     self.keep_in_part(number, earlier, place);
+                    devices.remove(&number);
                 }
             }
             for is_in_part in [false, true] {
@@ -133,10 +136,21 @@ impl Tracking {
         finished.map(|(at, copy)| (at, copy.number)).collect()
     }
 
+    /// Records that a retried letter has taken its device's turn, which a replacement for that device has yet to have.
+    pub(crate) fn mark_returned(&mut self, id: Id, number: DeviceNumber) {
+        let version = self.records.get(id).and_then(Record::version);
+        let is_new_device = |it: &Version| {
+            self.mark(*it, number) == Mark::Unserved && self.versions.receipt(*it, number) == Receipt::None
+        };
+        if let Some(version) = version.filter(|it| self.versions.get(*it).is_some()).filter(is_new_device) {
+            self.versions.set_mark(version, number, Mark::Served);
+        }
+    }
+
     /// Leaves finished copies out of the counts.
-    fn uncount(&mut self, copies: &[(CopyRef, DeviceNumber)]) {
-        for (at, _) in copies {
-            self.records.update(*at, |copy| {
+    pub(crate) fn uncount(&mut self, copies: impl IntoIterator<Item = CopyRef>) {
+        for at in copies {
+            self.records.update(at, |copy| {
                 copy.has_returned = true;
                 // No retry continues it now: see `superseding_version`.
                 if copy.state == CopyState::DeadLettered {
@@ -199,22 +213,20 @@ impl Messages {
         std::mem::take(&mut self.tracking.repeated_elsewhere)
     }
 
-    /// Leaves the finished copies of devices that have left out of the counts. Returns those for which the summary needs a
-    /// correction: they are in an earlier part if the new copies are in a pending one, and otherwise in this member's pending part.
+    /// Leaves the finished copies of devices that have left out of the counts. Returns those that a pending part would have reported.
     pub(crate) fn uncount_earlier(
         &mut self,
         version: Version,
-        is_new_in_part: bool,
         has_left: impl Fn(DeviceNumber) -> bool,
     ) -> Vec<CopyView> {
         let earlier = self.tracking.finished_copies(version, |_, number| has_left(number));
-        let miscounted = earlier.iter().filter(|(at, _)| self.tracking.is_in_part(*at) != is_new_in_part);
-        let view_of = |(at, _): &(CopyRef, DeviceNumber)| {
+        let earlier = Vec::from_iter(earlier.into_iter().map(|(at, _)| at));
+        let view_of = |at: &CopyRef| {
             let view = self.copies(self.tracking.records.get(at.record)?.msg_id, *at).next();
-            view.filter(|view| view.at == *at && !(is_new_in_part && view.is_summarized))
+            view.filter(|view| view.at == *at && self.tracking.is_in_part(*at))
         };
-        let views = miscounted.filter_map(view_of).collect();
-        self.tracking.uncount(&earlier);
-        views
+        let unreported = earlier.iter().filter_map(view_of).collect();
+        self.tracking.uncount(earlier);
+        unreported
     }
 }
