@@ -39,7 +39,9 @@ pub(super) async fn roll_back(
     let has_whole_fleet = core.query(|core| core.placement.has_whole_fleet()).await?;
     let counted = if has_whole_fleet { Ok(own) } else { gather::rollback(backend.hub()?, msg_id).await };
     if !is_dry_run {
-        operations::mutate(core, StateMutation::new(move |core, turn| core.roll_back(msg_id, turn))).await?;
+        let change = StateMutation::new(move |core, turn| core.roll_back(msg_id, turn));
+        let (_, position) = operations::mutate(core, change).await?;
+        core.wait_durable(Some(position)).await?;
         gather::wait_for_routed_cancellations(core).await?;
         deliveries::wait_for_cancellation(core, msg_id).await?;
     }

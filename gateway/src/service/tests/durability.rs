@@ -261,6 +261,34 @@ async fn operations_wait_for_the_disk() {
 }
 
 #[tokio::test]
+async fn cancellation_and_rollback_wait_for_the_disk() {
+    let fixture = TestService::start().await;
+    let admin = &fixture.service.backend;
+    admin.operate(Operation::AddDevice { device: "DEV1".to_owned() }).await.unwrap();
+    let (od, mut md, pmo) = put_args("PRICES%/all", "GATE1", PutOptions::NO_SYNCPOINT);
+    let mut properties = mq_wire::Properties::default();
+    properties.set("mqe_replace", "list".into()).unwrap();
+    properties.set("mqe_retain", "true".into()).unwrap();
+    let (description, data) =
+        mq_wire::prepend_properties(&properties, mq_wire::DataDescription::from_md(&md), &Bytes::new());
+    description.apply_to(&mut md);
+    md.msg_id = mq_wire::MsgId([7; 24]);
+    let message_id = || mq_wire::MsgId([7; 24]).to_string();
+    let mut connection = Connection::connect(&fixture.mq()).await.unwrap();
+    connection.put1(od, md, pmo, data).await.unwrap();
+    poll_until(async || fixture.status().await.area.messages > 0).await;
+
+    for (label, operation) in [
+        ("a cancellation", Operation::CancelMessage { message_id: message_id() }),
+        ("a rollback", Operation::RollBackMessage { message_id: message_id() }),
+    ] {
+        assert_waits_for_sync(&fixture, label, admin.operate(operation)).await.unwrap();
+    }
+    drop(connection);
+    fixture.shut_down().await;
+}
+
+#[tokio::test]
 async fn display_shows_only_durable_changes() {
     let fixture = TestService::start().await;
     let output = assert_waits_for_sync(&fixture, "DISPLAY", async {

@@ -170,7 +170,7 @@ impl Messages {
             }
             // The device's new store lacks it, and would have got it but for the halt.
             Outcome::Forced(None) if is_withheld && !is_waiting => {
-                tracking.on_copy_dropped(at.record, number, Outcome::Cancelled)
+                tracking.on_copy_dropped(at.record, number, Outcome::Cancelled);
             }
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
             _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),
