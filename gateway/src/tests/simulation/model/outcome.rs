@@ -200,6 +200,10 @@ impl Model<'_> {
             .max(usize::from(message.route == Route::ToTills || may_be_held));
         let unknown =
             unknown + if self.may_be_copied_again(message) { message.recipients().len() } else { 0 };
+        // A record does not tell a wave's expired copy from a device that no wave has reached.
+        let expired =
+            message.recipients().filter(|it| message.has_waves && self.is_recorded(message, *it, "expired"));
+        let unknown = unknown.max(expired.count());
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
         let may_fail = self.may_be_refused(message) || self.may_be_displaced(message);

@@ -117,7 +117,7 @@ impl Model<'_> {
         let is_taken_back = |other: &&Message| {
             other.number != message.number
                 && self.count(other, &Event::RollbackRequested) > 0
-                && (self.count(other, &Event::Read { device }) > 0 || self.may_be_given_up(other, device))
+                && (self.count(other, &Event::Read { device }) > 0 || self.may_reach_in_doubt_limit(other))
         };
         resends
             + self.scenario.versions().filter(is_taken_back).count()

@@ -90,6 +90,8 @@ impl Model<'_> {
                     *event == Event::PeerLinkBroken
                 })
         });
+        // It leaves through its device's queue, which needs space.
+        let has_stayed = has_stayed && !self.may_fill_gateway(message);
         self.require(message, !has_stayed, "it was scheduled, and did not move with its device");
     }
 
