@@ -76,7 +76,7 @@ impl Client {
     }
 
     pub(super) async fn expect_letters(&mut self, may_exist: bool) -> Result<(), CallError> {
-        Ok(self.call(&Request::ExpectLetters(may_exist), &[]).await?.0)
+        self.call(&Request::ExpectLetters(may_exist), &[]).await.map(|((), _)| ())
     }
 
     pub(crate) async fn topology(&mut self) -> Result<Topology, CallError> {

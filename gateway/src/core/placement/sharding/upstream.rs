@@ -326,7 +326,7 @@ impl Placement {
             }
             Upstream::Uncounted { subject, copies } => {
                 self.correct_summary(*subject, unit, |corrections| {
-                    corrections.uncounted.extend_from_slice(copies)
+                    corrections.uncounted.extend_from_slice(copies);
                 });
                 Ok(())
             }
