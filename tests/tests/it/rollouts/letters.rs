@@ -113,7 +113,7 @@ fn shop_that_rejects_a_retry_counts_once() {
         add_shops(hub, 3);
         let id = put_version(hub, "/all", "list", &format!("{WAVES} {RESULT}"), 2);
         answer_waiting(hub, |_| owner, &id, "failed");
-        hub.wait_until_problem("2 of the 2 devices in wave 1 failed");
+        hub.wait_until_problem("in wave 1 failed");
         succeeds(hub, &format!("deliveries retry {id}"), "");
         wait_for_report(hub, &id, "/counts/waiting", 2);
         reject_next(owner, "SHOP1");

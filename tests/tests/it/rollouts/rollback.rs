@@ -450,12 +450,12 @@ fn rollback_returns_the_shops_whose_slots_were_moving_during_both_puts() {
     let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
     shards.add(1);
     let shops = add_shops(&shards[0], 24);
-    shards.gateways[1].kill();
+    // The hub starts no step once it knows that the member is down.
+    shards.gateways[1].freeze();
     shards.members("drain GATE1 --no-wait").assert_success();
-    wait::until("a step", TIMEOUT, || shards.report()["step"].is_object().then_some(()));
     let [_, bad] = ["good", "bad"].map(|text| put(&shards[0], "PRICES%/all", text, RETAIN));
     wait::until("the routing", TIMEOUT, || (shards[0].depth("GATE1") == 0).then_some(()));
-    shards.restart(1);
+    shards.gateways[1].resume();
     wait::until("the end of the drain", TIMEOUT, || shards.is_settled().then_some(()));
     let [hub, member] = [&shards[0], &shards[1]];
     wait_for_report(hub, &bad, "/counts/waiting", 24);

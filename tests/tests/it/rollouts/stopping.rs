@@ -287,9 +287,12 @@ fn failures_halt_a_rollout_while_a_member_is_down_and_the_halt_ends_if_they_prov
         let failed = if is_bad { 3 } else { 2 };
         let options = format!("{CURRENT} {RESULT} --property mqe_waves=100% --property mqe_wave_failures=25");
         let id = put_version(&shards[0], "/all", "list", &options, 8);
+        for till in &at_hub[..failed] {
+            assert_eq!(received(&shards[0], till), ["list"]);
+        }
         shards.gateways[1].kill();
         for till in &at_hub[..failed] {
-            answer(&shards[0], till, &id, "failed");
+            assert_eq!(report_result(&shards[0], till, &id, "failed"), 204);
         }
         shards[0].wait_until_problem("in wave 1 failed");
         let last = at_hub.last().unwrap();
