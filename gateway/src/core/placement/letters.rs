@@ -281,7 +281,7 @@ impl Placement {
             set_trail(&mut message, letter.trail());
             let entry =
                 OutboxEntry { kind: EntryKind::Put, device: None, q_mgr: without_alias(q_mgr), message };
-            // A blocked put must hold up only its own device's.
+            // A blocked put must not hold up the puts of other devices.
             let sender = sender.and_then(|name| DeviceName::new(name).ok());
             unit.add_outbox_entry(&source, sender.as_ref(), &entry).map(drop)
         } else {

@@ -25,7 +25,7 @@ const COUNTS_WAIT_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(in crate::core) struct Reviews(BTreeMap<Id, Review>);
 
-/// What is known about the counts of one rollout.
+/// Tracks whether a rollout's counts are complete.
 #[derive(Debug, Default)]
 struct Review {
     /// The step of the slots, and the time since which every member has had all its releases.

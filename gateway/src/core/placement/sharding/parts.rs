@@ -8,7 +8,7 @@ use super::note::Part;
 use crate::core::placement::answers::{LISTED_MAX, Summary};
 use crate::schema::CopyReport;
 
-/// What makes the sum of the parts count a device once, although it has had copies at several members.
+/// Adjustments that count a device once in a summary, although it has had copies at several members.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Corrections {
     /// The copies that members have left out of their parts.

@@ -108,7 +108,7 @@ impl Placement {
         let original = original.as_ref();
         let entries = topology.scopes_of_all().into_iter().map(|(destination @ (member, is_held), scope)| {
             let mut release = release;
-            // Its supply brings the message, after the previous ones.
+            // A member that still lacks the current messages gets this one with them, after its previous versions.
             release.is_retained &=
                 !scope.is_empty() || topology.member(member).is_none_or(|it| !it.lacks_current);
             // The new owner's deferral lasts until it has the entry in its held lane.

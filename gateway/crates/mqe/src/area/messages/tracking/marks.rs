@@ -1,4 +1,4 @@
-//! What each version is to each device, in eight bits. They outlast the delivery records, and move with a device.
+//! The state of each device for each version, in eight bits. It outlasts the delivery records, and moves with its device.
 
 use std::collections::{BTreeMap, BTreeSet};
 
