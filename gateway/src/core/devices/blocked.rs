@@ -194,7 +194,7 @@ impl BlockedPuts {
         self.end_wait_for_exit(device);
     }
 
-    fn end_wait_for_exit(&self, device: DeviceName) {
+    pub(super) fn end_wait_for_exit(&self, device: DeviceName) {
         if let Some(chain) = self.chain.get().and_then(Weak::upgrade) {
             chain.end_wait_of(device.as_str());
         }

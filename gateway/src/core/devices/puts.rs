@@ -125,6 +125,10 @@ impl Devices {
                             options.exits.explanation.take().filter(|_| !options.exits.is_behind_held);
                         self.blocked_puts.record(id, to, reason, by_exit, turn.now.wall_ms);
                     }
+                    if options.is_set_aside {
+                        // It now waits for the dead-letter queue, which `status` names.
+                        self.blocked_puts.end_wait_for_exit(device);
+                    }
                     return false;
                 }
 

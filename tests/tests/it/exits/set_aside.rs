@@ -115,6 +115,22 @@ fn put_that_has_become_a_letter_no_longer_counts_as_waiting() {
 }
 
 #[test]
+fn put_whose_letter_is_refused_waits_for_the_dead_letter_queue() {
+    let gateway = start(&[BY_FILE]);
+    instruct(&gateway, "DEV1", "retry");
+    let post = || http::call(&gateway, &format!("{POST}/DEV.QUEUE.1"), &[], "poison").status;
+    assert_eq!(post(), 503);
+    succeeds(&gateway, &format!("messages set-aside {}", wait_for_blocking(&gateway, "device")), "");
+    gateway.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)");
+    assert_eq!(post(), 503);
+    assert_eq!(gateway.status()["exits"][0]["waiting_devices"], 0);
+    gateway.wait_until_problem("the dead-letter queue refused");
+    gateway.mqsc("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(ENABLED)");
+    assert_eq!(post(), 201);
+    assert_eq!(dead_letters(&gateway, 1), [(Reason(268), "poison".into())]);
+}
+
+#[test]
 fn waiting_publication_is_acknowledged_as_a_letter() {
     let gateway = start(&[]);
     gateway.mqsc("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
