@@ -41,6 +41,7 @@ pub(crate) enum IncidentKind {
     UnjoinedMessage,
     UnwrittenBody,
     RepeatedOrder,
+    EarlyResend,
     OutrankedPut,
 }
 

@@ -15,6 +15,7 @@ pub(super) mod order;
 pub(super) mod peer_claims;
 pub(super) mod permissions;
 pub(super) mod redirect;
+pub(super) mod resends;
 pub(crate) mod sharding;
 pub(super) mod sources;
 mod transit;

@@ -1,7 +1,7 @@
 //! State written by a released version loads without loss. Each fixture in `tests/fixtures` has a README that
 //! describes its contents.
 
-mod mixed;
+pub(crate) mod mixed;
 mod release_04cff139;
 
 use std::fs;

@@ -9,6 +9,7 @@ use crate::core::admission::predict_put;
 use crate::core::messages::{Delivery, Disposition, EmittedPut, Refusal};
 use crate::core::placement::Placement;
 use crate::core::placement::claims::Stay;
+use crate::core::placement::resends::{Route, admit_resend};
 use crate::core::turn::Turn;
 use crate::core::undelivered::policy::RefusalSource;
 use crate::core::undelivered::trail::trail_of;
@@ -59,6 +60,8 @@ impl PlannedPut {
 
     pub(super) fn apply(&self, placement: &Placement, unit: &mut Unit<'_>) -> Result<Disposition, Refusal> {
         let message = &self.entry.message;
+        admit_resend(message, |_| self.source.clone().map_or(Route::Immediate, Route::Outbox), unit)
+            .map_err(|error| Refusal::from_undelivered(&error, RefusalSource::Destination))?;
         let outcome = if let Some(source) = &self.source {
             unit.add_outbox_entry(source, self.entry.device.as_ref(), &self.entry).map(drop)
         } else if let Some((md, body)) = message.to_mq_with_properties(unit.turn.now.wall_ms) {

@@ -38,8 +38,8 @@ pub(in crate::core) struct Risks {
     pub(in crate::core) is_superseded: bool,
     /// Whether it is a resend that must be discarded, because the first message has arrived after all.
     pub(in crate::core) is_withdrawn: bool,
-    /// Whether it is on a transmission queue, from which it can still be refused or cleared.
-    pub(in crate::core) awaits_transmission: bool,
+    /// The transmission queue that has it, and from which it can still be refused or cleared.
+    pub(in crate::core) transmission_queue: Option<String>,
     /// Its expiry, if it is parked, in an outbox, on a transmission queue or on its way to a peer.
     pub(in crate::core) expiry_ms: Option<u64>,
     /// Its MsgId in hexadecimal, if another gateway or queue manager can have it before this one learns of that.
@@ -95,6 +95,9 @@ struct Watched {
     /// Its index entry, if it is not persistent.
     #[serde(skip)]
     entry: Option<Box<RecoveredMessage>>,
+    /// Whether it is certain that no member has it. That is not stored, so any entry from before a restart may have been sent.
+    #[serde(skip)]
+    is_unsent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -165,7 +168,7 @@ impl WatchedMessages {
         batch: &mut Batch,
     ) {
         let entry = if risks.is_non_persistent { entry_of(record, batch.ops()) } else { None };
-        let message = Watched { trail, risks, entry };
+        let message = Watched { trail, risks, entry, is_unsent: true };
         self.remove(record, &mut Commit::default());
         batch.keyed(Some(unit), message.to_change(record));
         self.insert(record, message);
@@ -377,7 +380,7 @@ impl WatchedMessages {
 
     /// Returns the claims that may yet be freed.
     pub(super) fn claims_at_risk(&self) -> impl Iterator<Item = &Claim> {
-        let is_safe = |risks: &Risks| risks.is_repeated && !risks.awaits_transmission;
+        let is_safe = |risks: &Risks| risks.is_repeated && risks.transmission_queue.is_none();
         let at_risk = self.messages.values().filter(move |message| !is_safe(&message.risks));
         at_risk.flat_map(|message| &message.trail.claims)
     }

@@ -6,6 +6,7 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::ReportKind;
 
 use super::Placement;
+use super::resends::{admit_resend, check_resend};
 use super::sharding::route::check_route;
 use super::sharding::{Routed, Sender, to_trailer};
 use super::transit::mark_if_resent_to_group;
@@ -69,6 +70,7 @@ impl Placement {
         stores: &Stores,
         turn: &Turn,
     ) -> Result<(), EnqueueError> {
+        check_resend(message, || self.route_to(to), stores, turn.now.wall_ms)?;
         match (stores.area.treatment(turn.mqe_now(), to, message)?, &self.sharding) {
             (Treatment::Ordinary, Some(sharding)) => {
                 check_route(sharding, to, message, Sender::DeadLetterQueue, stores).map(drop)
@@ -98,6 +100,10 @@ impl Placement {
         }
 
         let is_early = treatment != Treatment::Ordinary && message.not_before_ms() > Some(now.wall_ms);
+        // A scheduled message for one device can be withdrawn until its time, and then passes here again.
+        if !is_early || to.is_class() {
+            admit_resend(message, |_| self.route_to(to), unit)?;
+        }
         let follower_ms = match sender {
             Sender::Schedule { .. } => None,
             _ if is_early => None,

@@ -201,10 +201,10 @@ impl Placement {
                 risks.expiry_ms = message.expiry_ms;
             }
             Stay::Put(QueueAddress { queue, q_mgr }) => {
-                if let RouteOutcome::Remote { .. } =
+                if let RouteOutcome::Remote { transmission_queue, .. } =
                     unit.stores.queue_manager.explain_route(queue, q_mgr).outcome
                 {
-                    risks.awaits_transmission = true;
+                    risks.transmission_queue = Some(transmission_queue.to_string());
                     risks.expiry_ms = message.expiry_ms;
                 }
             }
@@ -227,7 +227,7 @@ impl Placement {
             _ => {}
         }
         if matches!(stay, Stay::Transit | Stay::Routed(_) | Stay::GroupTransit { .. })
-            || risks.awaits_transmission
+            || risks.transmission_queue.is_some()
         {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
         }

@@ -9,6 +9,7 @@ use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::Id;
 
 use super::Placement;
+use super::resends::{Route, admit_resend};
 use super::sharding::Sender;
 use crate::core::messages::DevicePutBody;
 use crate::core::placement::claims::Stay;
@@ -131,6 +132,8 @@ impl Placement {
             return Ok(Forwarded::Accepted(None));
         };
 
+        admit_resend(message, |stores| Route::of_put(queue, q_mgr, stores), unit)
+            .map_err(|it| it.reason())?;
         let putter = PutIdentity {
             // Use the authenticated name, never one that the device supplied.
             user: Chars::truncated(device.as_str()),

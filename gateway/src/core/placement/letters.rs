@@ -10,6 +10,7 @@ use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
 
 use super::Placement;
 use super::claims::Stay;
+use super::resends::{Route, admit_resend};
 use super::sharding::member::{send_letter, send_report, send_reroute};
 use super::sources::{default_source_alias, without_alias};
 use super::transit::as_checked_here;
@@ -19,6 +20,7 @@ use crate::core::undelivered::trail::{set_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::puts::gateway_put_identity;
 use crate::core::unit::reports::{RequestedReport, entry_reporter, report_entry, reporter};
+use crate::core::unit::stores::Stores;
 use crate::refusal::{RefusedBy, is_too_long};
 use crate::settings::QueueAddress;
 
@@ -275,7 +277,12 @@ impl Placement {
         let source = source.or_else(|| self.addressing.default_source.clone().filter(|_| is_undrained));
 
         let stay = if source.is_some() { Stay::Transit } else { Stay::Put(QueueAddress { queue, q_mgr }) };
-        let outcome = if !needs_exits && let Some(source) = source {
+        let route = |stores: &Stores| {
+            source.clone().map_or_else(|| Route::of_put(queue, q_mgr, stores), Route::Outbox)
+        };
+        let outcome = if has_last_check && let Err(error) = admit_resend(&message, route, unit) {
+            Err(error.reason())
+        } else if !needs_exits && let Some(source) = source {
             let mut message =
                 DeviceMessage::from_mq(queue, origin, &md, body, wall_ms).with_file(message.file.clone());
             set_trail(&mut message, letter.trail());

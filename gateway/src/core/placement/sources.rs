@@ -15,6 +15,7 @@ use qmgr::RouteOutcome;
 use store::{Commit, Id, Recovered};
 
 use super::Placement;
+use super::resends::{Route, admit_resend};
 use super::sharding::Queue;
 use crate::core::placement::claims::Stay;
 use crate::core::undelivered::letter::DeadLetter;
@@ -172,6 +173,7 @@ impl Placement {
             return Err(Reason::Q_MGR_QUIESCING);
         }
 
+        admit_resend(&message, |_| Route::Outbox(source.to_owned()), unit).map_err(|error| error.reason())?;
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
         let is_hubs_unit = self.sharding.is_some() && !Queue::is_name(source);
         let first_op = unit.turn.batch.ops().len();

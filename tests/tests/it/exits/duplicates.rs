@@ -3,6 +3,7 @@
 mod gateways;
 mod in_transit;
 mod moved_members;
+mod other_routes;
 
 use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::mq;

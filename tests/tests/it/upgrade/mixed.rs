@@ -14,11 +14,11 @@ use crate::rollouts::versions::{CURRENT, put_version, received};
 use crate::rollouts::{LISTED, TIMEOUT, add_shops, wait_for_report};
 use crate::{GATEWAY, run_tool};
 
-fn released() -> String {
+pub(crate) fn released() -> String {
     std::env::var("MQE_RELEASED").expect("MQE_RELEASED names the released program")
 }
 
-fn upgrade(node: &mut Node, role: Role) {
+pub(crate) fn upgrade(node: &mut Node, role: Role) {
     node.stop().assert_success();
     node.set_program(GATEWAY);
     node.start();

@@ -179,6 +179,15 @@ impl QueueManager {
         self.channels.instances.get(&run).map_or(&[], |instance| &instance.in_flight.ids)
     }
 
+    /// Returns whether a channel has a message in its open batch, or in one that is in doubt.
+    #[doc(hidden)]
+    pub fn is_in_channel_batch(&self, id: Id) -> bool {
+        let open = self.channels.instances.values().map(|instance| &instance.in_flight.ids);
+        let in_doubt =
+            self.channels.sync_by_end.values().filter_map(|sync| Some(&sync.in_doubt.as_ref()?.ids));
+        open.chain(in_doubt).any(|ids| ids.contains(&id))
+    }
+
     /// Deletes a locked message that has not been sent. Call [`Self::channel_skip_message`] after the commit. Returns `false` if
     /// the instance has ended.
     #[doc(hidden)]

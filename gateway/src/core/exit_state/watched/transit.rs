@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mq_wire::QName;
 use mqe::area::Area;
 use mqe_exits::{Claim, Trail};
 use store::{Commit, Id, Op};
@@ -12,7 +13,42 @@ impl WatchedMessages {
     /// Returns the trail of a put that is on a transmission queue.
     pub(in crate::core) fn in_transmission(&self, record: Id) -> Option<&Trail> {
         let message = self.messages.get(&record)?;
-        message.risks.awaits_transmission.then_some(&message.trail)
+        message.risks.transmission_queue.is_some().then_some(&message.trail)
+    }
+
+    pub(in crate::core) fn transmission_queue(&self, record: Id) -> Option<QName> {
+        QName::new(self.messages.get(&record)?.risks.transmission_queue.as_ref()?).ok()
+    }
+
+    /// Notes that the hub has sent these entries to a member, or with `is_sent` false, that the member has deferred them.
+    pub(in crate::core) fn note_sent_to_member(&mut self, records: impl Iterator<Item = Id>, is_sent: bool) {
+        for record in records {
+            if let Some(message) = self.messages.get_mut(&record) {
+                message.is_unsent = !is_sent;
+            }
+        }
+    }
+
+    pub(in crate::core) fn may_be_at_member(&self, record: Id) -> bool {
+        self.transit(record).is_some_and(|message| !message.is_unsent)
+    }
+
+    /// Returns the other messages that had a claim's key when they expired in transit, unless its retention has ended since.
+    pub(in crate::core) fn overdue_with_key_of(
+        &self,
+        claim: &Claim,
+        now_ms: u64,
+    ) -> impl Iterator<Item = Id> {
+        let key = claim.state_key();
+        let with_key = self.in_transit.range((key.clone(), Id::from_u64(0))..=(key, Id::from_u64(u64::MAX)));
+        let is_earlier = move |other: &Claim| {
+            other.state_key() == claim.state_key()
+                && other.identity() != claim.identity()
+                && other.remaining_s(now_ms) > 0
+        };
+        with_key.map(|(_, record)| *record).filter(move |record| {
+            self.is_overdue(*record, now_ms) && self.messages[record].trail.claims.iter().any(is_earlier)
+        })
     }
 
     /// Notes that a record leaves its transmission queue without reaching its destination.

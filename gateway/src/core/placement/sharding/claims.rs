@@ -31,6 +31,13 @@ use crate::core::unit::stores::Stores;
 /// The number of removed claims in one note.
 const NOTE_CLAIMS_MAX: usize = 100;
 
+impl Sharding {
+    /// Returns whether a member has version 0.1.14, and so knows nothing of claimed keys.
+    pub(in crate::core::placement) fn has_old_member(&self) -> bool {
+        self.topology.serving().any(|member| self.old_members.contains(member))
+    }
+}
+
 impl Placement {
     /// Removes the other gateway's copies of keys that an operator has removed here.
     pub(in crate::core) fn share_removed_claims(
@@ -84,10 +91,9 @@ impl Placement {
         expiry_ms: u64,
         unit: &mut Unit<'_>,
     ) {
-        let Some(Sharding { topology, old_members, .. }) = &self.sharding else { return };
-        if topology.serving().any(|member| old_members.contains(member)) {
+        let Some(Sharding { topology, .. }) = self.sharding.as_ref().filter(|it| !it.has_old_member()) else {
             return;
-        }
+        };
 
         self.free_claims(Some(&trail), unit);
         let note = Routed::KeepForRecipients { claims: trail.claims, subject: Subject(msg_id), expiry_ms };

@@ -145,7 +145,7 @@ impl Topology {
     }
 
     /// Returns where the messages of a slot go.
-    pub(super) fn destination(&self, slot: Slot) -> Option<Destination> {
+    pub(in crate::core::placement) fn destination(&self, slot: Slot) -> Option<Destination> {
         self.step_of(slot).map(|step| (step.to, true)).or_else(|| Some((self.owner(slot)?, false)))
     }
 

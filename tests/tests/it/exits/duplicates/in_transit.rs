@@ -10,17 +10,17 @@ use super::*;
 
 const KEEP: &str = "keep_discarded = 'DEV.QUEUE.3'\n";
 
-fn contains(frame: &[u8], text: &str) -> bool {
+pub(super) fn contains(frame: &[u8], text: &str) -> bool {
     frame.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
 /// Selects the frames that tell the sender of an entry about its outcome.
-fn is_confirmation(frame: &[u8]) -> bool {
+pub(super) fn is_confirmation(frame: &[u8]) -> bool {
     contains(frame, "\"applied\":[[")
 }
 
 /// Starts a hub and a member whose links pass through a proxy, and returns them with a device of the member.
-fn start_with_proxy(settings: &str) -> (Shards, String) {
+pub(super) fn start_with_proxy(settings: &str) -> (Shards, String) {
     let config = [settings, REWRITE, DEDUPLICATE, KEEP].concat();
     let layout = Layout { members: 1, config: &config, has_link_proxy: true, ..Layout::default() };
     let shards = Shards::start(GATEWAY, layout);
@@ -38,7 +38,7 @@ pub(super) fn put_expiring_order(hub: &Service, device: &str) {
     app(hub).put_md(&format!("ORDERS%{device}"), "GATE1", md, data).unwrap();
 }
 
-fn post_expiring(gateway: &Service, device: &str, order: &str) {
+pub(super) fn post_expiring(gateway: &Service, device: &str, order: &str) {
     let headers = [&*format!("Mq-Properties: order={order}"), "Mq-Expiry: 3"];
     let request = format!("POST /v1/devices/{device}/queues/DEV.QUEUE.1");
     assert_eq!(http::call(gateway, &request, &headers, order).status, 201);
@@ -46,7 +46,7 @@ fn post_expiring(gateway: &Service, device: &str, order: &str) {
 
 /// Asserts that the next messages on a queue end with these texts.
 #[track_caller]
-fn expect_puts(queue_manager: &Service, queue: &str, expected: &[&str]) {
+pub(super) fn expect_puts(queue_manager: &Service, queue: &str, expected: &[&str]) {
     wait_for_depth(queue_manager, queue, expected.len() as u64);
     let messages = app(queue_manager).drain(queue);
     assert_eq!(messages.len(), expected.len());
@@ -291,21 +291,6 @@ fn members_key_for_a_removed_order_does_not_apply_to_a_later_one() {
 }
 
 #[test]
-fn resend_that_has_reached_another_member_is_reported() {
-    let (shards, device) = start_with_proxy("");
-    let [hub, member] = [&shards[0], &shards[1]];
-    let other = device_of(&shards, 0);
-    shards.links.refuse(is_confirmation);
-    put_expiring_order(hub, &device);
-    assert_eq!(pull(member, &device, 1), ["first"]);
-    wait_for_keys(hub, &[]);
-    put(hub, &format!("ORDERS%{other}"), "again", "--property order=1");
-    assert_eq!(pull(hub, &other, 1), ["again"]);
-    shards.links.refuse(|_| false);
-    hub.wait_until_problem("key m:1 may both arrive");
-}
-
-#[test]
 fn put_that_the_hub_has_applied_keeps_its_key_there() {
     let (shards, device) = start_with_proxy("");
     let [hub, member] = [&shards[0], &shards[1]];
@@ -369,7 +354,7 @@ fn start_with_channel(attributes: &str) -> (QueueManagerPair, FaultProxy) {
     (pair, link)
 }
 
-fn start_channel(gateway: &Service, far: &Service, attributes: &str) -> FaultProxy {
+pub(super) fn start_channel(gateway: &Service, far: &Service, attributes: &str) -> FaultProxy {
     let link = FaultProxy::start(far.mq()).unwrap();
     QueueManagerPair::CHANNEL.define(gateway, gateway.mq(), far, link.address(), attributes);
     gateway.mqsc("DELETE QLOCAL(DEV.QUEUE.1)");
@@ -380,7 +365,7 @@ fn start_channel(gateway: &Service, far: &Service, attributes: &str) -> FaultPro
 }
 
 /// Makes a put, and holds the confirmation of its batch.
-fn hold_confirmation(link: &FaultProxy, put: impl FnOnce()) -> HeldSegment {
+pub(super) fn hold_confirmation(link: &FaultProxy, put: impl FnOnce()) -> HeldSegment {
     link.arm(Fault::HoldFromServer(1), None);
     put();
     link.wait_for_held(TIMEOUT)
@@ -404,22 +389,6 @@ fn put_that_a_channel_has_in_doubt_arrives_once() {
     expect_puts(&pair.two, "DEV.QUEUE.1", &["1"]);
     wait_for_keys(&pair.one, &[]);
     assert_resend_is_discarded(&pair, confirmation);
-}
-
-#[test]
-fn members_resend_to_another_queue_is_reported() {
-    let (shards, device) = start_with_proxy("");
-    let [hub, member] = [&shards[0], &shards[1]];
-    let mut far = linked::queue_manager(GATEWAY, "FAR");
-    far.restart();
-    let link = start_channel(hub, &far, "");
-    let confirmation = hold_confirmation(&link, || post_expiring(member, &device, "1"));
-    expect_puts(&far, "DEV.QUEUE.1", &["1"]);
-    wait_for_keys(member, &[]);
-    assert_eq!(post_order(member, &device, "DEV.QUEUE.2", "1"), 201);
-    wait_for_depth(hub, "DEV.QUEUE.2", 1);
-    drop(confirmation);
-    hub.wait_until_problem("key d:1 may both arrive");
 }
 
 #[test]

@@ -1,0 +1,147 @@
+//! A resend does not overtake a message that has expired on another route, and may have arrived.
+
+use integration_tests::fault_proxy::{Fault, FaultProxy};
+use integration_tests::ha::Role;
+use integration_tests::remote;
+
+use super::in_transit::{
+    contains, expect_puts, hold_confirmation, is_confirmation, post_expiring, put_expiring_order,
+    start_channel, start_with_proxy,
+};
+use super::*;
+use crate::upgrade::mixed::{released, upgrade};
+
+const REFUSED: u16 = 422;
+
+#[test]
+fn order_for_another_member_is_a_letter_until_the_first_has_its_outcome() {
+    for (has_arrived, is_for_group) in [(true, false), (false, false), (true, true)] {
+        let (mut shards, device) = start_with_proxy("");
+        let other = device_of(&shards, 0);
+        succeeds(&shards[0], &format!("groups add north {device}"), "");
+        shards.links.refuse(if has_arrived { is_confirmation } else { |frame| contains(frame, "first") });
+        put_expiring_order(&shards[0], if is_for_group { "/north" } else { &device });
+        if has_arrived {
+            assert_eq!(pull(&shards[1], &device, 1), ["first"]);
+        }
+        shards[0].wait_until_transferred();
+        wait_until_free(&shards[0], "m:1");
+        put(&shards[0], &format!("ORDERS%{other}"), "again", "--property order=1");
+        wait_for_depth(&shards[0], DEAD_LETTERS, 1);
+        shards[0].wait_until_problem("key m:1 was sent elsewhere");
+        shards[0].kill();
+        shards[0].restart();
+
+        let [hub, member] = [&shards[0], &shards[1]];
+        fails(hub, "dead-letters retry --all --yes", "key m:1 was sent elsewhere");
+        assert_eq!(hub.depth(DEAD_LETTERS), 1);
+        shards.links.refuse(|_| false);
+        put(hub, &format!("ORDERS%{device}"), "end", "");
+        assert_eq!(pull(member, &device, 1), ["end"]);
+        succeeds(hub, "dead-letters retry --all --yes", "");
+        put(hub, &format!("ORDERS%{other}"), "end", "");
+        let expected: &[&str] = if has_arrived { &["end"] } else { &["again", "end"] };
+        assert_eq!(pull(hub, &other, expected.len()), expected);
+    }
+}
+
+#[test]
+fn order_for_another_member_arrives_if_the_first_was_never_sent() {
+    let (mut shards, device) = start_with_proxy("");
+    let other = device_of(&shards, 0);
+    shards[1].kill();
+    // The hub cannot know whether its response to the member's last pull has arrived.
+    put(&shards[0], &format!("ORDERS%{device}"), "last", "");
+    shards[0].wait_until_transferred();
+    shards[0].wait_until_problem("M1");
+    put_expiring_order(&shards[0], &device);
+    shards[0].wait_until_transferred();
+    wait_until_free(&shards[0], "m:1");
+    put(&shards[0], &format!("ORDERS%{other}"), "again", "--property order=1");
+    assert_eq!(pull(&shards[0], &other, 1), ["again"]);
+}
+
+#[test]
+fn members_put_does_not_overtake_one_that_a_channel_has_in_doubt() {
+    let (shards, device) = start_with_proxy("");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let mut far = linked::queue_manager(GATEWAY, "FAR");
+    far.restart();
+    let link = start_channel(hub, &far, "");
+    let confirmation = hold_confirmation(&link, || post_expiring(member, &device, "1"));
+    expect_puts(&far, "DEV.QUEUE.1", &["1"]);
+    wait_for_keys(member, &[]);
+    assert_eq!(post_order(member, &device, "DEV.QUEUE.2", "1"), 201);
+    wait_for_depth(hub, DEAD_LETTERS, 1);
+    hub.wait_until_problem("key d:1 was sent elsewhere");
+
+    drop(confirmation);
+    wait_for_keys(hub, &["d:1"]);
+    fails(hub, "dead-letters retry --all --yes", "this letter is a duplicate");
+    assert_eq!(post_order(member, &device, "DEV.QUEUE.2", "end"), 201);
+    expect_puts(hub, "DEV.QUEUE.2", &["end"]);
+}
+
+#[test]
+fn put_is_refused_while_a_remote_queue_manager_may_have_committed_the_first() {
+    for is_committed in [true, false] {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        let link = FaultProxy::start(hq.mq()).unwrap();
+        let config = [REWRITE, DEDUPLICATE].concat();
+        let mut gateway = remote::gateway_at(GATEWAY, link.address(), "", &config).with_protocols();
+        gateway.restart();
+        assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.2", "start"), 201);
+        wait_for_depth(&hq, "DEV.QUEUE.2", 1);
+        let wait_until_sent = || {
+            wait::until("an empty outbox", TIMEOUT, || {
+                (gateway.source("outbox")["waiting"] == 0).then_some(())
+            });
+        };
+        wait_until_sent();
+
+        link.arm(Fault::HoldCommit(1), None);
+        post_expiring(&gateway, "DEV1", "1");
+        let commit = link.wait_for_held(TIMEOUT);
+        wait_for_keys(&gateway, &["d:start"]);
+        let local =
+            format!("DEV.QUEUE.2@{}", gateway.status()["queue_manager"].as_str().unwrap());
+        assert_eq!(post_order(&gateway, "DEV1", &local, "1"), REFUSED);
+        if is_committed {
+            commit.forward_after_disconnect();
+        } else {
+            drop(commit);
+        }
+        wait_until_sent();
+        assert_eq!(post_order(&gateway, "DEV1", &local, "1"), 201);
+        assert_eq!(gateway.depth("DEV.QUEUE.2"), u64::from(!is_committed));
+    }
+}
+
+#[suite::released]
+#[test]
+fn resend_to_a_group_is_a_letter_if_a_member_cannot_leave_devices_out() {
+    let config = [REWRITE, DEDUPLICATE].concat();
+    let layout = Layout { members: 1, config: &config, has_link_proxy: true, ..Layout::default() };
+    let mut shards = Shards::start(&released(), layout);
+    shards.add(1);
+    let device = device_of(&shards, 1);
+    upgrade(&mut shards.gateways[0], Role::Active);
+    let [hub, member] = [&shards[0], &shards[1]];
+    succeeds(hub, &format!("groups add north {device}"), "");
+    put(hub, "ORDERS%/north", "start", "");
+    assert_eq!(pull(member, &device, 1), ["start"]);
+
+    // The confirmation of the previous message must not be the one that is refused.
+    wait::until("an empty queue", TIMEOUT, || (shards.report()["members"][1]["queued"] == 0).then_some(()));
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(hub, &device);
+    assert_eq!(pull(member, &device, 1), ["first"]);
+    wait_until_free(hub, "m:1");
+    put(hub, "ORDERS%/north", "again", "--property order=1");
+    wait_for_depth(hub, DEAD_LETTERS, 1);
+    shards.links.refuse(|_| false);
+    put(hub, "ORDERS%/north", "end", "");
+    assert_eq!(pull(member, &device, 1), ["end"]);
+    wait_for_keys(hub, &["m:1"]);
+}
