@@ -104,8 +104,7 @@ fn put_is_refused_while_a_remote_queue_manager_may_have_committed_the_first() {
         post_expiring(&gateway, "DEV1", "1");
         let commit = link.wait_for_held(TIMEOUT);
         wait_for_keys(&gateway, &["d:start"]);
-        let local =
-            format!("DEV.QUEUE.2@{}", gateway.status()["queue_manager"].as_str().unwrap());
+        let local = format!("DEV.QUEUE.2@{}", gateway.status()["queue_manager"].as_str().unwrap());
         assert_eq!(post_order(&gateway, "DEV1", &local, "1"), REFUSED);
         if is_committed {
             commit.forward_after_disconnect();
@@ -133,7 +132,9 @@ fn resend_to_a_group_is_a_letter_if_a_member_cannot_leave_devices_out() {
     assert_eq!(pull(member, &device, 1), ["start"]);
 
     // The confirmation of the previous message must not be the one that is refused.
-    wait::until("an empty queue", TIMEOUT, || (shards.report()["members"][1]["queued"] == 0).then_some(()));
+    wait::until("an empty queue", TIMEOUT, || {
+        (shards.report()["members"][1]["queued_at_hub"] == 0).then_some(())
+    });
     shards.links.refuse(is_confirmation);
     put_expiring_order(hub, &device);
     assert_eq!(pull(member, &device, 1), ["first"]);
