@@ -7,7 +7,7 @@ use mqe::area::{CopyCounts, CopyState, DueSummary};
 
 use self::scan::{CopyScan, scan_copies};
 use crate::core::placement::Placement;
-use crate::core::placement::answers::{LISTED_MAX, listed_copies};
+use crate::core::placement::answers::listed_copies;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -114,7 +114,7 @@ fn next_summary_scan(placement: &Placement, stores: &mut Stores) -> Option<Summa
     let summary = stores.area.next_summary()?;
     let first = placement.first_summarized(&summary);
     let (_, filter) = listed_copies(summary.is_cancellation);
-    let mut scan = CopyScan::new(summary.msg_id, first, Some((filter, LISTED_MAX)));
+    let mut scan = CopyScan::new(summary.msg_id, first, Some((filter, placement.listed_max())));
     scan.is_summary = !summary.is_cancellation;
     Some(SummaryScan { summary, scan })
 }

@@ -227,7 +227,7 @@ impl DeliveryReport {
 }
 
 /// One device's copy of a message.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CopyReport {
     /// Device name, unless it has been removed. It is `/group` if the message ended before it was copied.
     pub(crate) name: Option<String>,

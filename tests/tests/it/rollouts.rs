@@ -4,6 +4,7 @@ mod letters;
 mod options;
 pub(crate) mod rollback;
 mod stopping;
+mod summaries;
 pub(crate) mod versions;
 
 use std::time::{Duration, SystemTime};

@@ -19,7 +19,9 @@ use crate::schema::{CopyFilter, CopyReport, DeliveryReport};
 const FINISHED: Feedback = Feedback(70_001);
 const CANCELLED: Feedback = Feedback(70_002);
 /// The maximum number of devices that a summary names.
-pub(in crate::core) const LISTED_MAX: usize = 2_000;
+pub(super) const LISTED_MAX: usize = 2_000;
+/// The maximum number of devices that a member's part names. The hub needs the names to replace a copy with a later one.
+const PART_LISTED_MAX: usize = 20_000;
 
 /// The content of a summary, or of the answer to a cancellation.
 #[derive(Debug)]
@@ -61,6 +63,11 @@ impl Placement {
         };
         let feedback = if summary.is_cancellation { CANCELLED } else { FINISHED };
         self.put_reply(feedback, self.summary_body(&summary), &request, unit)
+    }
+
+    /// Returns how many devices this gateway lists for a summary.
+    pub(in crate::core) fn listed_max(&self) -> usize {
+        if self.sharding.is_some() { PART_LISTED_MAX } else { LISTED_MAX }
     }
 
     /// Puts a report with a JSON body to the reply-to queue of a message.

@@ -1,14 +1,12 @@
 //! The retry of a dead letter brings its version to a shop that needs it, and to no other.
 
-use integration_tests::shards::name;
-
 use super::rollback::reject_next;
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
 
 #[track_caller]
-fn wait_for_letters(hub: &Service, count: u64) {
+pub(super) fn wait_for_letters(hub: &Service, count: u64) {
     wait::until("the letters", TIMEOUT, || (hub.depth("DEV.DEAD.LETTER.QUEUE") == count).then_some(()));
 }
 
@@ -147,32 +145,4 @@ fn replacement_pilot_gets_a_rollout_once_and_its_summary_comes_although_the_lett
         let summary = replies(hub, 1).remove(0);
         assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [3, 3]);
     }
-}
-
-#[test]
-fn summary_counts_a_shop_once_that_is_resent_its_list_after_each_of_two_moves() {
-    let shards = Shards::start(GATEWAY, Layout { members: 2, config: LISTED, ..Layout::default() });
-    let hub = &shards[0];
-    shards.add(1);
-    shards.add(2);
-    let owner = |device: &str| -> &Service { &shards[shards.owner(device)] };
-    let shops = add_shops(hub, 24);
-    put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
-    let moving = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
-    reject_next(hub, moving);
-    wait_for_letters(hub, 1);
-    for _ in 0..2 {
-        shards.members(&format!("drain {}", name(shards.owner(moving)))).assert_success();
-        succeeds(hub, &format!("deliveries resend {moving}"), "again");
-        assert_eq!(received(owner(moving), moving), ["list"]);
-    }
-    for shop in &shops {
-        received(owner(shop), shop);
-    }
-
-    let summary = replies(hub, 1).remove(0);
-    assert_eq!(
-        [&summary["copies"], &summary["counts"]["delivered"], &summary["missing"]],
-        [&json!(24), &json!(24), &json!([])]
-    );
 }

@@ -393,59 +393,6 @@ fn list_that_is_put_while_a_member_is_added_can_be_rolled_back_there() {
 }
 
 #[test]
-fn summary_counts_a_resent_shop_once_whichever_member_has_finished() {
-    for [has_old_finished, has_new_finished] in [[false, false], [true, false], [false, true]] {
-        let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
-        let hub = &shards[0];
-        let owner = |device: &str| -> &Service { &shards[shards.owner(device)] };
-        shards.add(1);
-        let shops = add_shops(hub, 24);
-        let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
-        let (at_hub, at_member): (Vec<_>, Vec<_>) = shops.iter().partition(|shop| shards.owner(shop) == 0);
-        let finished = if has_old_finished { &at_hub[..] } else { &at_hub[..1] };
-        let others = at_member.iter().filter(|_| has_new_finished);
-        for shop in finished.iter().chain(others) {
-            assert_eq!(received(owner(shop), shop), ["list"]);
-        }
-        shards.members("drain GATE1").assert_success();
-        succeeds(hub, &format!("deliveries resend {}", at_hub[0]), "again");
-        assert_eq!(received(owner(at_hub[0]), at_hub[0]), ["list"]);
-        for shop in &shops {
-            received(owner(shop), shop);
-        }
-
-        let summary = replies(hub, 1).remove(0);
-        let case = [has_old_finished, has_new_finished];
-        assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [24, 24], "{case:?}");
-        wait_for_report(hub, &id, "/copies", 24);
-    }
-}
-
-#[test]
-fn summary_counts_a_resent_shop_whose_old_member_is_the_last_to_finish() {
-    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
-    let hub = &shards[0];
-    let shops = add_shops(hub, 24);
-    // This finds a shop whose slot stays at the hub.
-    shards.add(1);
-    let last = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
-    shards.members("drain M1").assert_success();
-    let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
-    for shop in shops.iter().filter(|shop| *shop != last) {
-        assert_eq!(received(hub, shop), ["list"]);
-    }
-    shards.add(1);
-    let moved = shops.iter().find(|shop| shards.owner(shop) == 1).unwrap();
-    succeeds(hub, &format!("deliveries resend {moved}"), "again");
-    assert_eq!(received(&shards[1], moved), ["list"]);
-    wait_for_report(hub, &id, "/copies", 24);
-    assert_eq!(received(hub, last), ["list"]);
-
-    let summary = replies(hub, 1).remove(0);
-    assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [24, 24]);
-}
-
-#[test]
 fn rollback_returns_the_shops_whose_slots_were_moving_during_both_puts() {
     let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
     shards.add(1);

@@ -14,10 +14,10 @@ use super::member::send_part;
 use super::note::{Part, Stub, Subject};
 use super::parts::Corrections;
 use super::route::Sender;
-use super::topology::MemberName;
+use super::topology::{MemberName, Topology};
 use super::{PREFIX, Sharding, to_json};
 use crate::core::placement::Placement;
-use crate::core::placement::answers::{Summary, copy_report};
+use crate::core::placement::answers::{LISTED_MAX, Summary, copy_report};
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -276,8 +276,9 @@ impl Merges {
     pub(super) fn add_part(
         &mut self,
         member: MemberName,
-        part: Part,
+        mut part: Part,
         request: &DeviceMessage,
+        topology: &Topology,
         commit: &mut Commit,
     ) {
         let answer = if part.is_cancellation {
@@ -286,10 +287,12 @@ impl Merges {
             Answer::Summary
         };
         let key = (part.subject, answer);
+        part.listed.append(&mut part.further_listed);
         if self.tallies.contains_key(&key) || self.has_ticket_for(key) {
             self.change_tally(key, commit, |tally| {
                 tally.awaited.remove(&member);
                 tally.envelope = request.envelope();
+                tally.corrections.note_part(member, &part, topology);
                 match &mut tally.sum {
                     Some(sum) => sum.add(part),
                     sum => sum.insert(part).count_retried(),
@@ -491,7 +494,7 @@ impl Placement {
         due: &DueSummary,
         counts: CopyCounts,
         imported: u64,
-        listed: Vec<CopyReport>,
+        mut listed: Vec<CopyReport>,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
         let DueSummary { msg_id, is_cancellation, ref envelope, .. } = *due;
@@ -502,7 +505,16 @@ impl Placement {
             let imported = imported + unit.stores.area.redirected_imports(due);
             let retried =
                 unit.stores.area.retried_copies(due).map(|copy| copy_report(copy, unit.stores)).collect();
-            let part = Part { subject: Subject(msg_id), is_cancellation, report, imported, listed, retried };
+            let further_listed = listed.split_off(listed.len().min(LISTED_MAX));
+            let part = Part {
+                subject: Subject(msg_id),
+                is_cancellation,
+                report,
+                imported,
+                listed,
+                further_listed,
+                retried,
+            };
             send_part(part, &request, unit);
             return Ok(());
         }

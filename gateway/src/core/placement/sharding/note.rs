@@ -164,6 +164,9 @@ pub(crate) struct Part {
     /// The number of those copies that came from another member.
     pub(super) imported: u64,
     pub(super) listed: Vec<CopyReport>,
+    /// The rest of that list, if it is longer than a summary's. A hub of version 0.1.14 ignores it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) further_listed: Vec<CopyReport>,
     /// Further copies, each of which stands for a dead letter in an earlier part.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) retried: Vec<CopyReport>,

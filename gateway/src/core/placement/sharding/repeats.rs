@@ -5,6 +5,7 @@ use mqe::area::RepeatsElsewhere;
 use super::claims::empty_entry;
 use super::member::{ANSWERS_LANE, send_to_hub};
 use super::note::{Repeats, Routed, Subject, Upstream};
+use super::topology::MemberName;
 use crate::core::placement::Placement;
 use crate::core::placement::answers::copy_report;
 use crate::core::turn::Turn;
@@ -25,9 +26,16 @@ impl Placement {
     }
 
     /// Passes that on to the members, of which one counts each device's earlier copy.
-    pub(super) fn pass_on_repeated_copies(&mut self, repeats: &Repeats, unit: &mut Unit<'_>) {
+    pub(super) fn pass_on_repeated_copies(
+        &mut self,
+        sender: MemberName,
+        repeats: &Repeats,
+        unit: &mut Unit<'_>,
+    ) {
         if repeats.is_in_part {
-            self.correct_summary(repeats.subject, unit, |it| it.repeated.extend_from_slice(&repeats.devices));
+            self.correct_summary(repeats.subject, unit, |corrections| {
+                repeats.devices.iter().for_each(|device| corrections.add_repeat(*device, sender));
+            });
         }
         let note = Routed::Repeated(repeats.clone());
         for member in &self.topology().members {

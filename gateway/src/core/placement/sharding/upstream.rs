@@ -10,6 +10,7 @@ use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome};
 use store::DiskSpace;
 
+use super::Sharding;
 use super::claims::empty_entry;
 use super::member::send_to_hub;
 use super::merge::Answer;
@@ -321,7 +322,7 @@ impl Placement {
                 Ok(())
             }
             Upstream::Repeated(repeats) => {
-                self.pass_on_repeated_copies(repeats, unit);
+                self.pass_on_repeated_copies(member, repeats, unit);
                 Ok(())
             }
             Upstream::Uncounted { subject, copies } => {
@@ -405,9 +406,9 @@ impl Placement {
                 Ok(())
             }
             Upstream::Part(part) => {
-                let merges = self.sharding.iter_mut().map(|sharding| &mut sharding.merges);
-                merges
-                    .for_each(|merges| merges.add_part(member, (**part).clone(), message, &mut unit.record));
+                if let Some(Sharding { merges, topology, .. }) = &mut self.sharding {
+                    merges.add_part(member, (**part).clone(), message, topology, &mut unit.record);
+                }
                 Ok(())
             }
             Upstream::Vacated { .. } | Upstream::Announced { .. } => Ok(()),
