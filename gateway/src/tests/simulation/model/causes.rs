@@ -1,11 +1,18 @@
 //! Decides whether a limit, a restart or an operator's command concerned a message while it was in the system.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use bytes::Bytes;
+use mq_wire::QName;
+use mqe::DeviceMessage;
+use mqe_exits::Trail;
 
 use super::Model;
 use super::blocked::{BACKLOG_BYTES_MAX, BACKLOG_RECORD_BYTES_MAX, COPY_OVERHEAD_BYTES};
 use super::timeline::{Period, SYNC_TIME_MAX};
+use crate::core::set_trail;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Entry, Event, Location};
 use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE};
@@ -263,12 +270,21 @@ fn copy_bytes_max(message: &Message) -> u64 {
         message.wants_summary,
         message.is_retained,
         message.not_before.is_some(),
-        // The trail of a scheduled message has its due time.
-        message.not_before.is_some(),
     ];
     let with_timeout = [message.result_seconds.is_some(), message.has_waves];
     let properties: u64 = single.into_iter().chain(with_timeout).chain(with_timeout).map(u64::from).sum();
     message.data_bytes() as u64
         + COPY_OVERHEAD_BYTES
         + PROPERTY_BYTES * properties.saturating_sub(PROPERTIES_IN_OVERHEAD)
+        + message.not_before.map_or(0, |_| *DUE_TIME_BYTES)
 }
+
+/// The space for the due time in the trail of a message that has been scheduled.
+static DUE_TIME_BYTES: LazyLock<u64> = LazyLock::new(|| {
+    let mut message = DeviceMessage::new(QName::BLANK, Bytes::new());
+    let without = message.envelope().len();
+    let mut trail = Trail::default();
+    trail.due_ms = Some(2_000_000_000_000);
+    set_trail(&mut message, Some(&trail));
+    (message.envelope().len() - without) as u64
+});

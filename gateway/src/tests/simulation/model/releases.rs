@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mq_wire::Reason;
+
 use super::timeline::Period;
 use super::{Guarantee, Model};
 use crate::tests::simulation::history::Event;
@@ -114,10 +116,15 @@ impl Model<'_> {
         let success = Event::ResultAcknowledged { device, is_applied: true };
         let before_success = self.events[message.number].iter().take_while(|event| ***event != success);
         let retries = before_success.filter(|event| ***event == Event::RepeatRequested { device: None });
+        let letter = Event::DeadLetter { device: Some(device), reason: Reason::OUTCOME_PENDING };
+        let was_given_up = |other: &Message| {
+            self.may_reach_in_doubt_limit(other)
+                && (self.count(other, &letter) > 0 || self.count(other, &Event::LetterSetAside) > 0)
+        };
         let is_taken_back = |other: &&Message| {
             other.number != message.number
                 && self.count(other, &Event::RollbackRequested) > 0
-                && (self.count(other, &Event::Read { device }) > 0 || self.may_reach_in_doubt_limit(other))
+                && (self.count(other, &Event::Read { device }) > 0 || was_given_up(other))
         };
         resends
             + self.scenario.versions().filter(is_taken_back).count()

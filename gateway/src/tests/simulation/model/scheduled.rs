@@ -91,7 +91,13 @@ impl Model<'_> {
                 })
         });
         // It leaves through its device's queue, which needs space.
-        let has_stayed = has_stayed && !self.may_fill_gateway(message);
+        let was_full = self.occurred_in(held, |event| {
+            matches!(
+                event,
+                Event::Stall { blocks: Blocked::Schedule, reason: Reason::Q_SPACE_NOT_AVAILABLE, .. }
+            )
+        });
+        let has_stayed = has_stayed && !(was_full && self.may_fill_gateway(message));
         self.require(message, !has_stayed, "it was scheduled, and did not move with its device");
     }
 
