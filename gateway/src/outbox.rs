@@ -225,7 +225,13 @@ impl OutboxTask {
             }
             core.wait_durable(Some(batch.after_durable)).await.map_err(|_| Interruption::Recovery)?;
             let messages = batch.entries.len();
-            if let Err(failure) = self.put_batch(core, batch).await? {
+            self.in_doubt = None;
+            let outcome = self.put_batch(core, batch).await?;
+            if self.in_doubt.is_none() && (outcome.is_err() || self.deferral_reason.is_some()) {
+                let command = OutboxCommand::NothingInDoubt { source: self.settings.name.clone() };
+                core.send(Lane::Completion, Command::Outbox { command }).await?;
+            }
+            if let Err(failure) = outcome {
                 self.unit_limit.record_failure(&self.settings.name, &failure, messages);
                 self.asynchronous_puts.record_failure(failure.description());
                 return Err(Interruption::Retry(failure.description().to_owned()));

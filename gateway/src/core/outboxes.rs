@@ -47,6 +47,8 @@ pub(crate) enum OutboxCommand {
         entry: Box<OutboxEntry>,
         responder: oneshot::Sender<Result<LocalOutcome, Reason>>,
     },
+    /// The last batch has ended, and the remote queue manager cannot have the entries that are left of it.
+    NothingInDoubt { source: String },
     /// Defers all outbox entries from the device that sent this entry.
     Hold { source: String, id: Id },
     /// Applies an operator's decision on the batch that was in flight when the sync message was cleared, or
@@ -92,6 +94,7 @@ pub(super) fn handle_outbox_command(
             let now = turn.mqe_now();
             let (number, entries) =
                 stores.outbox.next_batch(now, &source, messages_max, bytes_max, &mut commit);
+            stores.watched.note_sent(entries.iter().map(|(id, _)| *id), true);
             let due = stores.outbox.next_due(&source);
             turn.batch.commit(commit);
             // Entries written in the open batch are readable only after it is submitted.
@@ -134,6 +137,9 @@ pub(super) fn handle_outbox_command(
         OutboxCommand::Undelivered { source, id, reason, entry, responder } => {
             let outcome = resolve_undelivered_entry(&source, id, reason, *entry, placement, stores, turn);
             reply(responder, outcome);
+        }
+        OutboxCommand::NothingInDoubt { source } => {
+            stores.watched.note_sent(stores.outbox.state(&source).in_flight.into_iter(), false);
         }
         OutboxCommand::Hold { source, id } => {
             let held = stores.outbox.hold(turn.mqe_now(), &source, id);

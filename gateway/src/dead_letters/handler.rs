@@ -586,6 +586,9 @@ pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
         Reason::OUTCOME_PENDING => {
             "check whether the device already has them, because a retry could deliver them twice"
         }
+        Reason::UOW_IN_PROGRESS => {
+            "wait until `status` shows no stopped link, and retry; a message is then delivered unless it is a duplicate"
+        }
         mqe_exits::STOPPED_BY_MSG_EXIT => "correct the exit or its configuration, or discard the messages",
         Reason::INCOMPLETE_MSG => {
             "have the missing segments sent, and then retry all letters of the message together"

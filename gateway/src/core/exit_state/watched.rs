@@ -95,7 +95,7 @@ struct Watched {
     /// Its index entry, if it is not persistent.
     #[serde(skip)]
     entry: Option<Box<RecoveredMessage>>,
-    /// Whether it is certain that no member has it. That is not stored, so any entry from before a restart may have been sent.
+    /// Whether it is certain that its receiver lacks it, if it is in an outbox. That is not stored, so any entry from before a restart may have been sent.
     #[serde(skip)]
     is_unsent: bool,
 }

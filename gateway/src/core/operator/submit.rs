@@ -216,7 +216,9 @@ impl Core {
     fn is_forwarded(&self, submission: &Submission) -> bool {
         match submission {
             Submission::Transfers(transfers) => transfers.iter().any(|transfer| match &transfer.delivery {
-                Delivery::Device { .. } if !self.placement.has_whole_fleet() => true,
+                Delivery::Device { .. } | Delivery::DevicePut { .. } if !self.placement.has_whole_fleet() => {
+                    true
+                }
                 Delivery::Device { device, .. } => self
                     .stores
                     .area

@@ -12,6 +12,7 @@ use store::Id;
 
 use super::Placement;
 use super::sharding::{HUB_QUEUE, Queue};
+use super::transit::name;
 use crate::core::incidents::IncidentKind;
 use crate::core::puts_in_doubt;
 use crate::core::undelivered::trail::trail_of;
@@ -87,7 +88,8 @@ pub(in crate::core) fn admit_resend(
 ) -> Result<(), EnqueueError> {
     let checked = check_resend(message, || route(unit.stores), unit.stores, unit.turn.now.wall_ms);
     checked.inspect_err(|error| {
-        let description = format!("a message for {} was refused: {error}", message.queue);
+        let sender = name(&trail_of(message, None), message.descriptor.msg_id);
+        let description = format!("{sender} for {} was refused: {error}", message.queue);
         unit.stores.incidents.push((IncidentKind::EarlyResend, description));
     })
 }
@@ -98,11 +100,11 @@ fn unanswered_route(record: Id, stores: &Stores) -> Option<Route> {
         return stores.queue_manager.is_in_channel_batch(record).then_some(Route::Transmission(queue));
     }
     let outbox = stores.outbox.targets().find(|name| stores.outbox.lane(name, record).is_some())?;
-    let is_unanswered = match outbox {
+    let awaits_answer = match outbox {
         // The hub checks the keys of every put again.
         HUB_QUEUE => false,
-        _ if Queue::is_name(outbox) => stores.watched.may_be_at_member(record),
+        _ if Queue::is_name(outbox) => true,
         source => puts_in_doubt(source, stores).contains(&record),
     };
-    is_unanswered.then(|| Route::Outbox(outbox.to_owned()))
+    (awaits_answer && stores.watched.may_have_arrived(record)).then(|| Route::Outbox(outbox.to_owned()))
 }

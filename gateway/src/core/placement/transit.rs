@@ -151,6 +151,6 @@ pub(super) fn report_repeat(trail: &Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
     unit.stores.incidents.push((IncidentKind::RepeatedOrder, description));
 }
 
-fn name(trail: &Trail, msg_id: MsgId) -> String {
+pub(super) fn name(trail: &Trail, msg_id: MsgId) -> String {
     trail.sender().map_or_else(|| format!("message {msg_id}"), |device| format!("a put of device {device}"))
 }

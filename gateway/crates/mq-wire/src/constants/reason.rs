@@ -122,7 +122,7 @@ constants! {
         BRIDGE_STARTED = 2125, "z/OS: the IMS bridge started";
         BRIDGE_STOPPED = 2126, "z/OS: the IMS bridge stopped";
         ADAPTER_STORAGE_SHORTAGE = 2127, "z/OS: the adapter is out of storage";
-        UOW_IN_PROGRESS = 2128, "a unit of work is already open";
+        UOW_IN_PROGRESS = 2128, "a unit of work is already open; of a resend: its first message may have arrived elsewhere";
         ADAPTER_CONN_LOAD_ERROR = 2129, "z/OS: the adapter's connection module cannot be loaded";
         ADAPTER_SERV_LOAD_ERROR = 2130, "z/OS: the adapter's service module cannot be loaded";
         ADAPTER_DEFS_ERROR = 2131, "z/OS: the adapter's definition module is not valid";

@@ -20,8 +20,8 @@ impl WatchedMessages {
         QName::new(self.messages.get(&record)?.risks.transmission_queue.as_ref()?).ok()
     }
 
-    /// Notes that the hub has sent these entries to a member, or with `is_sent` false, that the member has deferred them.
-    pub(in crate::core) fn note_sent_to_member(&mut self, records: impl Iterator<Item = Id>, is_sent: bool) {
+    /// Notes that these outbox entries are being sent, or with `is_sent` false, that their receiver has not stored them.
+    pub(in crate::core) fn note_sent(&mut self, records: impl Iterator<Item = Id>, is_sent: bool) {
         for record in records {
             if let Some(message) = self.messages.get_mut(&record) {
                 message.is_unsent = !is_sent;
@@ -29,7 +29,7 @@ impl WatchedMessages {
         }
     }
 
-    pub(in crate::core) fn may_be_at_member(&self, record: Id) -> bool {
+    pub(in crate::core) fn may_have_arrived(&self, record: Id) -> bool {
         self.transit(record).is_some_and(|message| !message.is_unsent)
     }
 

@@ -321,7 +321,7 @@ impl Placement {
             self.settle_claims(false, stores, turn);
         }
         pull.deferred.iter().for_each(|id| _ = stores.outbox.hold(now, &name, Id::from_u64(*id)));
-        stores.watched.note_sent_to_member(pull.deferred.iter().map(|id| Id::from_u64(*id)), false);
+        stores.watched.note_sent(pull.deferred.iter().map(|id| Id::from_u64(*id)), false);
         if pull.ends_delays {
             stores.outbox.end_delays(now, &name);
         }
@@ -350,7 +350,7 @@ impl Placement {
         if let Some(resend) = stores.watched.first_resend(entries.iter().map(|(id, _)| *id), now.wall_ms) {
             entries.truncate(resend);
         }
-        stores.watched.note_sent_to_member(entries.iter().map(|(id, _)| *id), true);
+        stores.watched.note_sent(entries.iter().map(|(id, _)| *id), true);
         // Version 0.1.14 gives no reason, so an entry counts as arrived if it was last sent before its expiry.
         if !pull.knows_claims {
             entries.iter().for_each(|(id, _)| stores.watched.note_if_sent_too_late(*id, now.wall_ms));

@@ -34,7 +34,7 @@ fn order_for_another_member_is_a_letter_until_the_first_has_its_outcome() {
 
         let [hub, member] = [&shards[0], &shards[1]];
         fails(hub, "dead-letters retry --all --yes", "key m:1 was sent elsewhere");
-        assert_eq!(hub.depth(DEAD_LETTERS), 1);
+        succeeds(hub, "dead-letters list --causes", "is then delivered unless it is a duplicate");
         shards.links.refuse(|_| false);
         put(hub, &format!("ORDERS%{device}"), "end", "");
         assert_eq!(pull(member, &device, 1), ["end"]);
@@ -82,36 +82,55 @@ fn members_put_does_not_overtake_one_that_a_channel_has_in_doubt() {
     expect_puts(hub, "DEV.QUEUE.2", &["end"]);
 }
 
+/// Starts a queue manager, a proxy and a gateway whose outbox is connected through that.
+fn start_with_outbox() -> (Service, FaultProxy, Service) {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let link = FaultProxy::start(hq.mq()).unwrap();
+    let config = [REWRITE, DEDUPLICATE].concat();
+    let mut gateway = remote::gateway_at(GATEWAY, link.address(), "", &config).with_protocols();
+    gateway.restart();
+    assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.2", "start"), 201);
+    wait_for_depth(&hq, "DEV.QUEUE.2", 1);
+    wait_until_sent(&gateway);
+    (hq, link, gateway)
+}
+
+fn wait_until_sent(gateway: &Service) {
+    wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+}
+
+fn local_queue(gateway: &Service) -> String {
+    format!("DEV.QUEUE.2@{}", gateway.status()["queue_manager"].as_str().unwrap())
+}
+
+#[test]
+fn put_is_accepted_if_the_batch_of_the_first_has_failed_before_its_commit() {
+    let (mut hq, _link, gateway) = start_with_outbox();
+    hq.kill();
+    post_expiring(&gateway, "DEV1", "1");
+    wait::until("the failure", TIMEOUT, || (gateway.source("outbox")["state"] != "running").then_some(()));
+    wait_for_keys(&gateway, &["d:start"]);
+    assert_eq!(post_order(&gateway, "DEV1", &local_queue(&gateway), "1"), 201);
+    assert_eq!(gateway.depth("DEV.QUEUE.2"), 1);
+}
+
 #[test]
 fn put_is_refused_while_a_remote_queue_manager_may_have_committed_the_first() {
     for is_committed in [true, false] {
-        let mut hq = remote::queue_manager(GATEWAY);
-        hq.restart();
-        let link = FaultProxy::start(hq.mq()).unwrap();
-        let config = [REWRITE, DEDUPLICATE].concat();
-        let mut gateway = remote::gateway_at(GATEWAY, link.address(), "", &config).with_protocols();
-        gateway.restart();
-        assert_eq!(post_order(&gateway, "DEV1", "DEV.QUEUE.2", "start"), 201);
-        wait_for_depth(&hq, "DEV.QUEUE.2", 1);
-        let wait_until_sent = || {
-            wait::until("an empty outbox", TIMEOUT, || {
-                (gateway.source("outbox")["waiting"] == 0).then_some(())
-            });
-        };
-        wait_until_sent();
-
+        let (_hq, link, gateway) = start_with_outbox();
         link.arm(Fault::HoldCommit(1), None);
         post_expiring(&gateway, "DEV1", "1");
         let commit = link.wait_for_held(TIMEOUT);
         wait_for_keys(&gateway, &["d:start"]);
-        let local = format!("DEV.QUEUE.2@{}", gateway.status()["queue_manager"].as_str().unwrap());
+        let local = local_queue(&gateway);
         assert_eq!(post_order(&gateway, "DEV1", &local, "1"), REFUSED);
         if is_committed {
             commit.forward_after_disconnect();
         } else {
             drop(commit);
         }
-        wait_until_sent();
+        wait_until_sent(&gateway);
         assert_eq!(post_order(&gateway, "DEV1", &local, "1"), 201);
         assert_eq!(gateway.depth("DEV.QUEUE.2"), u64::from(!is_committed));
     }

@@ -1,6 +1,6 @@
 //! The errors of the area's operations, and the names and limits that their texts mention.
 
-use mq_wire::{Feedback, MsgId, QMgrName, Reason, UserId};
+use mq_wire::{MsgId, QMgrName, Reason, UserId};
 use store::Id;
 
 use crate::{DecodeError, DeviceName};
@@ -173,8 +173,8 @@ pub enum EnqueueError {
     /// The message may be a duplicate of one that has expired on another route.
     #[doc(hidden)]
     #[error(
-        "exit {exit}: an earlier message with its key {} was sent elsewhere, and has expired without a response; \
-         retry this one once that link works again",
+        "exit {exit}: an earlier message with its key {} was sent elsewhere, and has expired before its receiver responded; \
+         this one can be retried after that response",
         .key.escape_debug()
     )]
     KeyInDoubt {
@@ -205,7 +205,7 @@ impl EnqueueError {
             | Self::NotRouting
             | Self::BehindCancellation
             | Self::BehindScheduled => Reason::STORAGE_NOT_AVAILABLE,
-            Self::KeyInDoubt { .. } => Reason(Feedback::STOPPED_BY_MSG_EXIT.0),
+            Self::KeyInDoubt { .. } => Reason::UOW_IN_PROGRESS,
             Self::TooBig { .. } | Self::NeverFits { .. } => Reason::MSG_TOO_BIG_FOR_Q,
         }
     }
