@@ -96,13 +96,6 @@ pub enum SenderMistake {
         /// Whether the device uses HTTP rather than the native protocol.
         is_http: bool,
     },
-    /// A version was older by its put time than one that had arrived before it.
-    Outranked {
-        /// The message's id.
-        msg_id: MsgId,
-        /// The id of the other.
-        by: MsgId,
-    },
     /// A message was accepted with a property that looks like a request to the gateway, but is none.
     IgnoredProperty {
         /// The device or group that the message is for.
@@ -118,6 +111,13 @@ pub enum SenderMistake {
         to: DeviceName,
         /// The message's id.
         msg_id: MsgId,
+    },
+    /// A version was older by its put time than one that had arrived before it.
+    Outranked {
+        /// The message's id.
+        msg_id: MsgId,
+        /// The id of the other.
+        by: MsgId,
     },
 }
 
