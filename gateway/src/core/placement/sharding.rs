@@ -33,7 +33,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use mq_wire::QMgrName;
 use mqe::DeviceName;
-use mqe::area::Area;
+use mqe::area::{Area, Version};
 use mqe::outbox::{Outbox, TargetSettings, device_lane};
 use store::{Batch, Commit, Recovered};
 
@@ -44,6 +44,7 @@ use super::sources::without_alias;
 use crate::core::presence::{Presence, SlotState};
 use crate::core::turn::Turn;
 use crate::core::unit::stores::Stores;
+use crate::schema::DeliveryReport;
 use crate::settings::Config;
 
 pub(in crate::core) use self::member::empty_message;
@@ -78,6 +79,8 @@ pub(crate) struct Sharding {
 
     /// The result of the hub's last call to each member.
     contacts: BTreeMap<MemberName, Contact>,
+    /// The counts that each member which does not respond has last reported for the rollouts.
+    last_rollouts: BTreeMap<MemberName, Vec<(Version, DeliveryReport)>>,
     /// The last current message that the hub has sent to each member that lacks them. A restart repeats them.
     supplied: BTreeMap<MemberName, store::Id>,
     /// The marks that this member has sent for the current step. A repeated one has no effect, so they are not stored.
@@ -131,6 +134,7 @@ impl Sharding {
             merges: Merges::recover(recovered).context("cannot read the parts of a summary")?,
 
             contacts: BTreeMap::new(),
+            last_rollouts: BTreeMap::new(),
             supplied: BTreeMap::new(),
             sent_marks: BTreeSet::new(),
 
@@ -222,6 +226,7 @@ impl Sharding {
             self.sent_marks.clear();
         }
         self.contacts.retain(|name, _| topology.member(*name).is_some());
+        self.last_rollouts.retain(|name, _| topology.member(*name).is_some());
         self.topology = Arc::new(topology);
     }
 

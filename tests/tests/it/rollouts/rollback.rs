@@ -416,3 +416,41 @@ fn rollback_returns_the_shops_whose_slots_were_moving_during_both_puts() {
     }
     assert_eq!(hub.problems(), "");
 }
+
+#[test]
+fn rollback_stands_when_the_bad_list_comes_again_for_the_moving_slots() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    shards.add(1);
+    let shops = add_shops(&shards[0], 24);
+    shards.gateways[1].freeze();
+    shards.members("drain GATE1 --no-wait").assert_success();
+    let [good, bad] = ["good", "bad"].map(|text| put(&shards[0], "PRICES%/all", text, RETAIN));
+    shards[0].wait_until_transferred();
+    put(&shards[0], "SYSTEM.MQE.ROLLBACK", &bad, "--reply-to DEV.QUEUE.1");
+    shards[0].wait_until_transferred();
+    shards.gateways[1].resume();
+    wait::until("the end of the drain", TIMEOUT, || shards.is_settled().then_some(()));
+    let [hub, member] = [&shards[0], &shards[1]];
+    replies(hub, 1);
+
+    succeeds(member, "deliveries list --current", &good);
+    for shop in &shops {
+        assert_eq!(received(member, shop), ["good"], "{shop}");
+    }
+}
+
+#[test]
+fn shop_that_has_rejected_the_bad_list_gets_the_good_one_after_a_move() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let [hub, member] = [&shards[0], &shards[1]];
+    shards.add(1);
+    let shops = add_shops(hub, 24);
+    let shop = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
+    let [good, bad] = ["good", "bad"].map(|text| put_version(hub, "/all", text, CURRENT, 24));
+    reject_next(hub, shop);
+    wait_for_report(hub, &bad, "/counts/dead_lettered", 1);
+    shards.members("drain GATE1").assert_success();
+
+    succeeds(hub, &format!("deliveries rollback {bad} --yes"), &good);
+    assert_eq!(received(member, shop), ["good"]);
+}

@@ -1,5 +1,6 @@
 //! A version does not spread on too little evidence, and its correction is not refused.
 
+use super::rollback::reject_next;
 use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
 use crate::inputs::assert_shell;
@@ -324,4 +325,64 @@ fn copy_in_doubt_is_withheld_from_a_new_session_until_the_rollout_is_resumed() {
     succeeds(&gateway, &format!("deliveries resume {id}"), "");
     client.expect_message("list");
     wait_for_report(&gateway, &id, "/copies", 6);
+}
+
+/// Starts a rollout to eight shops that tolerates two failures. Returns its MsgId, and the four shops each of the hub and the member.
+fn start_sharded_rollout(shards: &Shards) -> (String, [Vec<String>; 2]) {
+    shards.add(1);
+    let all = add_shops(&shards[0], 24);
+    let shops = [0, 1]
+        .map(|owner| Vec::from_iter(all.iter().filter(|shop| shards.owner(shop) == owner).take(4).cloned()));
+    succeeds(&shards[0], &format!("groups add north {}", shops.concat().join(" ")), "");
+    let options = format!("{CURRENT} {RESULT} --property mqe_waves=100% --property mqe_wave_failures=25");
+    (put_version(&shards[0], "/north", "list", &options, 8), shops)
+}
+
+#[test]
+fn pause_during_a_halt_on_incomplete_counts_outlasts_that_halt() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let (id, [at_hub, _]) = start_sharded_rollout(&shards);
+    shards.gateways[1].kill();
+    shards[0].kill();
+    shards[0].restart();
+    // After its restart, the hub knows only its own counts.
+    at_hub[..2].iter().for_each(|shop| answer(&shards[0], shop, &id, "failed"));
+    shards[0].wait_until_problem("in wave 1 failed");
+    put(&shards[0], "SYSTEM.MQE.PAUSE", &id, "");
+
+    shards.restart(1);
+    wait_for_report(&shards[0], &id, "/counts/waiting", 6);
+    assert_eq!(progress(&shards[0], &id), json!(["paused", 1]));
+}
+
+#[test]
+fn failures_at_a_member_still_count_while_it_is_down() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let (id, [at_hub, at_member]) = start_sharded_rollout(&shards);
+    at_member[..2].iter().for_each(|shop| answer(&shards[1], shop, &id, "failed"));
+    // Another rollout completes only once the hub has had a later status.
+    succeeds(&shards[0], &format!("groups add south {}", at_hub[3]), "");
+    let news = put(&shards[0], "NEWS%/south", "news", "--property mqe_waves=100%");
+    wait_for_report(&shards[0], &news, "/copies", 1);
+    assert_eq!(received(&shards[0], &at_hub[3]), ["list", "news"]);
+    wait_for_report(&shards[0], &news, "/rollout/state", "completed");
+    shards.gateways[1].kill();
+    shards[0].wait_until_problem("M1");
+    answer(&shards[0], &at_hub[0], &id, "failed");
+    shards[0].wait_until_problem("3 of the 8 devices in wave 1 failed");
+}
+
+#[test]
+fn pilot_that_has_rejected_its_copy_gets_another_with_the_next_wave_after_a_resend() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let options = format!("{WAVES} --property mqe_wave_failures=60 --property mqe_wave_success=50");
+        let id = put_version(hub, "/all", "list", &options, 2);
+        reject_next(owner, "SHOP1");
+        wait_for_report(hub, &id, "/counts/dead_lettered", 1);
+        succeeds(hub, "deliveries resend SHOP1", "");
+        assert_eq!(received(owner, "SHOP2"), ["list"]);
+        wait_for_report(hub, &id, "/counts/waiting", 2);
+        assert_eq!(["SHOP1", "SHOP3"].map(|shop| received(owner, shop)), [["list"], ["list"]]);
+    });
 }

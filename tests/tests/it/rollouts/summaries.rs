@@ -160,3 +160,30 @@ fn summary_replaces_a_missing_copy_that_is_beyond_its_list() {
     assert_eq!([&summary["copies"], &counts["delivered"], &summary["devices_omitted"]], [4_424, 25, 2_399]);
     assert_eq!(summary["missing"].as_array().unwrap().len(), 2_000);
 }
+
+#[test]
+fn summary_does_not_count_a_copy_that_was_made_after_its_part_and_has_moved() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let [hub, member] = [&shards[0], &shards[1]];
+    shards.add(1);
+    let shops = add_shops(hub, 24);
+    let id = put_version(hub, "/all", "list", &format!("{CURRENT} {SUMMARY}"), 24);
+    let at_hub = Vec::from_iter(shops.iter().filter(|shop| shards.owner(shop) == 0));
+    for shop in &at_hub {
+        assert_eq!(received(hub, shop), ["list"]);
+    }
+    // The hub sends its part before it reads this message.
+    put(hub, "NEWS%/all", "news", "");
+    hub.wait_until_transferred();
+    for shop in &at_hub {
+        succeeds(hub, &format!("deliveries resend {shop}"), "again");
+    }
+    shards.members("drain GATE1").assert_success();
+    wait_for_report(hub, &id, "/counts/waiting", 24);
+    for shop in &shops {
+        received(member, shop);
+    }
+
+    let summary = replies(hub, 1).remove(0);
+    assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [24, 24]);
+}

@@ -281,6 +281,9 @@ impl Placement {
         let version = kept.version?;
         let mut sum = version_report(kept.msg_id, version, stores)?;
         let others = self.remote_statuses().flatten().flat_map(|status| &status.rollouts);
+        let unresponsive =
+            self.sharding.iter().flat_map(|sharding| sharding.last_rollouts.values().flatten());
+        let others = others.chain(unresponsive);
         others.filter(|(other, _)| *other == version).for_each(|(_, report)| sum.add(report.clone()));
         let is_copying = sum.is_copying;
         Some((if self.sharding.is_some() { sum.without_moved() } else { sum }, is_copying))

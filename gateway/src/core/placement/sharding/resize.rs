@@ -178,7 +178,13 @@ impl Placement {
         stores: &mut Stores,
         turn: &mut Turn,
     ) {
-        self.sharding.iter_mut().for_each(|sharding| _ = sharding.contacts.insert(name, contact.clone()));
+        if let Some(sharding) = &mut self.sharding {
+            match (sharding.contacts.insert(name, contact.clone()), &contact) {
+                (Some(Ok(last)), Err(_)) => _ = sharding.last_rollouts.insert(name, last.rollouts),
+                (_, Ok(_)) => _ = sharding.last_rollouts.remove(&name),
+                _ => {}
+            }
+        }
         let Ok(mut topology) = self.hub_topology() else { return };
         let Some(member) = topology.member_mut(name) else { return };
         if let Some(status) = contact.as_ref().ok().filter(|status| status.store == member.store) {

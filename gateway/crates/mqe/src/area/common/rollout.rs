@@ -419,11 +419,14 @@ impl Rollout {
         if self.check_request(request).is_err() {
             return;
         }
-        self.progress.is_provisional = false;
+        self.progress.is_provisional &= request == RolloutRequest::Pause;
         let has_paused_itself = self.progress.pause.is_some_and(|pause| pause != Pause::Requested);
         match request {
             RolloutRequest::Pause if self.progress.pause.is_none() => self.set_pause(Pause::Requested),
-            RolloutRequest::Pause => self.progress.is_retrying = false,
+            RolloutRequest::Pause => {
+                self.progress.is_retrying = false;
+                self.progress.was_paused_by_request |= self.progress.is_provisional;
+            }
             RolloutRequest::Resume if self.progress.pause.is_some() => {
                 if has_paused_itself {
                     self.progress.passed = self.progress.released;

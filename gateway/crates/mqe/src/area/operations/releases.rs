@@ -343,7 +343,8 @@ impl Area {
     /// Returns the rollouts in progress that [`Self::resend_current`] would send again, with their next releases.
     #[doc(hidden)]
     pub fn resent_rollouts(&self, device: &DeviceName) -> Vec<MsgId> {
-        let held = self.served(device).map(|device| self.messages.held_rollouts(device)).unwrap_or_default();
+        let held =
+            self.served(device).map(|device| self.messages.repeatable_rollouts(device)).unwrap_or_default();
         held.into_iter().map(|(msg_id, _)| msg_id).collect()
     }
 

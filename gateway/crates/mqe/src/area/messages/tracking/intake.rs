@@ -482,7 +482,14 @@ impl Messages {
                     let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
                     let is_overflow = new.is_overflow;
                     let is_returning = new.is_returning && !new.is_outdated;
-                    if let Some(record) = self.add_record(registry, to, id, *new, tx) {
+                    // In a shared record it would look like a retried letter, which a part of the summary reports.
+                    let record = if new.record.origin == Origin::Imported && new.record.is_summarized() {
+                        self.tracking.insert_record(id, *new, tx);
+                        Some(id)
+                    } else {
+                        self.add_record(registry, to, id, *new, tx)
+                    };
+                    if let Some(record) = record {
                         if is_overflow {
                             self.tracking.mark_overflow(record);
                         }

@@ -257,7 +257,9 @@ impl Messages {
             }
             self.tracking.requests.on_record_changed(record.msg_id);
         }
-        if record.key.is_none() || !self.tracking.has_kept() {
+        // The release to moving slots comes again, also after the version has been rolled back.
+        let head = release.and_then(|release| self.tracking.versions.get(release.version));
+        if record.key.is_none() || !self.tracking.has_kept() || head.is_some_and(|head| head.is_recalled) {
             return;
         }
         let replaces_current = release.is_none_or(|release| release.replaces_current);

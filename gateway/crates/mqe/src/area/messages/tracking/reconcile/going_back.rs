@@ -141,7 +141,7 @@ impl Messages {
 
     /// Makes a device lack its current messages, or only the one with a MsgId, and the rollouts in progress with their keys.
     pub(crate) fn resend(&mut self, to: &Recipient, current: &[Id], only: Option<MsgId>) {
-        let rollouts = self.held_rollouts(to);
+        let rollouts = self.repeatable_rollouts(to);
         let is_selected = |id: &&Id| {
             only.is_none_or(|only| self.tracking.records.get(**id).is_some_and(|it| it.msg_id == only))
                 && !self.awaits_version(to, **id)
@@ -150,8 +150,8 @@ impl Messages {
             self.forget_served(to, *id);
         }
 
-        let still_held = self.held_rollouts(to);
-        for (_, version) in rollouts.into_iter().filter(|it| only.is_none() || !still_held.contains(it)) {
+        let unchanged = self.repeatable_rollouts(to);
+        for (_, version) in rollouts.into_iter().filter(|it| only.is_none() || !unchanged.contains(it)) {
             self.tracking.void(version, to.number);
             self.tracking.versions.set_mark(version, to.number, Mark::Owed);
             self.tracking.versions.set_receipt(version, to.number, Receipt::None);
@@ -173,14 +173,14 @@ impl Messages {
         self.tracking.versions.set_held(key, to.number, None);
     }
 
-    /// Returns the retained rollouts in progress whose message a device has confirmed.
-    pub(crate) fn held_rollouts(&self, to: &Recipient) -> Vec<(MsgId, Version)> {
+    /// Returns the retained rollouts in progress whose message a device has confirmed, or whose copy for it was stopped.
+    pub(crate) fn repeatable_rollouts(&self, to: &Recipient) -> Vec<(MsgId, Version)> {
         let versions = &self.tracking.versions;
-        let is_held = |(_, version): &(MsgId, Version)| {
-            versions.receipt(*version, to.number) == Receipt::Held
+        let has_had_turn = |(_, version): &(MsgId, Version)| {
+            matches!(versions.receipt(*version, to.number), Receipt::Held | Receipt::Stopped)
                 && versions.get(*version).is_some_and(|it| it.is_retained)
         };
-        versions.running().filter(is_held).collect()
+        versions.running().filter(has_had_turn).collect()
     }
 
     /// Remembers that a device joins a version's group while it has had another group's, which it may leave later.

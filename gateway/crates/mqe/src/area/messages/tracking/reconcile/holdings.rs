@@ -73,8 +73,11 @@ impl Tracking {
         if !self.covers(record, state) {
             return;
         }
+        // A previous version becomes current again only if the later one is taken back, and the device then needs it.
+        let spares_previous = state != CopyState::Delivered && record.version().is_some();
         let is_covered = |&(version, head): &(Version, Head)| {
-            head.subject.is_some_and(|subject| record.put_time().compare(subject.put_time).is_gt())
+            !(spares_previous && head.is_previous)
+                && head.subject.is_some_and(|subject| record.put_time().compare(subject.put_time).is_gt())
                 && match self.versions.mark(version, number) {
                     Mark::Owed => true,
                     Mark::Unserved => !head.is_current || record.version().is_none(),
