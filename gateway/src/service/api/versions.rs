@@ -46,7 +46,8 @@ pub(super) async fn roll_back(
         deliveries::wait_for_cancellation(core, msg_id).await?;
     }
     let verb = if is_dry_run { "would be" } else { "is" };
-    let done = format!("message {msg_id} {verb} rolled back, and no further device gets it");
+    let scope = if counted.is_ok() { "" } else { " from the members that respond" };
+    let done = format!("message {msg_id} {verb} rolled back, and no further device gets it{scope}");
     // A member that is down must not prevent it.
     let counts = counted.map_or_else(
         |problem| {

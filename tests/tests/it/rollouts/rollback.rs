@@ -441,16 +441,64 @@ fn rollback_stands_when_the_bad_list_comes_again_for_the_moving_slots() {
 
 #[test]
 fn shop_that_has_rejected_the_bad_list_gets_the_good_one_after_a_move() {
-    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
-    let [hub, member] = [&shards[0], &shards[1]];
-    shards.add(1);
-    let shops = add_shops(hub, 24);
-    let shop = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
-    let [good, bad] = ["good", "bad"].map(|text| put_version(hub, "/all", text, CURRENT, 24));
-    reject_next(hub, shop);
-    wait_for_report(hub, &bad, "/counts/dead_lettered", 1);
-    shards.members("drain GATE1").assert_success();
+    for group in ["/all", "/north"] {
+        let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        let [hub, member] = [&shards[0], &shards[1]];
+        shards.add(1);
+        let shops = add_shops(hub, 24);
+        succeeds(hub, &format!("groups add north {}", shops.join(" ")), "");
+        let shop = shops.iter().find(|shop| shards.owner(shop) == 0).unwrap();
+        put_version(hub, "/all", "good", CURRENT, 24);
+        let bad = put_version(hub, group, "bad", CURRENT, 24);
+        reject_next(hub, shop);
+        wait_for_report(hub, &bad, "/counts/dead_lettered", 1);
+        shards.members("drain GATE1").assert_success();
 
-    succeeds(hub, &format!("deliveries rollback {bad} --yes"), &good);
-    assert_eq!(received(member, shop), ["good"]);
+        succeeds(hub, &format!("deliveries rollback {bad} --yes"), "");
+        assert_eq!(received(member, shop), ["good"], "{group}");
+    }
+}
+
+#[test]
+fn member_that_was_down_applies_a_rollback_in_the_batch_that_has_the_bad_list() {
+    for is_by_operator in [true, false] {
+        let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        shards.add(1);
+        let shops = add_shops(&shards[0], 24);
+        let shop = shops.iter().find(|shop| shards.owner(shop) == 1).unwrap();
+        let good = put_version(&shards[0], "/all", "good", CURRENT, 24);
+        shards.gateways[1].kill();
+        let bad = put(&shards[0], "PRICES%/all", "bad", RETAIN);
+        shards[0].wait_until_transferred();
+        if is_by_operator {
+            succeeds(
+                &shards[0],
+                &format!("deliveries rollback {bad} --yes"),
+                "a member applies it when it is back",
+            );
+        } else {
+            put(&shards[0], "SYSTEM.MQE.ROLLBACK", &bad, "");
+        }
+        let news = put(&shards[0], "NEWS%/all", "news", "");
+        shards.restart(1);
+        wait_for_report(&shards[0], &news, "/copies", 24);
+
+        succeeds(&shards[1], "deliveries list --current", &good);
+        assert!(!received(&shards[1], shop).contains(&"bad".to_owned()));
+    }
+}
+
+#[test]
+fn rollback_can_share_a_batch_with_its_list() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 2);
+    let good = put_version(&gateway, "/all", "good", CURRENT, 2);
+    succeeds(&gateway, "sources stop local", "");
+    let bad = put(&gateway, "PRICES%/all", "bad", RETAIN);
+    put(&gateway, "SYSTEM.MQE.ROLLBACK", &bad, "");
+    succeeds(&gateway, "sources start local", "");
+    gateway.wait_until_transferred();
+
+    succeeds(&gateway, "deliveries list --current", &good);
+    assert_eq!(received(&gateway, "SHOP1"), ["good"]);
 }

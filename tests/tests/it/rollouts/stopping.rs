@@ -367,7 +367,7 @@ fn failures_at_a_member_still_count_while_it_is_down() {
     assert_eq!(received(&shards[0], &at_hub[3]), ["list", "news"]);
     wait_for_report(&shards[0], &news, "/rollout/state", "completed");
     shards.gateways[1].kill();
-    shards[0].wait_until_problem("M1");
+    shards[0].wait_until_logged("lost contact with a member");
     answer(&shards[0], &at_hub[0], &id, "failed");
     shards[0].wait_until_problem("3 of the 8 devices in wave 1 failed");
 }

@@ -248,14 +248,15 @@ impl Tracking {
         request: &DeviceMessage,
         unit: Option<UnitId>,
     ) -> Result<(), TrackingError> {
-        if request.is_rollback() {
+        let staged_versions = || self.staged_versions(msg_id, unit).filter(|_| request.is_rollback());
+        if request.is_rollback() && staged_versions().next().is_none() {
             self.check_rollback(msg_id)?;
         }
         let user = request.descriptor.user_identifier;
         let stored = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
         let staged =
             self.staged_messages(unit).map(|(.., record)| record).filter(|record| record.msg_id == msg_id);
-        let senders = stored.chain(staged).map(|record| record.user);
+        let senders = stored.chain(staged).chain(staged_versions()).map(|record| record.user);
         // A version can be rolled back where it has no record.
         let versions = request.is_rollback().then(|| self.versions.with_msg_id(msg_id)).into_iter().flatten();
         let senders = senders.chain(versions.filter_map(|(_, head)| head.sender.map(UserId::from_bytes)));
@@ -266,6 +267,17 @@ impl Tracking {
             return Err(TrackingError::NotSender(user));
         }
         Ok(())
+    }
+
+    /// Returns the records of the releases in a unit that make a message with a key a version.
+    fn staged_versions(&self, msg_id: MsgId, unit: Option<UnitId>) -> impl Iterator<Item = &Record> {
+        let changes = unit.and_then(|unit| self.staged.get(&unit)).into_iter().flat_map(|it| &it.changes);
+        let records = changes.filter_map(|change| match change {
+            Staged::Message { new, .. } => Some(&new.record),
+            Staged::Release { record, .. } => Some(&**record),
+            _ => None,
+        });
+        records.filter(move |it| it.msg_id == msg_id && it.key.is_some() && it.version().is_some())
     }
 
     /// Returns the device number, id, length and record of each tracked message in a unit.

@@ -13,7 +13,7 @@ use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Doubt, Mark, Receipt};
 use crate::area::messages::tracking::record::{CopyRef, Origin, Record};
 use crate::area::messages::tracking::replace::Slot;
-use crate::area::messages::tracking::versions::Subject;
+use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
 
@@ -45,10 +45,26 @@ impl Tracking {
         if self.versions.is_in_doubt(version, number) {
             self.versions.set_held(subject.key, number, Some(version));
         }
-        if self.versions.receipt(version, number) == Receipt::Held
-            && self.versions.mark(version, number) != Mark::Unserved
-        {
-            self.take_back(version, subject, number);
+        match self.versions.receipt(version, number) {
+            _ if self.versions.mark(version, number) == Mark::Unserved => {}
+            Receipt::Held => self.take_back(version, subject, number),
+            Receipt::Stopped => self.uncover_rivals(version, subject, number),
+            Receipt::None | Receipt::Again => {}
+        }
+    }
+
+    /// Lets a device have the older versions of other groups, which its stopped copy of this one has covered.
+    fn uncover_rivals(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
+        let is_covered = |(rival, head): &(Version, Head)| {
+            self.versions.receipt(*rival, number) == Receipt::Stopped
+                && head
+                    .subject
+                    .is_some_and(|it| it.address != subject.address && it.put_time <= subject.put_time)
+        };
+        for (rival, _) in Vec::from_iter(self.versions.in_use_with(subject.key, false).filter(is_covered)) {
+            self.void(version, number);
+            self.versions.set_receipt(rival, number, Receipt::None);
+            self.versions.set_mark(rival, number, Mark::Owed);
         }
     }
 
@@ -110,10 +126,11 @@ impl Messages {
                 head.was_current = true;
             });
             let versions = &self.tracking.versions;
-            let holders = versions
+            let concerned = versions
                 .devices_with(version, Receipt::Held)
+                .chain(versions.devices_with(version, Receipt::Stopped))
                 .chain(versions.devices_with(version, Doubt(true)));
-            for number in Vec::from_iter(holders) {
+            for number in Vec::from_iter(concerned) {
                 self.tracking.take_back_if_recalled(version, number);
             }
             let arrivals = self.tracking.versions.devices_with(version, Receipt::Again);
