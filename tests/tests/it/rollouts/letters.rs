@@ -146,3 +146,24 @@ fn replacement_pilot_gets_a_rollout_once_and_its_summary_comes_although_the_lett
         assert_eq!([&summary["copies"], &summary["counts"]["delivered"]], [3, 3]);
     }
 }
+
+#[test]
+fn pilot_gets_a_rollout_once_if_its_letter_is_retried_after_a_resend() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let options = format!("{WAVES} --property mqe_wave_failures=60 --property mqe_wave_success=100");
+        let id = put_version(hub, "/all", "list", &options, 2);
+        reject_next(owner, "SHOP1");
+        wait_for_letters(hub, 1);
+        succeeds(hub, "deliveries resend SHOP1", "");
+        retry_letters(hub, 3);
+        assert_eq!(
+            ["SHOP1", "SHOP2"].map(|shop| received(owner, shop)),
+            [["list", "news"], ["list", "news"]]
+        );
+        wait_for_report(hub, &id, "/copies", 3);
+        assert_eq!(received(owner, "SHOP3"), ["news", "list"]);
+        wait_for_report(hub, &id, "/rollout/state", "completed");
+        assert_eq!(received(owner, "SHOP1"), [""; 0]);
+    });
+}

@@ -490,15 +490,18 @@ fn member_that_was_down_applies_a_rollback_in_the_batch_that_has_the_bad_list() 
 
 #[test]
 fn rollback_can_share_a_batch_with_its_list() {
-    let gateway = start(&[LISTED]);
-    add_shops(&gateway, 2);
-    let good = put_version(&gateway, "/all", "good", CURRENT, 2);
-    succeeds(&gateway, "sources stop local", "");
-    let bad = put(&gateway, "PRICES%/all", "bad", RETAIN);
-    put(&gateway, "SYSTEM.MQE.ROLLBACK", &bad, "");
-    succeeds(&gateway, "sources start local", "");
-    gateway.wait_until_transferred();
+    for waves in ["", "--property mqe_waves=pilot,100%"] {
+        let gateway = start(&[LISTED]);
+        add_shops(&gateway, 2);
+        let good = put_version(&gateway, "/all", "good", CURRENT, 2);
+        succeeds(&gateway, "sources stop local", "");
+        let bad = put(&gateway, "PRICES%/all", "bad", &format!("{RETAIN} {waves}"));
+        put(&gateway, "SYSTEM.MQE.ROLLBACK", &bad, "");
+        succeeds(&gateway, "sources start local", "");
+        gateway.wait_until_transferred();
 
-    succeeds(&gateway, "deliveries list --current", &good);
-    assert_eq!(received(&gateway, "SHOP1"), ["good"]);
+        succeeds(&gateway, "deliveries list --current", &good);
+        assert_eq!(received(&gateway, "SHOP1"), ["good"]);
+        assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 0);
+    }
 }

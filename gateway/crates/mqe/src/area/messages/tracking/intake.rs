@@ -269,7 +269,7 @@ impl Tracking {
         Ok(())
     }
 
-    /// Returns the records of the releases in a unit that make a message with a key a version.
+    /// Returns the records of the releases and rollouts in a unit that make a message with a key a version.
     fn staged_versions(&self, msg_id: MsgId, unit: Option<UnitId>) -> impl Iterator<Item = &Record> {
         let changes = unit.and_then(|unit| self.staged.get(&unit)).into_iter().flat_map(|it| &it.changes);
         let records = changes.filter_map(|change| match change {
@@ -277,7 +277,10 @@ impl Tracking {
             Staged::Release { record, .. } => Some(&**record),
             _ => None,
         });
-        records.filter(move |it| it.msg_id == msg_id && it.key.is_some() && it.version().is_some())
+        let is_version = |record: &Record| {
+            record.extras.as_ref().is_some_and(|extras| extras.version.is_some() || extras.rollout.is_some())
+        };
+        records.filter(move |record| record.msg_id == msg_id && record.key.is_some() && is_version(record))
     }
 
     /// Returns the device number, id, length and record of each tracked message in a unit.
@@ -509,7 +512,7 @@ impl Messages {
                         if superseding.is_some() {
                             self.uncount_copy(id);
                         } else if is_returning {
-                            self.tracking.mark_returned(record, number);
+                            self.tracking.mark_returned(record, id, number);
                         }
                         if let Some((result, at)) = early_result.zip(self.tracking.records.find(id)) {
                             self.tracking.set_result(at, &result);

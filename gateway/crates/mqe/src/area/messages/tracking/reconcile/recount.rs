@@ -136,13 +136,16 @@ impl Tracking {
         finished.map(|(at, copy)| (at, copy.number)).collect()
     }
 
-    /// Records that a retried letter has taken its device's turn, which a replacement for that device has yet to have.
-    pub(crate) fn mark_returned(&mut self, id: Id, number: DeviceNumber) {
-        let version = self.records.get(id).and_then(Record::version);
-        let is_new_device = |it: &Version| {
-            self.mark(*it, number) == Mark::Unserved && self.versions.receipt(*it, number) == Receipt::None
+    /// Records that a retried letter has taken its device's turn, if the device is a replacement or is owed another copy.
+    pub(crate) fn mark_returned(&mut self, record: Id, letter: Id, number: DeviceNumber) {
+        let version = self.records.get(record).and_then(Record::version);
+        let copy = self.records.find(letter).and_then(|at| self.records.copy_at(at));
+        let needs_turn = |it: &Version| match self.mark(*it, number) {
+            Mark::Unserved => self.versions.receipt(*it, number) == Receipt::None,
+            Mark::Owed => copy.is_some_and(|copy| copy.state.is_pending()),
+            Mark::Served | Mark::Failed => false,
         };
-        if let Some(version) = version.filter(|it| self.versions.get(*it).is_some()).filter(is_new_device) {
+        if let Some(version) = version.filter(|it| self.versions.get(*it).is_some()).filter(needs_turn) {
             self.versions.set_mark(version, number, Mark::Served);
         }
     }
