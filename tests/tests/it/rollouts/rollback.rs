@@ -505,3 +505,18 @@ fn rollback_can_share_a_batch_with_its_list() {
         assert_eq!(gateway.depth("DEV.DEAD.LETTER.QUEUE"), 0);
     }
 }
+
+#[test]
+fn rollout_can_be_rolled_back_before_its_first_wave() {
+    with_and_without_member("", |hub, _| {
+        add_shops(hub, 2);
+        let good = put_version(hub, "/all", "good", CURRENT, 2);
+        let later = "--property mqe_not_before=$(($(date +%s) + 3600))000";
+        let bad = put(hub, "PRICES%/all", "bad", &format!("{RETAIN} --property mqe_waves=100% {later}"));
+        hub.wait_until_transferred();
+        put(hub, "SYSTEM.MQE.ROLLBACK", &bad, "--reply-to DEV.QUEUE.1");
+
+        assert_eq!(replies(hub, 1)[0]["is_cancelled"], true);
+        succeeds(hub, "deliveries list --current", &good);
+    });
+}

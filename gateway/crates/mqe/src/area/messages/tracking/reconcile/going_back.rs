@@ -11,7 +11,7 @@ use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Doubt, Mark, Receipt};
-use crate::area::messages::tracking::record::{CopyRef, Origin, Record};
+use crate::area::messages::tracking::record::{CopyRef, FIRST_ID, Origin, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::messages::transaction::Transaction;
@@ -90,6 +90,11 @@ impl Tracking {
     /// Checks that a message can be rolled back.
     pub(crate) fn check_rollback(&self, msg_id: MsgId) -> Result<(), TrackingError> {
         let has_key = self.versions.with_msg_id(msg_id).any(|(_, head)| head.subject.is_some());
+        // A rollout becomes a version only with its first wave.
+        let is_rollout =
+            |record: &Record| record.extras.as_ref().is_some_and(|extras| extras.rollout.is_some());
+        let mut records = self.records.with_msg_id(msg_id, FIRST_ID);
+        let has_key = has_key || records.any(|(_, record)| record.key.is_some() && is_rollout(record));
         if has_key { Ok(()) } else { Err(TrackingError::NoVersion(msg_id)) }
     }
 
