@@ -111,7 +111,7 @@ pub(super) fn handle_outbox_command(
         }
         OutboxCommand::ResolveInDoubt { source, drained, responder } => {
             let TargetState { q_mgr_id, committed, .. } = stores.outbox.state(&source);
-            let in_flight = puts_in_doubt(&source, stores);
+            let in_flight = stores.puts_in_doubt(&source);
             stores.outbox.release_restored(&source, &mut commit);
             if drained {
                 complete_entries(&source, committed + 1, &in_flight, &mut commit, stores, turn);
@@ -147,12 +147,6 @@ pub(super) fn handle_outbox_command(
         }
     }
     turn.batch.commit(commit);
-}
-
-/// Returns the outbox entries that need an operator's decision through `sources start --outbox`.
-pub(crate) fn puts_in_doubt(source: &str, stores: &Stores) -> Vec<Id> {
-    let restored: Vec<Id> = stores.outbox.restored(source).collect();
-    if restored.is_empty() { stores.outbox.state(source).in_flight } else { restored }
 }
 
 /// Deletes the entries that were put, and responds to the devices that are waiting for them.

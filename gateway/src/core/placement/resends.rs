@@ -14,7 +14,6 @@ use super::Placement;
 use super::sharding::{HUB_QUEUE, Queue};
 use super::transit::name;
 use crate::core::incidents::IncidentKind;
-use crate::core::puts_in_doubt;
 use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -104,7 +103,7 @@ fn unanswered_route(record: Id, stores: &Stores) -> Option<Route> {
         // The hub checks the keys of every put again.
         HUB_QUEUE => false,
         _ if Queue::is_name(outbox) => true,
-        source => puts_in_doubt(source, stores).contains(&record),
+        source => stores.puts_in_doubt(source).contains(&record),
     };
     (awaits_answer && stores.watched.may_have_arrived(record)).then(|| Route::Outbox(outbox.to_owned()))
 }

@@ -85,6 +85,12 @@ impl Stores {
         refusal
     }
 
+    /// Returns the outbox entries that a source's queue manager may have: those of the last batch, or those from a backup.
+    pub(crate) fn puts_in_doubt(&self, source: &str) -> Vec<Id> {
+        let restored = Vec::from_iter(self.outbox.restored(source));
+        if restored.is_empty() { self.outbox.state(source).in_flight } else { restored }
+    }
+
     pub(in crate::core) fn outbox_reason(
         &self,
         error: &OutboxError,

@@ -8,7 +8,6 @@ use store::Position;
 use super::backend::Backend;
 use super::{blocking, deliveries, messages, redirect};
 use crate::channels::{self, ResolveRequest};
-use crate::core::puts_in_doubt;
 use crate::core::{
     Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand, StateMutation,
 };
@@ -375,7 +374,7 @@ async fn control_source(
 
 async fn predict_recovery(backend: &Backend, name: &str, recovery: RecoveryOptions) -> Effects {
     let source = name.to_owned();
-    let puts = backend.core.query(move |core| puts_in_doubt(&source, &core.stores).len()).await?;
+    let puts = backend.core.query(move |core| core.stores.puts_in_doubt(&source).len()).await?;
     let outbox = recovery.outbox.map(|outbox| {
         let description = if outbox == ClearedOutbox::Drained { "treated as delivered" } else { "put again" };
         format!("{} in the outbox for {name} would be {description}", human::count(puts, "put"))
