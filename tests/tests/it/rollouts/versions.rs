@@ -370,13 +370,16 @@ fn check_returned_list(source: &Service, hub: &Service, owner: &Service, command
     });
     succeeds(hub, "groups add west SHOP1 SHOP2", "");
     let new = put(source, "PRICES%SHOP1", "new", "--property mqe_replace=list");
+    // A copy is counted before a remote source has committed its batch, and is served only afterwards.
+    let first_received =
+        |shop| wait::until(shop, TIMEOUT, || Some(received(owner, shop)).filter(|lists| !lists.is_empty()));
     wait_for_report(hub, &new, "/copies", 1);
-    assert_eq!(received(owner, "SHOP1"), ["new"]);
+    assert_eq!(first_received("SHOP1"), ["new"]);
 
     command();
     wait_for_report(hub, &old, "/copies", 2);
+    assert_eq!(first_received("SHOP2"), ["old"]);
     assert_eq!(received(owner, "SHOP1"), [""; 0]);
-    assert_eq!(received(owner, "SHOP2"), ["old"]);
 }
 
 #[test]
