@@ -72,7 +72,7 @@ pub(crate) use devices::recent_logins::LoginOrder;
 pub(crate) use devices::refusals::RefusedAction;
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
-pub(crate) use exit_state::{ExitAttempt, KeyRange, MovingKeys, StateUse};
+pub(crate) use exit_state::{ExitAttempt, KeyCollisions, KeyRange, MovingKeys, StateUse};
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard, write_body_file};
 pub(crate) use incidents::IncidentKind;
 pub(crate) use jms::JmsCommand;
@@ -100,7 +100,7 @@ pub(crate) use outboxes::undelivered::{FailedEntry, retry_outbox_entry, set_asid
 pub(crate) use placement::control::{is_cancel_queue, is_control_queue, would_cancel};
 pub(crate) use placement::explain::describe_gateway_queue_route;
 pub(crate) use placement::letters::LocalOutcome;
-pub(crate) use placement::peer_claims::LeavingOrder;
+pub(crate) use placement::peer_claims::{LeavingOrder, QueuedOrder};
 pub(crate) use placement::permissions::{DeviceRights, TopicRules, TransferRules};
 pub(crate) use placement::redirect::check_redirect;
 pub(crate) use placement::sharding;

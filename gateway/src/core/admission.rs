@@ -44,7 +44,14 @@ pub(super) fn deliver(
 ) -> Result<Disposition, Refusal> {
     let trail = transfer.original.trail();
     let state = transfer.state.as_deref();
-    let duplicate = trail.and_then(|trail| unit.find_duplicate(trail));
+    let duplicate = trail.and_then(|trail| {
+        unit.stores.exit_state.find_duplicate_for(
+            trail,
+            transfer.delivery.recipient(),
+            Some(unit.id),
+            unit.turn.now.wall_ms,
+        )
+    });
 
     let disposition = match duplicate {
         Some(_) => Disposition::Discarded,

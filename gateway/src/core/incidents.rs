@@ -41,7 +41,6 @@ pub(crate) enum IncidentKind {
     UnjoinedMessage,
     UnwrittenBody,
     RepeatedOrder,
-    EarlyResend,
     OutrankedPut,
 }
 

@@ -94,7 +94,7 @@ pub(super) fn handle_outbox_command(
             let now = turn.mqe_now();
             let (number, entries) =
                 stores.outbox.next_batch(now, &source, messages_max, bytes_max, &mut commit);
-            stores.watched.note_sent(entries.iter().map(|(id, _)| *id), true);
+            stores.watched.note_sent(entries.iter().map(|(id, _)| *id), true, &mut commit);
             let due = stores.outbox.next_due(&source);
             turn.batch.commit(commit);
             // Entries written in the open batch are readable only after it is submitted.
@@ -139,7 +139,7 @@ pub(super) fn handle_outbox_command(
             reply(responder, outcome);
         }
         OutboxCommand::NothingInDoubt { source } => {
-            stores.watched.note_sent(stores.outbox.state(&source).in_flight.into_iter(), false);
+            stores.watched.note_sent(stores.outbox.state(&source).in_flight.into_iter(), false, &mut commit);
         }
         OutboxCommand::Hold { source, id } => {
             let held = stores.outbox.hold(turn.mqe_now(), &source, id);

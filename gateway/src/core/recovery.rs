@@ -181,7 +181,7 @@ impl RecoveredState {
             exit_state.record_old_scope(&exit, &scope, clock::now().wall_ms, &mut batch);
         }
         let segments = SegmentStore::recover(&recovered, &mut batch);
-        let watched = WatchedMessages::recover(&recovered, &batch);
+        let watched = WatchedMessages::recover(&recovered, &mut batch);
         let startup = StartupRecords::recover(&recovered, &mut batch);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let presence = Presence::recover(&recovered);

@@ -16,9 +16,11 @@ use mqe_exits::Trail;
 use store::{Id, Record, StoreError};
 
 use super::DeviceServer;
+use super::early_resends;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
 use crate::core::{
-    self, Command, CoreHandle, Lane, LeavingOrder, MovingKeys, MovingMessage, PeerCommand, Stopped,
+    self, Command, CoreHandle, KeyCollisions, Lane, LeavingOrder, MovingKeys, MovingMessage, PeerCommand,
+    Stopped,
 };
 use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::schema::human;
@@ -38,6 +40,7 @@ const KEYS_FRAME: &[u8] = b"K";
 pub(crate) struct IncomingMoves {
     /// The keys for the next batch of requests that cannot be stored yet. Only their devices must wait.
     undecided: MovingKeys,
+    collisions: KeyCollisions,
 }
 
 /// A batch of requests whose messages have been read.
@@ -124,7 +127,9 @@ impl IncomingMoves {
         if let Some(keys) = frame.strip_prefix(KEYS_FRAME) {
             let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
             let import = |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder });
-            self.undecided.extend(core.call(Lane::Request, import).await?);
+            let (undecided, collisions) = core.call(Lane::Request, import).await?;
+            self.undecided.extend(undecided);
+            self.collisions.extend(collisions);
             return Ok(None);
         }
 
@@ -142,6 +147,7 @@ impl IncomingMoves {
             }
         }
 
+        early_resends::withdraw(core, &ready, std::mem::take(&mut self.collisions)).await?;
         let mut responses = apply_requests(core, peer, ready, records).await?;
         for index in waiting {
             responses.insert(index, Response::Refused(WAITS_FOR_SOURCE.to_owned()));

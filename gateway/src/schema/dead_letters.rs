@@ -188,6 +188,9 @@ pub(crate) struct DeadLetterOutcome {
     /// The number of succeeded letters that were removed without delivery, because they were cancelled or replaced.
     #[serde(default)]
     pub(crate) withdrawn: u64,
+    /// The number of succeeded letters that a `deduplicate` exit has not checked, because the action bypasses the exits.
+    #[serde(default)]
+    pub(crate) unchecked: u64,
     /// If any letter was a segment, the number of messages at the gateway that still lack segments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) incomplete_messages: Option<u64>,

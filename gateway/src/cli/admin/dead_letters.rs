@@ -334,6 +334,7 @@ fn add_batch(sum: &mut DeadLetterOutcome, batch: DeadLetterOutcome) {
     sum.succeeded += batch.succeeded;
     sum.forwarded += batch.forwarded;
     sum.withdrawn += batch.withdrawn;
+    sum.unchecked += batch.unchecked;
     sum.incomplete_messages = batch.incomplete_messages.or(sum.incomplete_messages);
     sum.failed += batch.failed;
     sum.message_ids.extend(batch.message_ids);
@@ -342,7 +343,7 @@ fn add_batch(sum: &mut DeadLetterOutcome, batch: DeadLetterOutcome) {
 }
 
 fn format_outcome(outcome: &DeadLetterOutcome, request: &DeadLetterRequest) -> String {
-    let DeadLetterOutcome { selected, succeeded, forwarded, withdrawn, failed, .. } = *outcome;
+    let DeadLetterOutcome { selected, succeeded, forwarded, withdrawn, unchecked, failed, .. } = *outcome;
     if selected == 0 {
         return "no dead letter matches".to_owned();
     }
@@ -358,6 +359,11 @@ fn format_outcome(outcome: &DeadLetterOutcome, request: &DeadLetterRequest) -> S
     }
     if forwarded > 0 {
         lines.push(format!("  {forwarded} {auxiliary}passed on to another queue manager or gateway, which decides the outcome"));
+    }
+    if unchecked > 0 {
+        lines.push(format!(
+            "  warning: {unchecked} {auxiliary}sent without a check for duplicates, because this action bypasses the exits"
+        ));
     }
     if let Some(incomplete @ 1..) = outcome.incomplete_messages {
         let messages = count(incomplete, "segmented message");

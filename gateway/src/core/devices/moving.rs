@@ -13,9 +13,9 @@ use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
 
 use super::Devices;
-use crate::core::exit_state::MovingKeys;
-use crate::core::incidents::IncidentKind;
+use crate::core::exit_state::{KeyCollisions, MovingKeys};
 use crate::core::placement::Placement;
+use crate::core::placement::peer_claims::QueuedOrder;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
 use crate::core::undelivered::trail::rename_gateway;
@@ -45,8 +45,11 @@ pub(crate) enum PeerCommand {
         leaving: Arc<BTreeSet<String>>,
         responder: oneshot::Sender<(MovingKeys, MovingKeys)>,
     },
-    /// Stores the keys of devices whose END follows. The response to that shows that they are durable. Returns those that must wait.
-    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
+    /// Stores the keys of devices whose END follows. The response to that shows that they are durable. Returns those that must
+    /// wait, and the devices that may have resends here.
+    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<(MovingKeys, KeyCollisions)> },
+    /// Withdraws the queued messages that repeat a peer's.
+    WithdrawResends { queued: Vec<QueuedOrder>, responder: oneshot::Sender<()> },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
     /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
@@ -115,14 +118,12 @@ impl Devices {
             }
             PeerCommand::ImportKeys { mut keys, responder } => {
                 let undecided = stores.exit_state.take_undecided(&mut keys);
-                for repeat in stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch) {
-                    let description = format!(
-                        "a device that moves here may get a message twice, because both gateways have accepted it ({repeat}); cancel the \
-                         one here, and put to a device's new gateway only when its move has finished"
-                    );
-                    stores.incidents.push((IncidentKind::RepeatedOrder, description));
-                }
-                reply(responder, undecided);
+                let collisions = stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch);
+                reply(responder, (undecided, collisions));
+            }
+            PeerCommand::WithdrawResends { queued, responder } => {
+                placement.withdraw_resends(queued, stores, turn);
+                reply(responder, ());
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());

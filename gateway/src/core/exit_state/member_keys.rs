@@ -92,6 +92,18 @@ impl ExitState {
         let find = |claim| self.shared.find_set_aside(claim, member.as_str(), trail.repeats_until_s, now_ms);
         trail.claims.iter().find_map(find)
     }
+
+    /// Returns why a retried message is a duplicate by now, in general or for the device that it would reach.
+    pub(in crate::core) fn find_duplicate_for(
+        &self,
+        trail: &Trail,
+        recipient: Option<DeviceName>,
+        unit: Option<UnitId>,
+        now_ms: u64,
+    ) -> Option<Duplicate> {
+        self.find_duplicate(trail, unit, now_ms)
+            .or_else(|| self.find_earlier_copy(trail, &recipient?, now_ms))
+    }
 }
 
 impl SharedState {

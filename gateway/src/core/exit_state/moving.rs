@@ -119,6 +119,20 @@ impl MovingKeys {
     }
 }
 
+/// The digests of the devices for which a peer has sent a key that is in use here, or whose ordinary form may be.
+#[derive(Debug, Default)]
+pub(crate) struct KeyCollisions(BTreeSet<[u8; 4]>);
+
+impl KeyCollisions {
+    pub(crate) fn concern(&self, device: &DeviceName) -> bool {
+        !self.0.is_empty() && self.0.contains(&ClaimValue::digest_of(device.as_str()))
+    }
+
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+}
+
 impl StateUse {
     /// Notes the message's claims of keys that a peer's orders for the same device have. Its exit could not tell, unless the
     /// address had named the device by then. Such a message is outdated, and the exit discards it in the next attempt.
@@ -191,30 +205,31 @@ impl ExitState {
     }
 
     /// Stores another gateway's notes, and its keys. Those that are in use here count for their devices alone. An order here that repeats one
-    /// of its orders becomes a dead letter if it is watched. Returns the others.
+    /// of its orders becomes a dead letter if it is watched.
     pub(in crate::core) fn import(
         &mut self,
         keys: MovingKeys,
         watched: &WatchedMessages,
         now_ms: u64,
         batch: &mut Batch,
-    ) -> Vec<Duplicate> {
+    ) -> KeyCollisions {
         let mut writes = Writes::new();
-        let mut repeats = Vec::new();
+        let mut collisions = KeyCollisions::default();
         for (mut key, write) in keys.0 {
             if NoteTable::is_name(&key.exit) {
                 writes.insert(key, write);
                 continue;
             }
             let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
+            if key.key.starts_with(RECIPIENT_KEY_PREFIX) || self.shared.get_at(&key, now_ms).is_some() {
+                collisions.0.extend(ClaimValue::recipient_in(&write.value));
+            }
             if let Some(stored) = self.shared.get_at(&key, now_ms) {
                 match ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) {
-                    Some(own) => match Claim::of_stored(&key.exit, &key.key, &stored) {
-                        Some(claim) if !watched.with_claim(&claim).is_empty() => {
-                            self.taken_claims.push(claim);
-                        }
-                        _ => repeats.push(Duplicate::new(key.clone(), stored, &own)),
-                    },
+                    Some(_) => {
+                        let claim = Claim::of_stored(&key.exit, &key.key, &stored);
+                        self.taken_claims.extend(claim.filter(|claim| !watched.with_claim(claim).is_empty()));
+                    }
                     None if is_forwarded(&stored) => {}
                     None if ClaimValue::decode(&stored).is_some_and(|own| own.is_same_claim(&value)) => {
                         continue;
@@ -234,7 +249,7 @@ impl ExitState {
         let mut commit = Commit::default();
         self.apply(&writes, &mut commit, now_ms);
         batch.commit(commit);
-        repeats
+        collisions
     }
 
     /// Finds an order for the same device that has taken a key of a peer's message here.
@@ -258,6 +273,25 @@ impl ExitState {
                 Some(Duplicate::new(key, stored, &value))
             });
             taken.or_else(|| self.shared.find_set_aside(claim, device.as_str(), None, now_ms))
+        })
+    }
+
+    /// Returns whether a queued message repeats a peer's message for its device. The keys from here are no evidence, or two messages
+    /// could each be withdrawn for the other.
+    pub(in crate::core) fn repeats_peers_order(
+        &self,
+        trail: &Trail,
+        device: &DeviceName,
+        now_ms: u64,
+    ) -> bool {
+        trail.claims.iter().filter(|claim| claim.remaining_s(now_ms) > 0).any(|claim| {
+            let Some(stored) = self.locate(claim, None, now_ms).1 else { return false };
+            let Some(value) = ClaimValue::decode(&stored) else { return false };
+            match claim.own_value(&stored) {
+                Some(_) if value.is_from_peer() => false,
+                None if value.is_from_peer() && value.is_for(device.as_str()) => true,
+                _ => self.shared.find_set_aside(claim, device.as_str(), None, now_ms).is_some(),
+            }
         })
     }
 

@@ -87,7 +87,7 @@ pub(in crate::core) struct Confirmation {
     pub(in crate::core) checks_copies: bool,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Watched {
     trail: Trail,
     #[serde(flatten)]
@@ -95,9 +95,12 @@ struct Watched {
     /// Its index entry, if it is not persistent.
     #[serde(skip)]
     entry: Option<Box<RecoveredMessage>>,
-    /// Whether it is certain that its receiver lacks it, if it is in an outbox. That is not stored, so any entry from before a restart may have been sent.
-    #[serde(skip)]
+    /// Whether it is certain that its receiver lacks it, if it is in an outbox.
+    #[serde(default)]
     is_unsent: bool,
+    /// The last resend that was refused because this message may have arrived.
+    #[serde(skip)]
+    refused_resend: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +114,8 @@ pub(in crate::core) struct WatchedMessages {
     in_transit: BTreeSet<(StateKey, Id)>,
     /// The entries for groups that have expired in transit, while their messages have their keys.
     overdue_for_groups: BTreeSet<Id>,
+    /// The messages with a `refused_resend`.
+    refusing: BTreeSet<Id>,
     /// The messages whose keys others have taken, until their return has begun.
     superseded: BTreeSet<Id>,
     /// The messages with [`Risks::has_held_copies`].
@@ -136,13 +141,20 @@ impl WatchedMessages {
     }
 
     /// `batch` must have the deletions of the recovery.
-    pub(in crate::core) fn recover(recovered: &Recovered, batch: &Batch) -> Self {
+    pub(in crate::core) fn recover(recovered: &Recovered, batch: &mut Batch) -> Self {
         let mut watched = Self::default();
         for (id, message) in stored_messages(recovered) {
             watched.insert(id, message);
         }
         if watched.messages.is_empty() {
             return watched;
+        }
+        // A backup does not know what was sent after it.
+        if recovered.restored {
+            let mut commit = Commit::default();
+            let records = Vec::from_iter(watched.messages.keys().copied());
+            watched.note_sent(records.into_iter(), true, &mut commit);
+            batch.commit(commit);
         }
 
         // The recovery does not list the messages of an offloaded queue, so a parked one that is missing may still exist.
@@ -168,7 +180,7 @@ impl WatchedMessages {
         batch: &mut Batch,
     ) {
         let entry = if risks.is_non_persistent { entry_of(record, batch.ops()) } else { None };
-        let message = Watched { trail, risks, entry, is_unsent: true };
+        let message = Watched { trail, risks, entry, is_unsent: true, refused_resend: None };
         self.remove(record, &mut Commit::default());
         batch.keyed(Some(unit), message.to_change(record));
         self.insert(record, message);
@@ -355,6 +367,14 @@ impl WatchedMessages {
         }
     }
 
+    /// Does that for a message that was queued before its device's move began. Its keys stay as they are.
+    pub(in crate::core) fn supersede_queued(&mut self, record: Id, device: DeviceName, commit: &mut Commit) {
+        let mut message = self.remove(record, &mut Commit::default()).unwrap_or_default();
+        message.risks.moving_device = Some(device.to_string());
+        self.insert(record, message);
+        self.mark_superseded(record, false, commit);
+    }
+
     /// Makes dead letters of those messages, which would otherwise be delivered once their devices are added.
     pub(in crate::core) fn return_superseded(&mut self, area: &mut Area, batch: &mut Batch) {
         self.superseded.retain(|id| {
@@ -435,6 +455,7 @@ impl WatchedMessages {
         commit.remove(key_of(record));
         self.overdue_for_groups.remove(&record);
         self.with_held_copies.remove(&record);
+        self.refusing.remove(&record);
         if !self.by_claim.is_empty() {
             for claim in &message.trail.claims {
                 self.by_claim.remove(&(claim.private_key(), record));

@@ -6,6 +6,7 @@ use super::exposure::{DEVELOPER_CHANNELS, developer_warning};
 use crate::core::channels::add_channel_status;
 use crate::core::event_loop::Core;
 use crate::core::incidents::IncidentKind;
+use crate::core::placement::resends::refused_resends_problem;
 use crate::core::placement::sources::restored_outbox_notice;
 use crate::core::storage::offload::OffloadStats;
 use crate::core::turn::format_time;
@@ -200,6 +201,7 @@ impl Core {
         report.add_problems(ProblemKind::RefusedDevices, self.devices.refusals.describe_lockouts());
         report.add_problems(ProblemKind::Queue, self.devices.refusals.describe_blocked_put());
         report.problems.extend(self.process.incidents.problems());
+        report.problems.extend(refused_resends_problem(&self.stores));
         report.problems.extend(self.stores.segments.problems());
         report.problems.extend(self.stores.partial_groups.problem());
         report.problems.extend(self.developer_warning());

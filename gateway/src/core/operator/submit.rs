@@ -164,7 +164,12 @@ impl Core {
         let transfers = if let Submission::Transfers(transfers) = &submission { &transfers[..] } else { &[] };
         for transfer in transfers {
             if let Some(trail) = transfer.original.trail()
-                && let Some(detail) = self.stores.exit_state.find_duplicate(trail, None, turn.now.wall_ms)
+                && let Some(detail) = self.stores.exit_state.find_duplicate_for(
+                    trail,
+                    transfer.delivery.recipient(),
+                    None,
+                    turn.now.wall_ms,
+                )
             {
                 let detail = format!("{detail}; this letter is a duplicate, so discard it");
                 return Err(SubmitError::Refused { reason: mqe_exits::STOPPED_BY_MSG_EXIT, detail });

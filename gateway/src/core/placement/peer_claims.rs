@@ -10,7 +10,7 @@ use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName, Uid};
 use mqe_exits::{Claim, Stage, Trail};
 use qmgr::{Rights, TransactionalPut};
-use store::Id;
+use store::{Commit, Id};
 
 use super::Placement;
 use crate::core::exit_state::{ClaimChange, Risks};
@@ -45,6 +45,21 @@ impl LeavingOrder {
     pub(crate) fn of(record: Id, device: DeviceName, message: &DeviceMessage) -> Option<Self> {
         let trail = trail_of(message, None);
         is_order(&trail).then_some(Self { record, device, trail, expiry_ms: message.expiry_ms })
+    }
+}
+
+/// A message with keys in the queue of a device that moves here.
+#[derive(Debug)]
+pub(crate) struct QueuedOrder {
+    record: Id,
+    device: DeviceName,
+    trail: Trail,
+}
+
+impl QueuedOrder {
+    pub(crate) fn of(record: Id, device: DeviceName, message: &DeviceMessage) -> Option<Self> {
+        let trail = trail_of(message, None);
+        (!trail.claims.is_empty() && trail.sender().is_none()).then_some(Self { record, device, trail })
     }
 }
 
@@ -185,6 +200,28 @@ impl Placement {
             }
         }
         unit.commit(self);
+    }
+
+    /// Returns whether a device's queue may hold a resend of a peer's message. A hub has checked the messages of all its members.
+    pub(crate) fn may_have_resends(&self, device: &DeviceName, stores: &Stores) -> bool {
+        self.has_whole_fleet() && stores.area.device(device).is_some_and(|view| view.waiting > 0)
+    }
+
+    /// Marks the queued messages that repeat a peer's, so that they become dead letters when their device's move ends. The device
+    /// lacks them, because its move is refused if it has connected here.
+    pub(in crate::core) fn withdraw_resends(
+        &self,
+        queued: Vec<QueuedOrder>,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        let mut commit = Commit::default();
+        for QueuedOrder { record, device, trail } in queued {
+            if stores.exit_state.repeats_peers_order(&trail, &device, turn.now.wall_ms) {
+                stores.watched.supersede_queued(record, device, &mut commit);
+            }
+        }
+        turn.batch.commit(commit);
     }
 
     /// Puts a peer's duplicate to the queue that keeps those, at the queue manager that it came from.

@@ -13,7 +13,6 @@ use store::Id;
 use super::Placement;
 use super::sharding::{HUB_QUEUE, Queue};
 use super::transit::name;
-use crate::core::incidents::IncidentKind;
 use crate::core::undelivered::trail::trail_of;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -58,6 +57,60 @@ impl Placement {
             _ => Route::Immediate,
         }
     }
+
+    /// Predicts whether a message for a device or group would be refused as a resend.
+    pub(crate) fn predict_resend(
+        &self,
+        to: DeviceName,
+        message: &DeviceMessage,
+        stores: &Stores,
+        now_ms: u64,
+    ) -> Result<(), EnqueueError> {
+        if !to.is_class() && message.not_before_ms() > Some(now_ms) {
+            return Ok(());
+        }
+        check_resend(message, || self.route_to(to), stores, now_ms)
+    }
+
+    /// Does that for a device's put to a queue manager, or to another device. Returns the source whose outbox would take it.
+    pub(crate) fn predict_resent_put(
+        &self,
+        q_mgr: QMgrName,
+        message: &DeviceMessage,
+        stores: &Stores,
+        now_ms: u64,
+    ) -> Result<Option<String>, EnqueueError> {
+        let is_gateway = self.addressing.names.contains(&q_mgr);
+        let is_local = is_gateway || q_mgr == stores.queue_manager.name();
+        let is_device =
+            |name: &DeviceName| stores.area.has_device(name) || self.may_enrol_anywhere(name, stores);
+        let device = DeviceName::try_from(q_mgr).ok().filter(|name| !is_local && is_device(name));
+        let default = self.addressing.default_source.clone().filter(|_| !is_local && device.is_none());
+        let source = self.source_for(&q_mgr, stores).filter(|_| !is_gateway).or(default);
+        let route = || match (&source, device) {
+            (Some(source), _) => Route::Outbox(source.clone()),
+            (None, Some(device)) => self.route_to(device),
+            (None, None) => Route::of_put(message.queue, q_mgr, stores),
+        };
+        check_resend(message, route, stores, now_ms).map(|()| source)
+    }
+}
+
+/// Returns the message in transit that a message would overtake, and the error for that.
+fn find_overtaken(
+    message: &DeviceMessage,
+    route: impl Fn() -> Route,
+    stores: &Stores,
+    now_ms: u64,
+) -> Option<(Id, EnqueueError)> {
+    if message.annotation().is_none() || !stores.watched.has_any_in_transit() {
+        return None;
+    }
+    let is_overtaken = |first: &Id| unanswered_route(*first, stores).is_some_and(|it| !route().follows(&it));
+    trail_of(message, None).claims.into_iter().find_map(|claim| {
+        let first = stores.watched.overdue_with_key_of(&claim, now_ms).find(is_overtaken)?;
+        Some((first, EnqueueError::KeyInDoubt { exit: claim.exit, key: claim.key }))
+    })
 }
 
 /// Refuses a message that would overtake an earlier one with its key.
@@ -67,16 +120,7 @@ pub(super) fn check_resend(
     stores: &Stores,
     now_ms: u64,
 ) -> Result<(), EnqueueError> {
-    if message.annotation().is_none() || !stores.watched.has_any_in_transit() {
-        return Ok(());
-    }
-    for claim in trail_of(message, None).claims {
-        let firsts = stores.watched.overdue_with_key_of(&claim, now_ms);
-        if firsts.filter_map(|first| unanswered_route(first, stores)).any(|first| !route().follows(&first)) {
-            return Err(EnqueueError::KeyInDoubt { exit: claim.exit, key: claim.key });
-        }
-    }
-    Ok(())
+    find_overtaken(message, route, stores, now_ms).map_or(Ok(()), |(_, error)| Err(error))
 }
 
 /// Does that for a message that is about to be written. A device learns only a reason code, so `status` has the explanation.
@@ -85,11 +129,23 @@ pub(in crate::core) fn admit_resend(
     route: impl Fn(&Stores) -> Route,
     unit: &mut Unit<'_>,
 ) -> Result<(), EnqueueError> {
-    let checked = check_resend(message, || route(unit.stores), unit.stores, unit.turn.now.wall_ms);
-    checked.inspect_err(|error| {
-        let sender = name(&trail_of(message, None), message.descriptor.msg_id);
-        let description = format!("{sender} for {} was refused: {error}", message.queue);
-        unit.stores.incidents.push((IncidentKind::EarlyResend, description));
+    let overtaken = find_overtaken(message, || route(unit.stores), unit.stores, unit.turn.now.wall_ms);
+    let Some((first, error)) = overtaken else { return Ok(()) };
+    let sender = name(&trail_of(message, None), message.descriptor.msg_id);
+    let description = format!("{sender} for {} was refused: {error}", message.queue);
+    tracing::warn!(what = description, "a resend could have overtaken its first message");
+    unit.stores.watched.note_refused_resend(first, description);
+    Err(error)
+}
+
+/// Describes a refused resend, for as long as it would be refused again.
+pub(in crate::core) fn refused_resends_problem(stores: &Stores) -> Option<String> {
+    let mut current =
+        stores.watched.refused_resends().filter(|(first, _)| unanswered_route(*first, stores).is_some());
+    let (_, description) = current.next()?;
+    Some(match current.count() {
+        0 => description.to_owned(),
+        others => format!("{description}; the log has {others} more"),
     })
 }
 

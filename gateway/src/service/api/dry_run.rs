@@ -12,7 +12,7 @@ use qmgr::RouteOutcome;
 use super::exit_calls::{Detail, EMITTED_SHOWN_MAX, describe_call};
 use crate::clock;
 use crate::core::describe_gateway_queue_route;
-use crate::core::{Core, CoreHandle, Delivery, copy_for_exits};
+use crate::core::{Core, CoreHandle, Delivery, copy_for_exits, set_trail};
 use crate::device::{AddressingRules, wrap_message};
 use crate::schema::{MessageDirection, Problem, RouteReport, RouteRequest};
 use crate::settings::{Config, LOCAL_SOURCE, SourceQueues};
@@ -93,7 +93,7 @@ impl RouteContext {
             let origin = Origin::dry_run(device.as_str(), Direction::FromDevice);
             let (body, message) = wrap_message(origin, &device, content, q_mgr, self.device_rules, now_ms);
             let step = format!("Device {device} puts the message to {queue} at {}.", body.q_mgr);
-            return self.run(message, vec![step], detail).await;
+            return self.run(message, q_mgr.is_blank(), vec![step], detail).await;
         }
         let origin = self.origin(request.from.as_deref(), Origin::dry_run)?;
         let found = self.core.query(move |core| core.stores.queue_manager.explain_route(queue, q_mgr));
@@ -117,18 +117,19 @@ impl RouteContext {
         (content.descriptor.put_date, content.descriptor.put_time) = qmgr::put_date_time(now_ms);
         let (msg_desc, payload) = content.to_mq_with_descriptor(content.descriptor.clone());
         let header = Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc, ..Mqxqh::default() };
-        self.run(ExitMessage::wrap(origin, &header, &payload), steps, detail).await
+        self.run(ExitMessage::wrap(origin, &header, &payload), false, steps, detail).await
     }
 
     /// Runs a message through temporary instances of the exits, so that the running ones are not affected.
     async fn run(
         &self,
         message: ExitMessage,
+        has_blank_q_mgr: bool,
         steps: Vec<String>,
         detail: Detail,
     ) -> Result<RouteReport, Problem> {
         let chain = self.chain.start_temporary().await.map_err(Problem::refused)?;
-        let mut run = DryRun { context: self, chain, detail, steps };
+        let mut run = DryRun { context: self, chain, detail, steps, has_blank_q_mgr };
         let ends = run.route(&message).await;
         let started = run.chain.check_started();
         run.chain.term().await;
@@ -167,6 +168,8 @@ struct DryRun<'a> {
     chain: Chain,
     detail: Detail,
     steps: Vec<String>,
+    /// Whether it is a device's put that names no queue manager. The exits see the name of the embedded one.
+    has_blank_q_mgr: bool,
 }
 
 impl DryRun<'_> {
@@ -253,7 +256,18 @@ impl DryRun<'_> {
         };
         crate::source::address_to_origin(&mut passed, *q_mgr);
         let delivery = resolve_delivery(passed.clone(), &addressing, original, 0);
-        Ok(match crate::source::resolve_emitted(delivery, &passed, &queue_managers) {
+        let delivery = crate::source::resolve_emitted(delivery, &passed, &queue_managers);
+        if let Delivery::Device { device, message } = &delivery {
+            let device = *device;
+            let message = message.clone();
+            let predict = move |core: &Core| {
+                core.placement.predict_resend(device, &message, &core.stores, clock::now().wall_ms)
+            };
+            if let Err(error) = core.query(predict).await? {
+                return Ok(format!("undelivered: {error} ({})", error.reason()));
+            }
+        }
+        Ok(match delivery {
             Delivery::Device { device, message } if device.is_class() => {
                 let (route, is_delivered) =
                     super::groups::describe_route((core, self.context.hub.as_ref()), device).await?;
@@ -303,9 +317,23 @@ impl DryRun<'_> {
             true => Ok(()),
             false => core.placement.may_put(&device, &queue, q_mgr, &core.stores),
         };
-        Ok(match self.context.core.query(check).await? {
-            Ok(()) => format!("a put to {queue} at {q_mgr}"),
-            Err(forbidden) => format!("the put is refused: {forbidden}"),
+        if let Err(forbidden) = self.context.core.query(check).await? {
+            return Ok(format!("the put is refused: {forbidden}"));
+        }
+
+        let is_default = self.has_blank_q_mgr && q_mgr == self.context.q_mgr;
+        let target = if is_default { QMgrName::BLANK } else { q_mgr };
+        let mut message = DeviceMessage::new(queue, bytes::Bytes::new());
+        set_trail(&mut message, passed.trail());
+        let predict = move |core: &Core| {
+            core.placement.predict_resent_put(target, &message, &core.stores, clock::now().wall_ms)
+        };
+        Ok(match self.context.core.query(predict).await? {
+            Ok(Some(source)) if is_default => {
+                format!("a put to {queue} at the queue manager of source {source}")
+            }
+            Ok(_) => format!("a put to {queue} at {q_mgr}"),
+            Err(error) => format!("the put is refused: {error} ({})", error.reason()),
         })
     }
 }

@@ -21,12 +21,36 @@ impl WatchedMessages {
     }
 
     /// Notes that these outbox entries are being sent, or with `is_sent` false, that their receiver has not stored them.
-    pub(in crate::core) fn note_sent(&mut self, records: impl Iterator<Item = Id>, is_sent: bool) {
+    /// `commit` must be durable before they are sent.
+    pub(in crate::core) fn note_sent(
+        &mut self,
+        records: impl Iterator<Item = Id>,
+        is_sent: bool,
+        commit: &mut Commit,
+    ) {
         for record in records {
-            if let Some(message) = self.messages.get_mut(&record) {
+            if let Some(message) = self.messages.get_mut(&record)
+                && message.risks.in_transit.is_some()
+                && message.is_unsent == is_sent
+            {
                 message.is_unsent = !is_sent;
+                commit.changes.push(message.to_change(record));
             }
         }
+    }
+
+    pub(in crate::core) fn note_refused_resend(&mut self, first: Id, description: String) {
+        if let Some(message) = self.messages.get_mut(&first) {
+            message.refused_resend = Some(description);
+            self.refusing.insert(first);
+        }
+    }
+
+    /// Iterates over the messages in transit for which a resend was refused, and the descriptions of those refusals.
+    pub(in crate::core) fn refused_resends(&self) -> impl Iterator<Item = (Id, &str)> {
+        self.refusing
+            .iter()
+            .filter_map(|first| Some((*first, self.messages.get(first)?.refused_resend.as_deref()?)))
     }
 
     pub(in crate::core) fn may_have_arrived(&self, record: Id) -> bool {

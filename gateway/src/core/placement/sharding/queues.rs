@@ -321,7 +321,8 @@ impl Placement {
             self.settle_claims(false, stores, turn);
         }
         pull.deferred.iter().for_each(|id| _ = stores.outbox.hold(now, &name, Id::from_u64(*id)));
-        stores.watched.note_sent(pull.deferred.iter().map(|id| Id::from_u64(*id)), false);
+        let mut sent = Commit::default();
+        stores.watched.note_sent(pull.deferred.iter().map(|id| Id::from_u64(*id)), false, &mut sent);
         if pull.ends_delays {
             stores.outbox.end_delays(now, &name);
         }
@@ -350,7 +351,8 @@ impl Placement {
         if let Some(resend) = stores.watched.first_resend(entries.iter().map(|(id, _)| *id), now.wall_ms) {
             entries.truncate(resend);
         }
-        stores.watched.note_sent(entries.iter().map(|(id, _)| *id), true);
+        stores.watched.note_sent(entries.iter().map(|(id, _)| *id), true, &mut sent);
+        turn.batch.commit(sent);
         // Version 0.1.14 gives no reason, so an entry counts as arrived if it was last sent before its expiry.
         if !pull.knows_claims {
             entries.iter().for_each(|(id, _)| stores.watched.note_if_sent_too_late(*id, now.wall_ms));

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_wire::{QMgrName, QName};
+use mq_wire::{QMgrName, QName, Reason};
 use mqe::DeviceName;
 use mqe_exits::{Chain, Origin, Registry, StableId, Stage, Trail};
 use qmgr::{QueuePosition, RouteOutcome, TransactionalPut};
@@ -66,6 +66,10 @@ struct Batch<'a> {
     to_device: Option<DeviceName>,
     to_queue: Option<QName>,
     has_segments: bool,
+    /// Whether the chain has a `deduplicate` exit.
+    has_keys: bool,
+    /// Whether the latest submission bypasses that.
+    is_unchecked: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -122,6 +126,8 @@ impl<'a> Batch<'a> {
             request,
             selection,
             has_segments: false,
+            has_keys: config.exits.iter().any(|exit| exit.config.kind == mqe_exits::Deduplicate::KIND),
+            is_unchecked: false,
             submitter: Submitter {
                 exits: Exits::new(&config, Arc::clone(&backend.chain), false)
                     .with_budget(&backend.mq_server.incoming),
@@ -173,6 +179,7 @@ impl<'a> Batch<'a> {
                 outcome.succeeded += 1;
                 outcome.forwarded += u64::from(submitted == Submitted::Forwarded);
                 outcome.withdrawn += u64::from(submitted == Submitted::Withdrawn);
+                outcome.unchecked += u64::from(self.is_unchecked && submitted != Submitted::Withdrawn);
                 outcome.message_ids.push(letter.message_id.clone());
                 if !self.request.dry_run {
                     self.backend.dead_letters.forget(message.entry.id);
@@ -237,6 +244,7 @@ impl<'a> Batch<'a> {
         let record = letter.as_ref().and_then(|letter| self.record_of(letter, &mut destination));
 
         let Destination { queue, q_mgr, route } = destination;
+        self.check_bypass(&route, letter.as_ref(), record.as_ref())?;
         // Another gateway may drain that transmission queue, and have made the letter.
         let is_passed_on = matches!(route, RetryRoute::QueueManager(RouteOutcome::Remote { .. }));
         let (md, body) = match letter {
@@ -285,6 +293,29 @@ impl<'a> Batch<'a> {
                 Ok(Submission::Transfers(transfers))
             }
         }
+    }
+
+    /// Notes whether nothing checks a letter's key on its route. One that was refused as a possible duplicate needs `skip_exits` then.
+    fn check_bypass(
+        &mut self,
+        route: &RetryRoute,
+        letter: Option<&ParsedDeadLetter>,
+        record: Option<&LetterRecord>,
+    ) -> Result<(), Problem> {
+        let is_bypass = match route {
+            RetryRoute::QueueManager(_) => self.to_queue.is_some(),
+            // The keys of a changed message are checked without its exits.
+            _ => self.request.skip_exits && record.is_none_or(|record| record.trail.claims.is_empty()),
+        };
+        self.is_unchecked = self.has_keys && is_bypass;
+        let is_possible_duplicate =
+            letter.is_some_and(|letter| letter.header.reason == Reason::UOW_IN_PROGRESS);
+        if self.is_unchecked && is_possible_duplicate && !self.request.skip_exits {
+            return Err(Problem::refused(
+                "it may be a duplicate, and a redirect to a queue bypasses the exits; retry it, or add --skip-exits to put it unchecked",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns a letter's verified record, adjusted to the request. A put that needs the exits is routed to them.

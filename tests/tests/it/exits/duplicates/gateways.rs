@@ -582,15 +582,28 @@ fn resend_that_stays_behind_is_not_delivered_when_its_device_returns() {
 }
 
 #[test]
-fn move_reports_an_order_that_both_gateways_have_accepted() {
-    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
-    let [old, new] = &peers.gateways;
-    put_at(old, "GATE1", "DEV1", &["read", "waits"]);
-    assert_eq!(pull(old, "DEV1", 1), ["read"]);
-    put_at(new, "GATE2", "DEV1", &["waits", "read"]);
-    peers.move_device(0, "DEV1 --to GATE2").assert_success();
-    new.wait_until_problem("key m:read, first in message");
-    assert!(!new.problems().contains("such cases"));
+fn resend_that_has_created_its_device_at_a_peer_is_not_delivered() {
+    for persistence in [mq_wire::Persistence::PERSISTENT, mq_wire::Persistence::NOT_PERSISTENT] {
+        let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+        let [old, new] = &peers.gateways;
+        put_at(old, "GATE1", "DEV1", &["read", "waits"]);
+        assert_eq!(pull(old, "DEV1", 1), ["read"]);
+        let mut properties = Properties::default();
+        properties.set("order", "read".into()).unwrap();
+        let mut md = Mqmd { persistence, ..mq::persistent() };
+        let (description, data) =
+            prepend_properties(&properties, DataDescription::from_md(&md), &"read".into());
+        description.apply_to(&mut md);
+        app(new).put_md("ORDERS%DEV1", "GATE2", md, data).unwrap();
+        put_at(new, "GATE2", "DEV1", &["waits", "other"]);
+
+        peers.move_device(0, "DEV1 --to GATE2").assert_success();
+        put_at(new, "GATE2", "DEV1", &["read", "end"]);
+        assert_eq!(pull(new, "DEV1", 3), ["waits", "other", "end"]);
+        wait_for_depth(new, DEAD_LETTERS, 1);
+        fails(new, "dead-letters retry --all --yes", "duplicate");
+        assert!(!new.problems().contains("twice"));
+    }
 }
 
 #[test]

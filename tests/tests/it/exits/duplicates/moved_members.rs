@@ -256,3 +256,44 @@ fn waves_draw_only_the_members_that_need_the_order() {
     }
     assert_eq!(new.problems(), "");
 }
+
+#[test]
+fn member_that_was_added_before_its_move_gets_each_order_once() {
+    let peers = start_peers(DEDUPLICATE);
+    let [old, new] = &peers.gateways;
+    succeeds(new, "devices add DEV1", "");
+    succeeds(new, "groups add north DEV1", "");
+    let send = |gateway, name, order: &str, is_for_group| match is_for_group {
+        true => drop(put_to_group(gateway, name, order, "", "")),
+        false => put_at(gateway, name, "DEV1", &[order]),
+    };
+    let addresses = [(true, true), (true, false), (false, true)];
+    // A key of this length is a digest in the form that counts for one device.
+    let padding = "x".repeat(28);
+    let mut waiting = Vec::new();
+    for stage in ["read", "waits"] {
+        for (number, (is_first_for_group, is_resend_for_group)) in addresses.into_iter().enumerate() {
+            let order = format!("{stage}{number}{padding}");
+            send(old, "GATE1", &order, is_first_for_group);
+            send(new, "GATE2", &order, is_resend_for_group);
+            match stage {
+                "read" => assert_eq!(pull(old, "DEV1", 1), [order]),
+                _ => waiting.push(order),
+            }
+        }
+    }
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    put_at(new, "GATE2", "DEV1", &["end"]);
+    let mut orders = pull(new, "DEV1", 3);
+    orders.sort();
+    assert_eq!(orders, waiting);
+
+    // A retry must not bring back a withdrawn one.
+    assert_shell(new, "gw dead-letters retry --all --yes || true", true, "");
+    put_at(new, "GATE2", "DEV1", &["last"]);
+    assert_eq!(pull(new, "DEV1", 2), ["end", "last"]);
+    assert_eq!(
+        pull(new, "DEV3", 4),
+        ["read0", "read2", "waits0", "waits2"].map(|order| format!("{order}{padding}"))
+    );
+}

@@ -29,12 +29,19 @@ fn order_for_another_member_is_a_letter_until_the_first_has_its_outcome() {
         put(&shards[0], &format!("ORDERS%{other}"), "again", "--property order=1");
         wait_for_depth(&shards[0], DEAD_LETTERS, 1);
         shards[0].wait_until_problem("key m:1 was sent elsewhere");
+        let route = format!("route ORDERS%{other} GATE1 --property order=1");
+        succeeds(&shards[0], &route, "undelivered: exit deduplicate: an earlier message with its key m:1");
         shards[0].kill();
         shards[0].restart();
 
         let [hub, member] = [&shards[0], &shards[1]];
         fails(hub, "dead-letters retry --all --yes", "key m:1 was sent elsewhere");
         succeeds(hub, "dead-letters list --causes", "is then delivered unless it is a duplicate");
+        let redirect = "dead-letters redirect --all --yes --to-queue DEV.QUEUE.2";
+        fails(hub, redirect, "it may be a duplicate");
+        for bypass in [redirect, "dead-letters retry --all"] {
+            succeeds(hub, &format!("{bypass} --skip-exits --dry-run"), "without a check for duplicates");
+        }
         shards.links.refuse(|_| false);
         put(hub, &format!("ORDERS%{device}"), "end", "");
         assert_eq!(pull(member, &device, 1), ["end"]);
@@ -56,9 +63,31 @@ fn order_for_another_member_arrives_if_the_first_was_never_sent() {
     shards[0].wait_until_problem("M1");
     put_expiring_order(&shards[0], &device);
     shards[0].wait_until_transferred();
+    shards[0].kill();
+    shards[0].restart();
     wait_until_free(&shards[0], "m:1");
     put(&shards[0], &format!("ORDERS%{other}"), "again", "--property order=1");
     assert_eq!(pull(&shards[0], &other, 1), ["again"]);
+}
+
+#[test]
+fn restored_hub_assumes_that_the_first_was_sent_after_its_backup() {
+    let (mut shards, device) = start_with_proxy("");
+    let other = device_of(&shards, 0);
+    shards[1].kill();
+    put(&shards[0], &format!("ORDERS%{device}"), "last", "");
+    shards[0].wait_until_problem("M1");
+    put_expiring_order(&shards[0], &device);
+    shards[0].wait_until_transferred();
+    succeeds(&shards[0], "backup copy", "");
+    shards[0].destroy();
+    succeeds(&shards[0], "restore copy", "");
+    shards.restart(0);
+    shards[0].kill();
+    shards.restart(0);
+    wait_until_free(&shards[0], "m:1");
+    let route = format!("route ORDERS%{other} GATE1 --property order=1");
+    succeeds(&shards[0], &route, "key m:1 was sent elsewhere");
 }
 
 #[test]
@@ -125,12 +154,22 @@ fn put_is_refused_while_a_remote_queue_manager_may_have_committed_the_first() {
         wait_for_keys(&gateway, &["d:start"]);
         let local = local_queue(&gateway);
         assert_eq!(post_order(&gateway, "DEV1", &local, "1"), REFUSED);
+        assert!(gateway.problems().contains("key d:1 was sent elsewhere"));
+        let route = |address: &str| {
+            format!(
+                "route {} --direction from-device --from DEV1 --property order=1",
+                address.replace('@', " ")
+            )
+        };
+        succeeds(&gateway, &route(&local), "the put is refused: exit deduplicate");
+        succeeds(&gateway, &route("DEV.QUEUE.2"), "a put to DEV.QUEUE.2 at the queue manager of source hq");
         if is_committed {
             commit.forward_after_disconnect();
         } else {
             drop(commit);
         }
         wait_until_sent(&gateway);
+        assert!(!gateway.problems().contains("was sent elsewhere"));
         assert_eq!(post_order(&gateway, "DEV1", &local, "1"), 201);
         assert_eq!(gateway.depth("DEV.QUEUE.2"), u64::from(!is_committed));
     }
