@@ -107,13 +107,6 @@ impl<'a> Unit<'a> {
         self.stores.area.note_discarded_by_exit(None, &msg_id, &why);
     }
 
-    /// Counts a further attempt to get a message with these keys to its devices.
-    pub(super) fn add_attempt(&mut self, trail: &Trail) {
-        for claim in &trail.claims {
-            self.stores.exit_state.add_attempt(claim, self.id, self.turn.now.wall_ms);
-        }
-    }
-
     pub(super) fn change_claims(&mut self, claims: &[Claim], change: ClaimChange) {
         self.claim_changes.extend(claims.iter().map(|claim| (claim.clone(), change)));
     }

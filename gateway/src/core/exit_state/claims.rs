@@ -16,6 +16,9 @@ use super::{ExitState, Note, NoteTable, StateUse, Write};
 const TERM_KEY: &[u8] = b"current";
 /// The value of the private key of a group's resend, once the message that it repeats has taken the key back.
 const SHARED: &[u8] = b"shared";
+/// What one slot of a retried copy adds to a message's open slots. The retries thus have a count of their own, and a refusal that
+/// is reported twice cannot cancel the slots that the message itself has reached.
+const RETRIED_SLOT: u64 = 1 << 32;
 
 /// The outcome of a message that owns keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +28,8 @@ pub(crate) enum ClaimChange {
     Undelivered,
     /// No device in this number of slots has got it. The key is free once that holds for all slots in all attempts.
     Missed { slots: usize },
+    /// The same for the retry of a copy.
+    RetryMissed { slots: usize },
     /// It is parked for an unknown device.
     Parked,
     /// That device exists now, or the message has stayed here after all.
@@ -168,9 +173,15 @@ impl ExitState {
     /// Gives a message that has passed the exits earlier its keys, unless it has them here.
     pub(in crate::core) fn reclaim(&mut self, trail: &Trail, msg_id: MsgId, unit: UnitId, now_ms: u64) {
         for claim in &trail.claims {
-            if self.own_value(claim, unit, now_ms).is_none_or(|own| own.state != ClaimState::Held)
-                && !self.shares_key(trail, claim, Some(unit), now_ms)
-            {
+            if self.shares_key(trail, claim, Some(unit), now_ms) {
+                continue;
+            }
+            let own = self.own_value(claim, unit, now_ms);
+            if trail.is_retried_copy {
+                let earlier = |open| if own.is_some() { open } else { 0 };
+                self.change_open_slots(claim, |open| earlier(open) + attempt_of(trail), unit, now_ms);
+            }
+            if own.is_none_or(|own| own.state != ClaimState::Held) {
                 self.stage_claim(claim, Some(claim.value(msg_id, trail.sender())), unit, now_ms);
             }
         }
@@ -201,8 +212,9 @@ impl ExitState {
         let Some(mut value) = self.own_value(claim, unit, now_ms) else { return };
         let is_left_to_hub = change == ClaimChange::LeftToHub && value.checked_by.take().is_some();
         let state = match change {
-            ClaimChange::Missed { slots } if !self.add_missed(claim, slots, unit, now_ms) => return,
-            ClaimChange::Undelivered | ClaimChange::Missed { .. } => {
+            ClaimChange::Missed { slots } if !self.add_missed(claim, slots, 0, unit, now_ms) => return,
+            ClaimChange::RetryMissed { slots } if !self.add_missed(claim, 0, slots, unit, now_ms) => return,
+            ClaimChange::Undelivered | ClaimChange::Missed { .. } | ClaimChange::RetryMissed { .. } => {
                 return self.stage_claim(claim, None, unit, now_ms);
             }
             ClaimChange::Parked => ClaimState::Parked,
@@ -223,30 +235,43 @@ impl ExitState {
         }
     }
 
-    /// Counts a further attempt to reach the devices, such as a wave, if the message has its key.
-    pub(in crate::core) fn add_attempt(&mut self, claim: &Claim, unit: UnitId, now_ms: u64) {
-        if self.own_value(claim, unit, now_ms).is_some() {
-            self.change_open_slots(claim, |open| open + SLOTS, unit, now_ms);
+    /// Counts a further attempt to reach the devices, such as a wave, for the keys that the message has.
+    pub(in crate::core) fn add_attempt(&mut self, trail: &Trail, unit: UnitId, now_ms: u64) {
+        for claim in &trail.claims {
+            if self.own_value(claim, unit, now_ms).is_some() {
+                self.change_open_slots(claim, |open| open + attempt_of(trail), unit, now_ms);
+            }
         }
     }
 
     /// Counts slots whose devices have all missed an attempt. Returns whether no attempt has reached a device, or still can.
-    fn add_missed(&mut self, claim: &Claim, slots: usize, unit: UnitId, now_ms: u64) -> bool {
-        self.change_open_slots(claim, |open| open.saturating_sub(slots), unit, now_ms) == 0
+    fn add_missed(
+        &mut self,
+        claim: &Claim,
+        slots: usize,
+        retried_slots: usize,
+        unit: UnitId,
+        now_ms: u64,
+    ) -> bool {
+        let subtract = |open: u64| {
+            let retried = (open / RETRIED_SLOT).saturating_sub(retried_slots as u64);
+            retried * RETRIED_SLOT + (open % RETRIED_SLOT).saturating_sub(slots as u64)
+        };
+        self.change_open_slots(claim, subtract, unit, now_ms) == 0
     }
 
     /// Changes the number of slots, summed over a message's attempts, that are not known to have missed it.
     fn change_open_slots(
         &mut self,
         claim: &Claim,
-        change: impl FnOnce(usize) -> usize,
+        change: impl FnOnce(u64) -> u64,
         unit: UnitId,
         now_ms: u64,
-    ) -> usize {
+    ) -> u64 {
         let key = claim.private_key();
         let earlier = self.stored_open_slots(claim, Some(unit), now_ms);
-        let open = change(earlier.unwrap_or(SLOTS));
-        let count = (open != 0 && open != SLOTS).then(|| open.to_string().into());
+        let open = change(earlier.unwrap_or(SLOTS as u64));
+        let count = (open != 0 && open != SLOTS as u64).then(|| open.to_string().into());
         if earlier.is_some() || count.is_some() {
             self.stage_value(key, count, claim.ttl_s, unit, now_ms);
         }
@@ -254,10 +279,11 @@ impl ExitState {
     }
 
     pub(in crate::core) fn open_slots(&self, claim: &Claim, now_ms: u64) -> usize {
-        self.stored_open_slots(claim, None, now_ms).unwrap_or(SLOTS)
+        let open = self.stored_open_slots(claim, None, now_ms);
+        open.map_or(SLOTS, |open| (open / RETRIED_SLOT + open % RETRIED_SLOT) as usize)
     }
 
-    fn stored_open_slots(&self, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> Option<usize> {
+    fn stored_open_slots(&self, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> Option<u64> {
         str::from_utf8(&self.latest(&claim.private_key(), unit, now_ms)?).ok()?.parse().ok()
     }
 
@@ -320,6 +346,11 @@ impl ExitState {
         }
         self.staged.entry(unit).or_default().insert(key, write);
     }
+}
+
+/// Returns what one attempt adds to a message's open slots.
+fn attempt_of(trail: &Trail) -> u64 {
+    SLOTS as u64 * if trail.is_retried_copy { RETRIED_SLOT } else { 1 }
 }
 
 fn non_persistent_put(key: &StateKey, stored: &[u8]) -> Option<Claim> {

@@ -36,8 +36,11 @@ impl Placement {
         let first_op = unit.turn.batch.ops().len();
         let outcome = unit.stores.area.apply(now, admission, unit.id, &mut unit.turn.batch);
         let is_parked = intake == Intake::Park && !unit.stores.area.has_device(&device);
-        if outcome == EnqueueOutcome::Expired || is_parked && self.is_gateway_name(&device) {
+        if outcome == EnqueueOutcome::Expired {
             self.free_claims(Some(&trail_of(message, None)), unit);
+        } else if is_parked && self.is_gateway_name(&device) {
+            // The retry of a copy has not been counted, or its member has reported the refusal.
+            self.free_claims(Some(&trail_of(message, None)).filter(|trail| !trail.is_retried_copy), unit);
         } else {
             let stay = match is_parked {
                 true => Stay::Parked(device),
@@ -292,7 +295,7 @@ impl Placement {
     ) -> Result<(), EnqueueError> {
         let release = if unit.stores.area.has_older_reader() { release.for_older_reader() } else { release };
         if release.wave.is_some() && !release.is_early_end() {
-            unit.add_attempt(&trail_of(message, None));
+            unit.stores.exit_state.add_attempt(&trail_of(message, None), unit.id, unit.turn.now.wall_ms);
         } else if release.is_retained && message.to_mq(unit.turn.now.wall_ms).is_none() {
             self.free_claims(Some(&trail_of(message, None)), unit);
         }

@@ -74,10 +74,9 @@ impl Placement {
         }
         // The keys of a member's copy are those of the whole message, which other members may have.
         let change = match change {
-            ClaimChange::Undelivered if trail.is_retried_copy && self.sharding.is_some() => {
-                ClaimChange::Missed { slots: SLOTS }
-            }
-            ClaimChange::Missed { .. } => change,
+            ClaimChange::Undelivered if trail.is_retried_copy => ClaimChange::RetryMissed { slots: SLOTS },
+            ClaimChange::Missed { slots } if trail.is_retried_copy => ClaimChange::RetryMissed { slots },
+            ClaimChange::Missed { .. } | ClaimChange::RetryMissed { .. } => change,
             _ if trail.stage == Stage::Copy => return,
             change => change,
         };
@@ -87,10 +86,6 @@ impl Placement {
 
     /// Gives a retried message that has been accepted its keys again.
     pub(in crate::core) fn reclaim(&self, trail: &Trail, msg_id: MsgId, unit: &mut Unit<'_>) {
-        // Its member can still refuse it.
-        if trail.is_retried_copy && self.sharding.is_some() {
-            unit.add_attempt(trail);
-        }
         unit.stores.exit_state.reclaim(trail, msg_id, unit.id, unit.turn.now.wall_ms);
     }
 

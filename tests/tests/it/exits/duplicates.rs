@@ -342,6 +342,26 @@ fn group_message_keeps_its_key_unless_every_member_refuses_it() {
 }
 
 #[test]
+fn copy_that_is_parked_after_its_retry_does_not_free_the_key_of_its_group() {
+    with_and_without_members(
+        "[gateway]\nundelivered = 'park-all'\n[devices]\nmessages_max = 1\n",
+        |hub, _, [first, second]| {
+            succeeds(hub, &format!("groups add north {first} {second}"), "");
+            put(hub, &format!("ORDERS%{second}"), "filler", "");
+            put(hub, "ORDERS%/north", "first", "--property order=1");
+            assert_eq!(pull(hub, first, 1), ["first"]);
+            wait_for_depth(hub, DEAD_LETTERS, 1);
+            succeeds(hub, "re-drive", "");
+            wait::until("the parked copy", TIMEOUT, || (hub.status()["area"]["parked"] == 1).then_some(()));
+
+            put(hub, "ORDERS%/north", "again", "--property order=1");
+            put(hub, &format!("ORDERS%{first}"), "end", "");
+            assert_eq!(pull(hub, first, 1), ["end"]);
+        },
+    );
+}
+
+#[test]
 fn member_returns_a_parked_message_whose_key_is_taken() {
     let config = ["[devices]\nonboarding = 'listed'\n", REWRITE, DEDUPLICATE].concat();
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });

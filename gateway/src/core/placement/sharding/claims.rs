@@ -72,8 +72,10 @@ impl Placement {
         }
 
         // A member may free a key that the hub keeps, because the hub checks every put again.
-        if matches!(change, ClaimChange::Undelivered | ClaimChange::Missed { .. })
-            && let Some(number) = trail.claims.iter().find_map(|claim| claim.checked_by)
+        if matches!(
+            change,
+            ClaimChange::Undelivered | ClaimChange::Missed { .. } | ClaimChange::RetryMissed { .. }
+        ) && let Some(number) = trail.claims.iter().find_map(|claim| claim.checked_by)
             && let Some(member) = member_with(number, &sharding.topology)
             && sharding.topology.serving().any(|name| name == member.name)
         {
