@@ -18,6 +18,7 @@ use crate::core::bodies::{BodyBudget, MemoryPermit, read_blocking, read_shareabl
 use crate::core::copies::{Copies, CopyOutcomes, GroupMessage, ProcessedPage};
 use crate::core::jobs::Jobs;
 use crate::core::placement::Placement;
+use crate::core::placement::peer_claims::is_order;
 use crate::core::storage::Storage;
 use crate::core::turn::Turn;
 use crate::core::undelivered::letter::DeadLetter;
@@ -209,8 +210,12 @@ fn put_pending_report(
     match pending {
         PendingReport::DeadLetter(reason) => {
             let mut letter = DeadLetter::for_device(&message, device, reason, unit.turn.now.wall_ms);
-            if reason == Reason::UNKNOWN_REMOTE_Q_MGR
-                && let Some(duplicate) = letter.trail().and_then(|trail| unit.find_duplicate(trail))
+            let now_ms = unit.turn.now.wall_ms;
+            if matches!(reason, Reason::UNKNOWN_REMOTE_Q_MGR | mqe_exits::STOPPED_BY_MSG_EXIT)
+                && let Some(trail) =
+                    letter.trail().filter(|trail| reason == Reason::UNKNOWN_REMOTE_Q_MGR || is_order(trail))
+                && let Some(duplicate) =
+                    unit.stores.exit_state.find_duplicate_for(trail, Some(*device), Some(unit.id), now_ms)
             {
                 letter =
                     letter.explained(Some(format!("{duplicate}; this letter is a duplicate, so discard it")));

@@ -50,6 +50,7 @@ struct Progress {
     succeeded: u64,
     forwarded: u64,
     withdrawn: u64,
+    unchecked: u64,
     failed: u64,
     /// How many of the failures may have taken effect.
     unknown: u64,
@@ -223,6 +224,7 @@ impl Progress {
                 self.succeeded += count("succeeded");
                 self.forwarded += count("forwarded");
                 self.withdrawn += count("withdrawn");
+                self.unchecked += count("unchecked");
                 self.failed += count("failed");
                 self.unknown += count("unknown");
                 self.failures.extend_from_slice(items(&batch["failures"]));

@@ -15,7 +15,6 @@ use tokio::sync::oneshot;
 use super::Devices;
 use crate::core::exit_state::{KeyCollisions, MovingKeys};
 use crate::core::placement::Placement;
-use crate::core::placement::peer_claims::QueuedOrder;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
 use crate::core::undelivered::trail::rename_gateway;
@@ -48,8 +47,6 @@ pub(crate) enum PeerCommand {
     /// Stores the keys of devices whose END follows. The response to that shows that they are durable. Returns those that must
     /// wait, and the devices that may have resends here.
     ImportKeys { keys: MovingKeys, responder: oneshot::Sender<(MovingKeys, KeyCollisions)> },
-    /// Withdraws the queued messages that repeat a peer's.
-    WithdrawResends { queued: Vec<QueuedOrder>, responder: oneshot::Sender<()> },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
     /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
@@ -120,10 +117,6 @@ impl Devices {
                 let undecided = stores.exit_state.take_undecided(&mut keys);
                 let collisions = stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch);
                 reply(responder, (undecided, collisions));
-            }
-            PeerCommand::WithdrawResends { queued, responder } => {
-                placement.withdraw_resends(queued, stores, turn);
-                reply(responder, ());
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());

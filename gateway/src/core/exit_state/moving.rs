@@ -276,21 +276,24 @@ impl ExitState {
         })
     }
 
-    /// Returns whether a queued message repeats a peer's message for its device. The keys from here are no evidence, or two messages
+    /// Finds a peer's message for the same device that a queued message repeats. The keys from here are no evidence, or two messages
     /// could each be withdrawn for the other.
-    pub(in crate::core) fn repeats_peers_order(
+    pub(in crate::core) fn find_first_at_peer(
         &self,
         trail: &Trail,
         device: &DeviceName,
         now_ms: u64,
-    ) -> bool {
-        trail.claims.iter().filter(|claim| claim.remaining_s(now_ms) > 0).any(|claim| {
-            let Some(stored) = self.locate(claim, None, now_ms).1 else { return false };
-            let Some(value) = ClaimValue::decode(&stored) else { return false };
+    ) -> Option<Duplicate> {
+        trail.claims.iter().filter(|claim| claim.remaining_s(now_ms) > 0).find_map(|claim| {
+            let (key, stored) = self.locate(claim, None, now_ms);
+            let stored = stored?;
+            let value = ClaimValue::decode(&stored)?;
             match claim.own_value(&stored) {
-                Some(_) if value.is_from_peer() => false,
-                None if value.is_from_peer() && value.is_for(device.as_str()) => true,
-                _ => self.shared.find_set_aside(claim, device.as_str(), None, now_ms).is_some(),
+                Some(_) if value.is_from_peer() => None,
+                None if value.is_from_peer() && value.is_for(device.as_str()) => {
+                    Some(Duplicate::new(key, stored, &value))
+                }
+                _ => self.shared.find_set_aside(claim, device.as_str(), None, now_ms),
             }
         })
     }

@@ -87,7 +87,7 @@ pub(in crate::core) struct Confirmation {
     pub(in crate::core) checks_copies: bool,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Watched {
     trail: Trail,
     #[serde(flatten)]
@@ -365,14 +365,6 @@ impl WatchedMessages {
                 }
             }
         }
-    }
-
-    /// Does that for a message that was queued before its device's move began. Its keys stay as they are.
-    pub(in crate::core) fn supersede_queued(&mut self, record: Id, device: DeviceName, commit: &mut Commit) {
-        let mut message = self.remove(record, &mut Commit::default()).unwrap_or_default();
-        message.risks.moving_device = Some(device.to_string());
-        self.insert(record, message);
-        self.mark_superseded(record, false, commit);
     }
 
     /// Makes dead letters of those messages, which would otherwise be delivered once their devices are added.

@@ -15,6 +15,7 @@ use super::operate::OperationResult;
 use super::scan::DeviceScan;
 use crate::core::event_loop::Core;
 use crate::core::operator::scheduled::ScheduledBacklog;
+use crate::core::placement::peer_claims::QueuedOrder;
 use crate::core::turn::{Turn, reply};
 use crate::schema::{Problem, RemoveMode, Scope, StatusReport, human};
 
@@ -84,6 +85,8 @@ pub(crate) enum MessageOperation {
     Remove { name: String, force: bool, dry_run: bool, responder: ResultSender<String> },
     /// Cancels one message that has no delivery record, if it is waiting.
     Cancel { id: Id, responder: ResultSender<()> },
+    /// Withdraws those of an arriving device's messages that repeat one from its previous gateway.
+    WithdrawResends { orders: Vec<QueuedOrder>, responder: ResultSender<()> },
 }
 
 /// A message's details, with a reference to its body.
@@ -232,6 +235,13 @@ impl Core {
                         responder,
                         ready.map(|()| self.stores.area.cancel_untracked(&device, id, &mut turn.batch)),
                     );
+                    continue;
+                }
+                MessageOperation::WithdrawResends { orders, responder } => {
+                    for order in orders.iter().filter(|_| ready.is_ok()) {
+                        order.withdraw_if_resend(&device, &mut self.stores, turn);
+                    }
+                    reply(responder, ready);
                     continue;
                 }
                 MessageOperation::Remove { name, force, dry_run: true, responder } => {

@@ -174,6 +174,16 @@ impl Core {
                 let detail = format!("{detail}; this letter is a duplicate, so discard it");
                 return Err(SubmitError::Refused { reason: mqe_exits::STOPPED_BY_MSG_EXIT, detail });
             }
+            if let Delivery::DevicePut { body, .. } = &transfer.delivery
+                && let Err(error) = self.placement.predict_resent_put(
+                    body.q_mgr,
+                    &body.message,
+                    &self.stores,
+                    turn.now.wall_ms,
+                )
+            {
+                return Err(SubmitError::Refused { reason: error.reason(), detail: error.to_string() });
+            }
             match is_withdrawn(&transfer.delivery, intake, &self.placement, &self.stores, turn) {
                 Ok(true) => outcome = Submitted::Withdrawn,
                 Err(EnqueueError::NotInMemory { device })

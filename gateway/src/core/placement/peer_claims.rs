@@ -8,9 +8,9 @@ use mqe::area::{Area, Arrival, Arrivals, Role};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName, Uid};
-use mqe_exits::{Claim, Stage, Trail};
+use mqe_exits::{Claim, STOPPED_BY_MSG_EXIT, Stage, Trail};
 use qmgr::{Rights, TransactionalPut};
-use store::{Commit, Id};
+use store::Id;
 
 use super::Placement;
 use crate::core::exit_state::{ClaimChange, Risks};
@@ -52,14 +52,30 @@ impl LeavingOrder {
 #[derive(Debug)]
 pub(crate) struct QueuedOrder {
     record: Id,
-    device: DeviceName,
+    msg_id: MsgId,
     trail: Trail,
 }
 
 impl QueuedOrder {
-    pub(crate) fn of(record: Id, device: DeviceName, message: &DeviceMessage) -> Option<Self> {
+    pub(crate) fn of(record: Id, message: &DeviceMessage) -> Option<Self> {
         let trail = trail_of(message, None);
-        (!trail.claims.is_empty() && trail.sender().is_none()).then_some(Self { record, device, trail })
+        let msg_id = message.descriptor.msg_id;
+        (!trail.claims.is_empty() && trail.sender().is_none()).then_some(Self { record, msg_id, trail })
+    }
+
+    /// Withdraws the message if it repeats a peer's. Its device lacks it, because a move is refused if that has connected here.
+    pub(in crate::core) fn withdraw_if_resend(
+        &self,
+        device: &DeviceName,
+        stores: &mut Stores,
+        turn: &mut Turn,
+    ) {
+        if let Some(first) = stores.exit_state.find_first_at_peer(&self.trail, device, turn.now.wall_ms)
+            && stores.area.withdraw_resend(device, self.record, STOPPED_BY_MSG_EXIT, &mut turn.batch)
+        {
+            let why = stores.exit_state.discard(&first);
+            stores.area.note_discarded_by_exit(None, &self.msg_id, &why);
+        }
     }
 }
 
@@ -207,23 +223,6 @@ impl Placement {
         self.has_whole_fleet() && stores.area.device(device).is_some_and(|view| view.waiting > 0)
     }
 
-    /// Marks the queued messages that repeat a peer's, so that they become dead letters when their device's move ends. The device
-    /// lacks them, because its move is refused if it has connected here.
-    pub(in crate::core) fn withdraw_resends(
-        &self,
-        queued: Vec<QueuedOrder>,
-        stores: &mut Stores,
-        turn: &mut Turn,
-    ) {
-        let mut commit = Commit::default();
-        for QueuedOrder { record, device, trail } in queued {
-            if stores.exit_state.repeats_peers_order(&trail, &device, turn.now.wall_ms) {
-                stores.watched.supersede_queued(record, device, &mut commit);
-            }
-        }
-        turn.batch.commit(commit);
-    }
-
     /// Puts a peer's duplicate to the queue that keeps those, at the queue manager that it came from.
     pub(super) fn keep_duplicate_order(
         &self,
@@ -254,7 +253,7 @@ pub(super) fn kept_on(trail: &Trail) -> Option<QName> {
 }
 
 /// Returns whether a message is from MQ and has keys of its own, unlike the copy of a group's message.
-pub(super) fn is_order(trail: &Trail) -> bool {
+pub(in crate::core) fn is_order(trail: &Trail) -> bool {
     !trail.claims.is_empty() && trail.stage == Stage::FromMq && !trail.is_retried_copy
 }
 

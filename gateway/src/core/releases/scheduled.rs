@@ -14,6 +14,7 @@ use super::{Content, Obstacle, RETRY_DELAY, Releases};
 use crate::clock;
 use crate::core::exit_state::ClaimChange;
 use crate::core::placement::Placement;
+use crate::core::placement::peer_claims::is_order;
 use crate::core::placement::sharding::Sender;
 use crate::core::undelivered::letter::{DeadLetter, to_mq_even_if_expired};
 use crate::core::undelivered::policy::{Cause, Custody, Fallbacks, RefusalSource, Verdict};
@@ -83,13 +84,22 @@ impl Releases {
             placement.record_refused(to, &content.message, CopyState::Discarded, unit);
             return Ok(());
         }
-        if kept.due_ms == Some(Scheduled::RETURNED_MS) {
-            let wall_ms = unit.turn.now.wall_ms;
-            let duplicate = unit.stores.exit_state.find_duplicate(&trail, None, wall_ms);
+        let wall_ms = unit.turn.now.wall_ms;
+        let state = &unit.stores.exit_state;
+        // Its device may have come from a peer since it was put.
+        let first_at_peer = is_order(&trail).then(|| state.find_earlier_copy(&trail, &to, wall_ms)).flatten();
+        if kept.due_ms == Some(Scheduled::RETURNED_MS) || first_at_peer.is_some() {
+            let duplicate = first_at_peer.or_else(|| state.find_duplicate(&trail, None, wall_ms));
             // The message that has taken its key may have freed it again.
             let has_lost_key = unit.stores.watched.is_superseded(kept.id)
                 || unit.stores.exit_state.has_lost_key(&trail, wall_ms);
-            let reason = if has_lost_key { Reason::UNKNOWN_REMOTE_Q_MGR } else { Reason::Q_DELETED };
+            let reason = if duplicate.is_some() && unit.stores.area.has_device(&to) {
+                mqe_exits::STOPPED_BY_MSG_EXIT
+            } else if has_lost_key {
+                Reason::UNKNOWN_REMOTE_Q_MGR
+            } else {
+                Reason::Q_DELETED
+            };
             let letter = DeadLetter::for_device(content.original(), &to, reason, wall_ms)
                 .explained(duplicate.map(|it| it.to_string()));
             placement.dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)?;

@@ -200,18 +200,30 @@ impl Scenario {
         }
     }
 
-    /// Adds `deduplicate`, and gives some messages the key of the previous one with the same recipients.
+    /// Adds `deduplicate`, and gives some messages the key of the previous one with the same recipients. On a sharded gateway, the
+    /// resend of one that expires can be for another device, and so take another route.
     fn add_duplicates(&mut self) {
         self.features.insert(Deduplication);
         self.exit_settings.insert_str(0, "[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:number'\n");
 
+        let is_sharded = self.has(Sharding);
         let mut unpaired: Vec<(Route, usize)> = Vec::new();
+        let mut expiring: Option<usize> = None;
         for message in &mut self.messages {
             // A version, or an exit that emits or redirects, decides on its own who gets what.
             let has_own_recipients = message.route == Route::ToTills
                 || matches!(message.exit, ExitAction::Emit | ExitAction::Redirect(_));
             if !message.has_property || message.is_emitted || has_own_recipients {
                 continue;
+            }
+            if is_sharded && matches!(message.route, Route::ToDevice(device) if device != UNKNOWN_DEVICE) {
+                message.duplicates = expiring.take();
+                if message.duplicates.is_none() && message.expiry.is_some() {
+                    expiring = Some(message.number);
+                }
+                if message.duplicates.is_some() || expiring.is_some() {
+                    continue;
+                }
             }
             match unpaired.iter().position(|(route, _)| *route == message.route) {
                 Some(index) => message.duplicates = Some(unpaired.remove(index).1),

@@ -76,6 +76,14 @@ impl<'a> Model<'a> {
         !self.was_read(message) && (holds_key || self.was_read(other))
     }
 
+    /// Returns whether the other message with its key is for another device, and has expired before this one's end.
+    pub(super) fn may_overtake_its_first(&self, message: &Message) -> bool {
+        let end = self.timeline(message).life.end;
+        self.other_with_key(message).is_some_and(|other| {
+            other.route != message.route && self.expiry_time(other).is_some_and(|expired| expired <= end)
+        })
+    }
+
     /// Returns whether a stay in the device store can have been in a device's queue, and not only in the schedule, the park area
     /// or the queue of a group whose members have all refused it.
     fn is_in_device_queue(&self, message: &Message, stay: Period) -> bool {

@@ -297,6 +297,12 @@ impl Model<'_> {
                 .global
                 .iter()
                 .any(|entry| entry.event == Event::DeviceRemovalRequested && entry.at <= life.end);
+        // A resend that waits for its device to arrive is returned, where otherwise it would be discarded.
+        let is_early_resend = || {
+            device == Some(ROAMING_DEVICE)
+                && self.occurred_in(life, |event| *event == Event::ReturnStarted)
+                && self.may_be_discarded_as_duplicate(message)
+        };
 
         match reason {
             _ if self.may_be_set_aside_for(message, reason) => true,
@@ -323,14 +329,9 @@ impl Model<'_> {
                 is_removed
                     || self.applied_in(life, &Event::RefuseNewMessages { device }, &Event::Enabled { device })
             }),
-            Reason::UNKNOWN_REMOTE_Q_MGR => {
-                // A resend that waits for its device to arrive is returned, where otherwise it would be discarded.
-                let is_early_resend = device == Some(ROAMING_DEVICE)
-                    && self.occurred_in(life, |event| *event == Event::ReturnStarted)
-                    && self.may_be_discarded_as_duplicate(message);
-                device == Some(UNKNOWN_DEVICE) || is_removed || is_early_resend
-            }
+            Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || is_removed || is_early_resend(),
             Reason::Q_DELETED => is_removed,
+            Reason::UOW_IN_PROGRESS => self.may_overtake_its_first(message),
             // A parked letter is put again with the descriptor that its exit has left.
             Reason::MSG_TYPE_ERROR => {
                 message.exit == ExitAction::Invalidate && self.park_releases(message) > 0
@@ -348,7 +349,7 @@ impl Model<'_> {
                 Reaction::Release(times) => times >= RELEASES_MAX,
                 reaction => matches!(reaction, Reaction::Crash | Reaction::Ignore),
             },
-            STOPPED_BY_MSG_EXIT => is_stopped || self.may_exceed_retry_limit(message),
+            STOPPED_BY_MSG_EXIT => is_stopped || is_early_resend() || self.may_exceed_retry_limit(message),
             _ => is_stopped && matches!(message.exit, ExitAction::Fail(_) | ExitAction::Stall(_)),
         }
     }

@@ -602,7 +602,8 @@ fn resend_that_has_created_its_device_at_a_peer_is_not_delivered() {
         assert_eq!(pull(new, "DEV1", 3), ["waits", "other", "end"]);
         wait_for_depth(new, DEAD_LETTERS, 1);
         fails(new, "dead-letters retry --all --yes", "duplicate");
-        assert!(!new.problems().contains("twice"));
+        let causes = run_tool(new, &["dead-letters", "list", "--causes"]);
+        assert!(causes.contains("is a duplicate") && !causes.contains("add the device"), "{causes}");
     }
 }
 
@@ -615,6 +616,8 @@ fn acknowledged_duplicate_at_a_member_is_safe_from_restarts_of_the_hub() {
     wait_for_empty_queue(&shards);
     shards[0].kill();
     publish_at_qos_0(&shards[1], &device, "2");
+    // Nothing acknowledges that put, so the next ones could overtake it.
+    wait_for_keys(&shards[1], &["d:1", "d:2"]);
     for order in ["1", "2", "2"] {
         assert_eq!(post_order(&shards[1], &device, "DEV.QUEUE.1", order), 201);
     }

@@ -11,7 +11,21 @@ use super::*;
 /// Puts an order to the group, with its key and `suffix` as the text.
 fn put_to_group(gateway: &Service, name: &str, order: &str, suffix: &str, options: &str) -> String {
     let put = format!("amqsput ORDERS%/north {name} --json --property order={order} {options}");
-    let output = assert_shell(gateway, &format!("printf {order}{suffix} | gw {put}"), true, "");
+    put_text(gateway, name, &format!("{order}{suffix}"), &put)
+}
+
+fn put_with(gateway: &Service, name: &str, to: &str, order: &str, options: &str) -> String {
+    put_text(
+        gateway,
+        name,
+        order,
+        &format!("amqsput ORDERS%{to} {name} --json --property order={order} {options}"),
+    )
+}
+
+/// Runs a put, waits until the gateway has taken its message, and returns the MsgId.
+fn put_text(gateway: &Service, name: &str, text: &str, put: &str) -> String {
+    let output = assert_shell(gateway, &format!("printf {text} | gw {put}"), true, "");
     wait_for_depth(gateway, name, 0);
     serde_json::from_str::<serde_json::Value>(&output).unwrap()["message_id"].as_str().unwrap().to_owned()
 }
@@ -288,12 +302,75 @@ fn member_that_was_added_before_its_move_gets_each_order_once() {
     orders.sort();
     assert_eq!(orders, waiting);
 
-    // A retry must not bring back a withdrawn one.
-    assert_shell(new, "gw dead-letters retry --all --yes || true", true, "");
+    fails(new, "dead-letters retry --all --yes --skip-exits", "0 dead letters queued");
     put_at(new, "GATE2", "DEV1", &["last"]);
     assert_eq!(pull(new, "DEV1", 2), ["end", "last"]);
     assert_eq!(
         pull(new, "DEV3", 4),
         ["read0", "read2", "waits0", "waits2"].map(|order| format!("{order}{padding}"))
     );
+}
+
+/// Starts peers that both have DEV1 in their group.
+fn start_with_member_at_both() -> Peers {
+    let peers = start_peers(DEDUPLICATE);
+    succeeds(&peers.gateways[1], "devices add DEV1", "");
+    succeeds(&peers.gateways[1], "groups add north DEV1", "");
+    peers
+}
+
+#[test]
+fn resend_ahead_of_its_device_replaces_no_version_that_moves() {
+    let peers = start_with_member_at_both();
+    let [old, new] = &peers.gateways;
+    let routes = [("DEV1", "DEV1"), ("/north", "/north"), ("/north", "DEV1"), ("DEV1", "/north")];
+    let mut expected = Vec::new();
+    for stage in ["read", "waits"] {
+        for (number, (first, _)) in routes.into_iter().enumerate() {
+            let order = format!("{stage}{number}");
+            put_with(old, "GATE1", first, &order, &format!("--property mqe_replace={order}"));
+            if stage == "read" {
+                assert_eq!(pull(old, "DEV1", 1), [order]);
+            } else {
+                expected.push(order);
+            }
+        }
+    }
+    for (number, (first, resend)) in routes.into_iter().enumerate() {
+        let newer = format!("newer{number}");
+        put_with(old, "GATE1", first, &newer, &format!("--property mqe_replace=read{number}"));
+        expected.push(newer);
+        for order in [format!("read{number}"), format!("waits{number}")] {
+            put_with(new, "GATE2", resend, &order, &format!("--property mqe_replace={order}"));
+        }
+    }
+
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    put_at(new, "GATE2", "DEV1", &["end"]);
+    let mut orders = pull(new, "DEV1", expected.len());
+    orders.sort();
+    expected.sort();
+    assert_eq!(orders, expected);
+    assert_eq!(pull(new, "DEV1", 1), ["end"]);
+}
+
+#[test]
+fn resend_that_is_scheduled_or_current_before_the_move_is_neither_sent_nor_a_failure() {
+    let peers = start_with_member_at_both();
+    let [old, new] = &peers.gateways;
+    let current = "--property mqe_replace=list --property mqe_retain=true";
+    put_with(old, "GATE1", "/north", "list", current);
+    put_with(old, "GATE1", "/north", "timed", "");
+    assert_eq!(pull(old, "DEV1", 2), ["list", "timed"]);
+    let list = put_with(new, "GATE2", "/north", "list", current);
+    let due = SystemTime::now() + std::time::Duration::from_secs(3);
+    let due_ms = due.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
+    put_with(new, "GATE2", "DEV1", "timed", &format!("--property mqe_not_before={due_ms}"));
+
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    wait_for_depth(new, DEAD_LETTERS, 1);
+    put_at(new, "GATE2", "DEV1", &["end"]);
+    assert_eq!(pull(new, "DEV1", 1), ["end"]);
+    crate::rollouts::wait_for_report(new, &list, "/copies", 1);
+    assert!(!new.problems().contains("DEV1"), "{}", new.problems());
 }

@@ -104,6 +104,10 @@ fn members_put_does_not_overtake_one_that_a_channel_has_in_doubt() {
     wait_for_depth(hub, DEAD_LETTERS, 1);
     hub.wait_until_problem("key d:1 was sent elsewhere");
 
+    for options in ["--dry-run", "--yes"] {
+        fails(hub, &format!("dead-letters retry --all {options}"), "key d:1 was sent elsewhere");
+    }
+
     drop(confirmation);
     wait_for_keys(hub, &["d:1"]);
     fails(hub, "dead-letters retry --all --yes", "this letter is a duplicate");

@@ -37,6 +37,8 @@ pub(crate) enum Outcome {
     PutAgain,
     /// It was parked, and the same unit stores it for another device.
     Redirected,
+    /// It is a copy that its device would not have got, had its keys arrived from a peer earlier.
+    Omitted,
     /// It was parked, and goes to the new owner of its slot.
     Rerouted,
     /// The device's new gateway has it.
@@ -59,7 +61,9 @@ impl Outcome {
             Self::Rejected(_) => Counter::Rejected,
             Self::DeadLettered(_) | Self::Undeliverable(_) => Counter::DeadLettered,
             Self::Displaced => Counter::Displaced,
-            Self::Purged | Self::Replaced | Self::Cancelled | Self::Discarded(_) => Counter::Purged,
+            Self::Purged | Self::Replaced | Self::Cancelled | Self::Omitted | Self::Discarded(_) => {
+                Counter::Purged
+            }
             Self::Forced(_) => Counter::Forced,
             Self::Returned | Self::PutAgain | Self::Redirected => Counter::Returned,
             Self::Moved | Self::Rerouted => Counter::Moved,
@@ -88,6 +92,7 @@ impl Outcome {
             Self::Replaced => Some(TraceEventKind::REPLACED),
             Self::Cancelled => Some(TraceEventKind::CANCELLED),
             Self::Redirected => Some(TraceEventKind::REDIRECTED),
+            Self::Omitted => Some(TraceEventKind::Discarded(None)),
             Self::RolledBack | Self::HeldAgain => Some(TraceEventKind::Withdrawn),
             // Every discard gets its event, and its reported state, when its letter is read.
             Self::Discarded(_) => None,

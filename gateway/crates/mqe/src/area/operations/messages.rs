@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
+use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
-use crate::area::Area;
 use crate::area::common::{DeviceNumber, OnboardError, PendingReport};
 use crate::area::messages::{KeptMessage, Outcome, PurgeSummary, Scheduled, Transaction};
+use crate::area::{Area, Role};
 use crate::{DeviceName, Now, Uid};
 
 /// The maximum number of parked messages removed in one call.
@@ -132,6 +133,25 @@ impl Area {
             self.messages.commit(tx, batch);
         }
         true
+    }
+
+    /// Removes an arriving device's waiting message that repeats one from its previous gateway. It becomes a dead letter with this
+    /// reason, unless it is a copy of a group's message. Returns whether it has removed such a copy. The queue must be loaded.
+    #[doc(hidden)]
+    pub fn withdraw_resend(
+        &mut self,
+        device: &DeviceName,
+        id: Id,
+        reason: Reason,
+        batch: &mut Batch,
+    ) -> bool {
+        let Some(owner) = self.registry.find(device).filter(|it| it.role() == Role::Arriving) else {
+            return false;
+        };
+        let mut tx = Transaction::default();
+        let is_copy = self.messages.withdraw_resend(owner, id, reason, &mut tx);
+        self.messages.commit(tx, batch);
+        is_copy
     }
 
     /// Returns the number of pending reports.

@@ -5,10 +5,12 @@
 
 use std::time::{Duration, Instant};
 
+use mq_wire::Reason;
 use store::{Batch, Id};
 
 use super::Tracking;
 use super::record::{CopyRef, CopyState};
+use super::replace::Slot;
 use crate::area::common::DeviceNumber;
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -54,6 +56,38 @@ impl Messages {
         {
             self.finish_id(to, id, Outcome::Cancelled, tx);
         }
+    }
+
+    /// Removes a waiting message that repeats one from its device's previous gateway, so that it outranks no version. A copy of a
+    /// group's message is no longer counted, and any other message becomes a dead letter with this reason. Returns whether it was
+    /// such a copy.
+    pub(crate) fn withdraw_resend(
+        &mut self,
+        to: &Recipient,
+        id: Id,
+        reason: Reason,
+        tx: &mut Transaction,
+    ) -> bool {
+        if self.may_have_message(to.number, id) {
+            return false;
+        }
+        let Some(message) = self.take_waiting(to, id) else { return false };
+        let records = &self.tracking.records;
+        let found = records.find(id).and_then(|at| Some((at, records.get(at.record)?)));
+        let copy = found.filter(|(_, record)| record.address.is_class()).map(|(at, _)| at);
+        let indexed = found.map(|(at, record)| (Slot::new(to.number, record), at));
+        self.finish(
+            message,
+            if copy.is_some() { Outcome::Omitted } else { Outcome::Undeliverable(reason) },
+            tx,
+        );
+        if let Some((slot, at)) = indexed {
+            self.tracking.records.forget_replaceable(slot, at);
+        }
+        let Some(at) = copy else { return false };
+        self.tracking.records.update(at, |copy| copy.has_returned = true);
+        self.note_omitted(at.record);
+        true
     }
 
     /// Gives a copy this outcome if it is waiting. Returns whether it is still pending.

@@ -175,6 +175,7 @@ impl Messages {
             Outcome::Forced(None) if is_withheld && !is_waiting => {
                 tracking.on_copy_dropped(at.record, number, Outcome::Cancelled);
             }
+            Outcome::Omitted => {}
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
             _ => tracking.versions.set_receipt_unless_held(version, number, Receipt::Stopped),
         }
