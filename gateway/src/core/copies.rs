@@ -134,6 +134,12 @@ impl Copies {
         page.take_if(|page| page.is_exhausted);
         let was_begun = stores.area.pending_report(id).is_some();
         let trail = trail_of(&message, None);
+        // The copies of a letter that was redirected to a group are no retries themselves.
+        if trail.is_retried_copy {
+            let mut of_copies = trail.clone();
+            of_copies.is_retried_copy = false;
+            set_trail(&mut message, Some(&of_copies));
+        }
         mark_as_copy(&mut message, &[]);
         let mut problem = None;
         let mut duplicates = Vec::new();

@@ -217,8 +217,7 @@ fn put_pending_report(
                 && let Some(duplicate) =
                     unit.stores.exit_state.find_duplicate_for(trail, Some(*device), Some(unit.id), now_ms)
             {
-                letter =
-                    letter.explained(Some(format!("{duplicate}; this letter is a duplicate, so discard it")));
+                letter = letter.explained(Some(duplicate.explain_letter()));
             }
             return placement.dead_letter_to_origin(Some(device), message.origin_qmgr, letter, unit);
         }

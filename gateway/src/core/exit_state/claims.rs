@@ -60,6 +60,11 @@ impl Duplicate {
         Self { key, stored, owner }
     }
 
+    /// Returns the explanation for the duplicate's dead letter.
+    pub(in crate::core) fn explain_letter(&self) -> String {
+        format!("{self}; this letter is a duplicate, so discard it")
+    }
+
     /// Returns the claim of the message that has the key.
     pub(in crate::core) fn claim(&self) -> Option<Claim> {
         Claim::of_stored(&self.key.exit, &self.key.key, &self.stored)

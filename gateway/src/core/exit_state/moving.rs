@@ -276,6 +276,23 @@ impl ExitState {
         })
     }
 
+    /// Returns whether a copy that a peer forwards repeats an order here. If its key has come ahead of it, that order was withdrawn.
+    pub(in crate::core) fn is_repeated_copy(
+        &self,
+        trail: &Trail,
+        device: &DeviceName,
+        area: &Area,
+        now_ms: u64,
+    ) -> bool {
+        let has_moved = |claim: &Claim| {
+            let key = claim.key_for_recipient(ClaimValue::digest_of(device.as_str()));
+            self.shared.get_at(&key, now_ms).is_some_and(|stored| claim.own_value(&stored).is_some())
+        };
+        trail.sender().is_none()
+            && self.find_earlier_order(trail, device, area, None, now_ms).is_some()
+            && !trail.claims.iter().any(has_moved)
+    }
+
     /// Finds a peer's message for the same device that a queued message repeats. The keys from here are no evidence, or two messages
     /// could each be withdrawn for the other.
     pub(in crate::core) fn find_first_at_peer(

@@ -164,14 +164,14 @@ impl Core {
         let transfers = if let Submission::Transfers(transfers) = &submission { &transfers[..] } else { &[] };
         for transfer in transfers {
             if let Some(trail) = transfer.original.trail()
-                && let Some(detail) = self.stores.exit_state.find_duplicate_for(
+                && let Some(duplicate) = self.stores.exit_state.find_duplicate_for(
                     trail,
                     transfer.delivery.recipient(),
                     None,
                     turn.now.wall_ms,
                 )
             {
-                let detail = format!("{detail}; this letter is a duplicate, so discard it");
+                let detail = duplicate.explain_letter();
                 return Err(SubmitError::Refused { reason: mqe_exits::STOPPED_BY_MSG_EXIT, detail });
             }
             if let Delivery::DevicePut { body, .. } = &transfer.delivery

@@ -227,7 +227,7 @@ impl Placement {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
         }
         if trail.claims.is_empty()
-            || trail.stage == Stage::Copy
+            || trail.stage == Stage::Copy && !trail.is_retried_copy
             || risks.moving_device.is_some() && !is_order(&trail)
         {
             return;

@@ -134,11 +134,25 @@ impl Placement {
         }
         for (device, request) in requests {
             let Request::Batch(_, messages) = request else { continue };
+            let is_arriving = role_of(device, &stores.area) == Some(Role::Arriving);
             let mut keys_in_batch = BTreeSet::new();
             for (delivery, message) in messages {
                 let mut trail = trail_of(message, None);
                 trail.claims.retain(|claim| claim.remaining_s(now_ms) > 0);
                 if !is_order(&trail) {
+                    // The key of a copy that moves follows it, and withdraws any resend here instead.
+                    if !is_arriving
+                        && stores.exit_state.is_repeated_copy(&trail, device, &stores.area, now_ms)
+                    {
+                        arrivals.duplicates.insert(delivery.uid);
+                        keyed.push(KeyedArrival {
+                            uid: delivery.uid,
+                            device: *device,
+                            msg_id: message.descriptor.msg_id,
+                            trail,
+                            kept: None,
+                        });
+                    }
                     continue;
                 }
                 let keys = Vec::from_iter(trail.claims.iter().map(Claim::state_key));
@@ -205,7 +219,9 @@ impl Placement {
                     let (record, risks) = match *outcome {
                         Arrival::Held(record) => (record, Risks { is_held: true, ..Risks::default() }),
                         // It follows its device only after END, which must not take its keys along.
-                        Arrival::Queued(record) if is_frozen(&device, &unit.stores.area) => {
+                        Arrival::Queued(record)
+                            if role_of(&device, &unit.stores.area) == Some(Role::Frozen) =>
+                        {
                             (record, Risks { moving_device: Some(device.to_string()), ..Risks::default() })
                         }
                         _ => continue,
@@ -257,6 +273,6 @@ pub(in crate::core) fn is_order(trail: &Trail) -> bool {
     !trail.claims.is_empty() && trail.stage == Stage::FromMq && !trail.is_retried_copy
 }
 
-fn is_frozen(device: &DeviceName, area: &Area) -> bool {
-    area.device(device).and_then(|view| view.moving).is_some_and(|moving| moving.role == Role::Frozen)
+fn role_of(device: &DeviceName, area: &Area) -> Option<Role> {
+    Some(area.device(device)?.moving?.role)
 }

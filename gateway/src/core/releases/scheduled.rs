@@ -13,6 +13,7 @@ use qmgr::ReportKind;
 use super::{Content, Obstacle, RETRY_DELAY, Releases};
 use crate::clock;
 use crate::core::exit_state::ClaimChange;
+use crate::core::exit_state::Duplicate;
 use crate::core::placement::Placement;
 use crate::core::placement::peer_claims::is_order;
 use crate::core::placement::sharding::Sender;
@@ -87,7 +88,8 @@ impl Releases {
         let wall_ms = unit.turn.now.wall_ms;
         let state = &unit.stores.exit_state;
         // Its device may have come from a peer since it was put.
-        let first_at_peer = is_order(&trail).then(|| state.find_earlier_copy(&trail, &to, wall_ms)).flatten();
+        let first_at_peer =
+            is_order(&trail).then(|| state.find_first_at_peer(&trail, &to, wall_ms)).flatten();
         if kept.due_ms == Some(Scheduled::RETURNED_MS) || first_at_peer.is_some() {
             let duplicate = first_at_peer.or_else(|| state.find_duplicate(&trail, None, wall_ms));
             // The message that has taken its key may have freed it again.
@@ -101,7 +103,7 @@ impl Releases {
                 Reason::Q_DELETED
             };
             let letter = DeadLetter::for_device(content.original(), &to, reason, wall_ms)
-                .explained(duplicate.map(|it| it.to_string()));
+                .explained(duplicate.as_ref().map(Duplicate::explain_letter));
             placement.dead_letter_to_origin(Some(&to), origin, letter.clone(), unit)?;
             record_end(&letter, letter.copy_state(), kept, content, placement, unit);
             return Ok(());

@@ -362,6 +362,30 @@ fn copy_that_is_parked_after_its_retry_does_not_free_the_key_of_its_group() {
 }
 
 #[test]
+fn copy_that_is_redirected_to_a_group_frees_its_key_if_nobody_gets_it() {
+    with_and_without_members("[devices]\nmessages_max = 1\n", |hub, member, [first, second]| {
+        succeeds(hub, &format!("groups add north {first}"), "");
+        succeeds(hub, &format!("groups add south {second}"), "");
+        for device in [first, second] {
+            put(hub, &format!("ORDERS%{device}"), "filler", "");
+        }
+        put(hub, "ORDERS%/north", "first", "--property order=1");
+        wait_for_depth(hub, DEAD_LETTERS, 1);
+        wait_until_free(hub, "m:1");
+        succeeds(hub, "dead-letters redirect --all --yes --to-device /south", "");
+        wait_for_depth(hub, DEAD_LETTERS, 1);
+        wait_until_free(hub, "m:1");
+
+        assert_eq!(pull(member, second, 1), ["filler"]);
+        succeeds(hub, "dead-letters retry --all --yes", "");
+        assert_eq!(pull(member, second, 1), ["first"]);
+        put(hub, "ORDERS%/south", "again", "--property order=1");
+        put(hub, "ORDERS%/south", "end", "");
+        assert_eq!(pull(member, second, 1), ["end"]);
+    });
+}
+
+#[test]
 fn member_returns_a_parked_message_whose_key_is_taken() {
     let config = ["[devices]\nonboarding = 'listed'\n", REWRITE, DEDUPLICATE].concat();
     let shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });

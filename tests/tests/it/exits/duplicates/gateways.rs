@@ -324,7 +324,7 @@ fn gateways_never_discard_each_others_copy() {
 }
 
 /// Returns whether a frame between peers has an order.
-fn has_order(frame: &[u8]) -> bool {
+pub(super) fn has_order(frame: &[u8]) -> bool {
     frame.windows(6).any(|window| window == b"ORDERS")
 }
 

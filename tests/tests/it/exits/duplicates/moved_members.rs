@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use integration_tests::peers::Peers;
 use mq_wire::MsgId;
 
-use super::gateways::put_at;
+use super::gateways::{has_order, put_at};
 use super::*;
 
 /// Puts an order to the group, with its key and `suffix` as the text.
@@ -373,4 +373,43 @@ fn resend_that_is_scheduled_or_current_before_the_move_is_neither_sent_nor_a_fai
     assert_eq!(pull(new, "DEV1", 1), ["end"]);
     crate::rollouts::wait_for_report(new, &list, "/copies", 1);
     assert!(!new.problems().contains("DEV1"), "{}", new.problems());
+}
+
+#[test]
+fn abandoned_move_does_not_bring_back_the_copy_of_a_resend() {
+    let peers = start_with_member_at_both();
+    let [old, new] = &peers.gateways;
+    let replace = "--property mqe_replace=list";
+    put_with(old, "GATE1", "/north", "read", replace);
+    assert_eq!(pull(old, "DEV1", 1), ["read"]);
+    put_with(old, "GATE1", "DEV1", "waits", replace);
+    put_with(new, "GATE2", "/north", "read", replace);
+    put_with(new, "GATE2", "/north", "other", "");
+
+    peers.proxy.refuse(has_order);
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0");
+    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+    peers.move_device(0, "DEV1 --abandon --wait 0");
+    peers.proxy.refuse(|_| false);
+    wait::until("the end of the move", TIMEOUT, || {
+        (!run_tool(old, &["devices", "show", "DEV1"]).contains("abandoning")).then_some(())
+    });
+    put_at(old, "GATE1", "DEV1", &["end"]);
+    assert_eq!(pull(old, "DEV1", 3), ["waits", "other", "end"]);
+}
+
+#[test]
+fn scheduled_order_that_has_outlived_its_key_is_no_resend() {
+    let peers = start_peers(&DEDUPLICATE.replace("retention=1h", "retention=3s"));
+    let [old, new] = &peers.gateways;
+    let due = SystemTime::now() + std::time::Duration::from_secs(6);
+    let due_ms = due.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
+    succeeds(new, "devices add DEV1", "");
+    put_with(new, "GATE2", "DEV1", "1", &format!("--property mqe_not_before={due_ms}"));
+    wait_for_keys(new, &[]);
+    put_to_group(old, "GATE1", "1", "-other", "");
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    let mut orders = pull(new, "DEV1", 2);
+    orders.sort();
+    assert_eq!(orders, ["1", "1-other"]);
 }
