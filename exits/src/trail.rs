@@ -77,6 +77,9 @@ pub struct Trail {
     /// Whether it is the retry of one member's copy.
     #[serde(skip_serializing_if = "is_default")]
     pub is_retried_copy: bool,
+    /// Tells that retry from the others of its message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retry_id: u32,
     /// Whether it is a discarded message on its way to the queue that keeps it. No further exit sees it, and it never waits.
     #[serde(skip_serializing_if = "is_default")]
     pub is_kept: bool,
@@ -217,6 +220,11 @@ impl ExitMessage {
     /// Marks the message as the retry of a dead letter with this trail and reason.
     pub fn set_retry(&mut self, mut trail: Trail, reason: Reason) {
         trail.is_retried_copy |= trail.stage == Stage::Copy && !trail.claims.is_empty();
+        if trail.is_retried_copy {
+            let (queue, q_mgr) = self.destination().unwrap_or_default();
+            let id = StableId::derive(&[StableId::of(self).as_ref(), queue.trimmed(), q_mgr.trimmed()]);
+            trail.retry_id = id.as_ref().first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
+        }
         trail.is_kept = false;
         // The member has freed these keys, and does not learn of the retry.
         for claim in &mut trail.claims {

@@ -138,6 +138,7 @@ impl Copies {
         if trail.is_retried_copy {
             let mut of_copies = trail.clone();
             of_copies.is_retried_copy = false;
+            of_copies.retry_id = 0;
             set_trail(&mut message, Some(&of_copies));
         }
         mark_as_copy(&mut message, &[]);

@@ -16,8 +16,7 @@ use super::{ExitState, Note, NoteTable, StateUse, Write};
 const TERM_KEY: &[u8] = b"current";
 /// The value of the private key of a group's resend, once the message that it repeats has taken the key back.
 const SHARED: &[u8] = b"shared";
-/// What one slot of a retried copy adds to a message's open slots. The retries thus have a count of their own, and a refusal that
-/// is reported twice cannot cancel the slots that the message itself has reached.
+/// What one slot of a retried copy adds to a message's open slots. The retries thus have a count of their own.
 const RETRIED_SLOT: u64 = 1 << 32;
 
 /// The outcome of a message that owns keys.
@@ -29,7 +28,7 @@ pub(crate) enum ClaimChange {
     /// No device in this number of slots has got it. The key is free once that holds for all slots in all attempts.
     Missed { slots: usize },
     /// The same for the retry of a copy.
-    RetryMissed { slots: usize },
+    RetryMissed { retry_id: u32, slots: usize },
     /// It is parked for an unknown device.
     Parked,
     /// That device exists now, or the message has stayed here after all.
@@ -183,8 +182,8 @@ impl ExitState {
             }
             let own = self.own_value(claim, unit, now_ms);
             if trail.is_retried_copy {
-                let earlier = |open| if own.is_some() { open } else { 0 };
-                self.change_open_slots(claim, |open| earlier(open) + attempt_of(trail), unit, now_ms);
+                let added = self.begin_attempt(trail, claim, unit, now_ms);
+                self.change_open_slots(claim, |open| added + own.as_ref().map_or(0, |_| open), unit, now_ms);
             }
             if own.is_none_or(|own| own.state != ClaimState::Held) {
                 self.stage_claim(claim, Some(claim.value(msg_id, trail.sender())), unit, now_ms);
@@ -217,8 +216,12 @@ impl ExitState {
         let Some(mut value) = self.own_value(claim, unit, now_ms) else { return };
         let is_left_to_hub = change == ClaimChange::LeftToHub && value.checked_by.take().is_some();
         let state = match change {
-            ClaimChange::Missed { slots } if !self.add_missed(claim, slots, 0, unit, now_ms) => return,
-            ClaimChange::RetryMissed { slots } if !self.add_missed(claim, 0, slots, unit, now_ms) => return,
+            ClaimChange::Missed { slots } if !self.add_missed(claim, slots, unit, now_ms) => return,
+            ClaimChange::RetryMissed { retry_id, slots }
+                if !self.add_missed_by_retry(claim, retry_id, slots, unit, now_ms) =>
+            {
+                return;
+            }
             ClaimChange::Undelivered | ClaimChange::Missed { .. } | ClaimChange::RetryMissed { .. } => {
                 return self.stage_claim(claim, None, unit, now_ms);
             }
@@ -244,25 +247,64 @@ impl ExitState {
     pub(in crate::core) fn add_attempt(&mut self, trail: &Trail, unit: UnitId, now_ms: u64) {
         for claim in &trail.claims {
             if self.own_value(claim, unit, now_ms).is_some() {
-                self.change_open_slots(claim, |open| open + attempt_of(trail), unit, now_ms);
+                let added = self.begin_attempt(trail, claim, unit, now_ms);
+                self.change_open_slots(claim, |open| open + added, unit, now_ms);
             }
         }
     }
 
+    /// Returns what an attempt adds to a message's open slots. A retry also counts its own.
+    fn begin_attempt(&mut self, trail: &Trail, claim: &Claim, unit: UnitId, now_ms: u64) -> u64 {
+        if !trail.is_retried_copy {
+            return SLOTS as u64;
+        }
+        self.change_slots_of_retry(claim, trail.retry_id, |open| open + SLOTS as u64, unit, now_ms);
+        SLOTS as u64 * RETRIED_SLOT
+    }
+
     /// Counts slots whose devices have all missed an attempt. Returns whether no attempt has reached a device, or still can.
-    fn add_missed(
+    fn add_missed(&mut self, claim: &Claim, slots: usize, unit: UnitId, now_ms: u64) -> bool {
+        let subtract = |open: u64| open - (open % RETRIED_SLOT).min(slots as u64);
+        self.change_open_slots(claim, subtract, unit, now_ms) == 0
+    }
+
+    /// Does that for a retry. It subtracts only what it has added, because both a hub and its member can report its end.
+    fn add_missed_by_retry(
         &mut self,
         claim: &Claim,
+        retry_id: u32,
         slots: usize,
-        retried_slots: usize,
         unit: UnitId,
         now_ms: u64,
     ) -> bool {
-        let subtract = |open: u64| {
-            let retried = (open / RETRIED_SLOT).saturating_sub(retried_slots as u64);
-            retried * RETRIED_SLOT + (open % RETRIED_SLOT).saturating_sub(slots as u64)
-        };
+        let earlier = self.change_slots_of_retry(
+            claim,
+            retry_id,
+            |open| open.saturating_sub(slots as u64),
+            unit,
+            now_ms,
+        );
+        let subtract = |open: u64| open - (open / RETRIED_SLOT).min(earlier).min(slots as u64) * RETRIED_SLOT;
         self.change_open_slots(claim, subtract, unit, now_ms) == 0
+    }
+
+    /// Changes the number of open slots of one retry, and returns the earlier one.
+    fn change_slots_of_retry(
+        &mut self,
+        claim: &Claim,
+        retry_id: u32,
+        change: impl FnOnce(u64) -> u64,
+        unit: UnitId,
+        now_ms: u64,
+    ) -> u64 {
+        let StateKey { exit, key, .. } = claim.private_key();
+        let key = StateKey::new(exit, [&key, format!("{retry_id:08x}").as_bytes()].concat().into());
+        let earlier = self.stored_count(&key, Some(unit), now_ms).unwrap_or(0);
+        let open = change(earlier);
+        if open != earlier {
+            self.stage_value(key, (open != 0).then(|| open.to_string().into()), claim.ttl_s, unit, now_ms);
+        }
+        earlier
     }
 
     /// Changes the number of slots, summed over a message's attempts, that are not known to have missed it.
@@ -274,7 +316,7 @@ impl ExitState {
         now_ms: u64,
     ) -> u64 {
         let key = claim.private_key();
-        let earlier = self.stored_open_slots(claim, Some(unit), now_ms);
+        let earlier = self.stored_count(&key, Some(unit), now_ms);
         let open = change(earlier.unwrap_or(SLOTS as u64));
         let count = (open != 0 && open != SLOTS as u64).then(|| open.to_string().into());
         if earlier.is_some() || count.is_some() {
@@ -284,12 +326,12 @@ impl ExitState {
     }
 
     pub(in crate::core) fn open_slots(&self, claim: &Claim, now_ms: u64) -> usize {
-        let open = self.stored_open_slots(claim, None, now_ms);
+        let open = self.stored_count(&claim.private_key(), None, now_ms);
         open.map_or(SLOTS, |open| (open / RETRIED_SLOT + open % RETRIED_SLOT) as usize)
     }
 
-    fn stored_open_slots(&self, claim: &Claim, unit: Option<UnitId>, now_ms: u64) -> Option<u64> {
-        str::from_utf8(&self.latest(&claim.private_key(), unit, now_ms)?).ok()?.parse().ok()
+    fn stored_count(&self, key: &StateKey, unit: Option<UnitId>, now_ms: u64) -> Option<u64> {
+        str::from_utf8(&self.latest(key, unit, now_ms)?).ok()?.parse().ok()
     }
 
     pub(in crate::core) fn own_value(&self, claim: &Claim, unit: UnitId, now_ms: u64) -> Option<ClaimValue> {
@@ -351,11 +393,6 @@ impl ExitState {
         }
         self.staged.entry(unit).or_default().insert(key, write);
     }
-}
-
-/// Returns what one attempt adds to a message's open slots.
-fn attempt_of(trail: &Trail) -> u64 {
-    SLOTS as u64 * if trail.is_retried_copy { RETRIED_SLOT } else { 1 }
 }
 
 fn non_persistent_put(key: &StateKey, stored: &[u8]) -> Option<Claim> {

@@ -72,10 +72,11 @@ impl Placement {
         if trail.claims.is_empty() {
             return;
         }
+        let retry_missed = |slots| ClaimChange::RetryMissed { retry_id: trail.retry_id, slots };
         // The keys of a member's copy are those of the whole message, which other members may have.
         let change = match change {
-            ClaimChange::Undelivered if trail.is_retried_copy => ClaimChange::RetryMissed { slots: SLOTS },
-            ClaimChange::Missed { slots } if trail.is_retried_copy => ClaimChange::RetryMissed { slots },
+            ClaimChange::Undelivered if trail.is_retried_copy => retry_missed(SLOTS),
+            ClaimChange::Missed { slots } if trail.is_retried_copy => retry_missed(slots),
             ClaimChange::Missed { .. } | ClaimChange::RetryMissed { .. } => change,
             _ if trail.stage == Stage::Copy => return,
             change => change,
@@ -225,6 +226,10 @@ impl Placement {
             || risks.transmission_queue.is_some()
         {
             risks.in_transit = Some(message.descriptor.msg_id.to_string());
+        }
+        // A retried copy leaves its keys here, so only its expiry frees them.
+        if trail.is_retried_copy {
+            risks.moving_device = None;
         }
         if trail.claims.is_empty()
             || trail.stage == Stage::Copy && !trail.is_retried_copy

@@ -96,8 +96,11 @@ impl Placement {
             let offered = unit.stores.watched.offered(record);
             let offered_before = offered.is_some();
             let count = trail.claims.len();
+            // If the peer's own order has taken a key, the peer must find that this message repeats it.
+            let is_resend = unit.stores.exit_state.find_first_at_peer(&trail, &device, now_ms).is_some();
             trail.claims.retain(|claim| {
-                offered.is_some_and(|first| first.claims.contains(claim))
+                is_resend
+                    || offered.is_some_and(|first| first.claims.contains(claim))
                     || unit.stores.exit_state.own_value(claim, unit.id, now_ms).is_some()
             });
             if trail.claims.len() < count {

@@ -628,3 +628,49 @@ fn acknowledged_duplicate_at_a_member_is_safe_from_restarts_of_the_hub() {
     shards.restart(0);
     assert_eq!(arrivals(&shards[1], &device, &["1", "2"], &shards[0]), ["2", "1"]);
 }
+
+#[test]
+fn resend_is_checked_when_a_move_is_abandoned_after_its_keys() {
+    let peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
+    let [old, new] = &peers.gateways;
+    put_at(old, "GATE1", "DEV1", &["read", "waits"]);
+    assert_eq!(pull(old, "DEV1", 1), ["read"]);
+    put_at(new, "GATE2", "DEV1", &["read", "other"]);
+
+    // The keys arrive, but END does not.
+    peers.proxy.refuse(|frame| frame.windows(5).any(|window| window == b"DEV1\x04"));
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0");
+    wait::until("the moved key", TIMEOUT, || {
+        let shown = run_tool(new, &["exits", "state", "show", "deduplicate"]);
+        (shown.matches("at another gateway").count() == 2).then_some(())
+    });
+    peers.move_device(0, "DEV1 --abandon --wait 0");
+    peers.proxy.refuse(|_| false);
+    assert_eq!(pull_after_abandonment(old, 2), ["waits", "other"]);
+}
+
+/// Receives DEV1's next messages, once its abandoned move has ended.
+pub(super) fn pull_after_abandonment(gateway: &Service, count: usize) -> Vec<String> {
+    wait::until("the end of the move", TIMEOUT, || {
+        (!run_tool(gateway, &["devices", "show", "DEV1"]).contains("abandoning")).then_some(())
+    });
+    pull(gateway, "DEV1", count)
+}
+
+#[test]
+fn redirected_copy_that_expires_on_its_way_to_a_peer_frees_its_key() {
+    let mut peers =
+        Peers::start_with(GATEWAY, &["[devices]\nmessages_max = 1\n", REWRITE, DEDUPLICATE].concat());
+    let old = &peers.gateways[0];
+    succeeds(old, "devices add DEV1 DEV2", "");
+    succeeds(old, "groups add north DEV2", "");
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    peers.gateways[1].kill();
+
+    let old = &peers.gateways[0];
+    put(old, "ORDERS%DEV2", "filler", "");
+    succeeds(old, "send /north ORDERS first --property order=1 --expiry 8s", "");
+    wait_for_depth(old, DEAD_LETTERS, 1);
+    succeeds(old, "dead-letters redirect --all --yes --to-device DEV1", "");
+    wait_until_free(old, "m:1");
+}

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use integration_tests::peers::Peers;
 use mq_wire::MsgId;
 
-use super::gateways::{has_order, put_at};
+use super::gateways::{has_order, pull_after_abandonment, put_at};
 use super::*;
 
 /// Puts an order to the group, with its key and `suffix` as the text.
@@ -391,11 +391,7 @@ fn abandoned_move_does_not_bring_back_the_copy_of_a_resend() {
     wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
     peers.move_device(0, "DEV1 --abandon --wait 0");
     peers.proxy.refuse(|_| false);
-    wait::until("the end of the move", TIMEOUT, || {
-        (!run_tool(old, &["devices", "show", "DEV1"]).contains("abandoning")).then_some(())
-    });
-    put_at(old, "GATE1", "DEV1", &["end"]);
-    assert_eq!(pull(old, "DEV1", 3), ["waits", "other", "end"]);
+    assert_eq!(pull_after_abandonment(old, 2), ["waits", "other"]);
 }
 
 #[test]

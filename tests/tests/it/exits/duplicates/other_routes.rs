@@ -208,3 +208,32 @@ fn resend_to_a_group_is_a_letter_if_a_member_cannot_leave_devices_out() {
     assert_eq!(pull(member, &device, 1), ["end"]);
     wait_for_keys(hub, &["m:1"]);
 }
+
+#[test]
+fn retry_that_expires_on_its_way_does_not_free_the_key_of_one_that_has_arrived() {
+    let (shards, far) = start_with_proxy("[devices]\nmessages_max = 1\n");
+    let [hub, member] = [&shards[0], &shards[1]];
+    let near = device_of(&shards, 0);
+    succeeds(hub, &format!("groups add north {near} {far}"), "");
+    for device in [&near, &far] {
+        put(hub, &format!("ORDERS%{device}"), "filler", "");
+    }
+    succeeds(hub, "send /north ORDERS first --property order=1 --expiry 10s", "");
+    wait_for_depth(hub, DEAD_LETTERS, 2);
+    assert_eq!([pull(hub, &near, 1), pull(member, &far, 1)], [["filler"], ["filler"]]);
+    shards.links.refuse(|frame| contains(frame, "first"));
+    succeeds(hub, "dead-letters retry --all --yes", "");
+    assert_eq!(pull(hub, &near, 1), ["first"]);
+
+    // The message has a key and a count, and each retry has a count until it has failed.
+    wait::until("the expiry", TIMEOUT, || (keys(hub, "deduplicate").len() == 3).then_some(()));
+    shards.links.refuse(|_| false);
+    put(hub, &format!("ORDERS%{far}"), "end", "");
+    assert_eq!(pull(member, &far, 1), ["end"]);
+    // This put follows the member's report of the expiry.
+    assert_eq!(post_order(member, &far, "DEV.QUEUE.2", "end"), 201);
+    wait_for_depth(hub, "DEV.QUEUE.2", 1);
+    put(hub, "ORDERS%/north", "again", "--property order=1");
+    put(hub, &format!("ORDERS%{near}"), "end", "");
+    assert_eq!(pull(hub, &near, 1), ["end"]);
+}
