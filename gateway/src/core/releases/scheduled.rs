@@ -12,8 +12,7 @@ use qmgr::ReportKind;
 
 use super::{Content, Obstacle, RETRY_DELAY, Releases};
 use crate::clock;
-use crate::core::exit_state::ClaimChange;
-use crate::core::exit_state::Duplicate;
+use crate::core::exit_state::{ClaimChange, Duplicate};
 use crate::core::placement::Placement;
 use crate::core::placement::peer_claims::is_order;
 use crate::core::placement::sharding::Sender;
