@@ -5,9 +5,10 @@ use std::time::Instant;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
+use crate::area::Area;
 use crate::area::common::{DeviceNumber, OnboardError, PendingReport};
 use crate::area::messages::{KeptMessage, Outcome, PurgeSummary, Scheduled, Transaction};
-use crate::area::{Area, Role};
+use crate::area::registry::Role;
 use crate::{DeviceName, Now, Uid};
 
 /// The maximum number of parked messages removed in one call.
