@@ -16,7 +16,8 @@ use super::{ExitState, Note, NoteTable, StateUse, Write};
 const TERM_KEY: &[u8] = b"current";
 /// The value of the private key of a group's resend, once the message that it repeats has taken the key back.
 const SHARED: &[u8] = b"shared";
-/// What one slot of a retried copy adds to a message's open slots. The retries thus have a count of their own.
+/// The unit of the upper 32 bits of a message's stored slot count. They count the slots of its retried copies, and the lower bits
+/// count those of the message itself.
 const RETRIED_SLOT: u64 = 1 << 32;
 
 /// The outcome of a message that owns keys.
@@ -253,7 +254,7 @@ impl ExitState {
         }
     }
 
-    /// Returns what an attempt adds to a message's open slots. A retry also counts its own.
+    /// Returns the amount that an attempt adds to a message's slot count. For a retry, it also stores a separate count.
     fn begin_attempt(&mut self, trail: &Trail, claim: &Claim, unit: UnitId, now_ms: u64) -> u64 {
         if !trail.is_retried_copy {
             return SLOTS as u64;
