@@ -18,6 +18,7 @@ use crate::core::undelivered::policy::{Custody, Verdict};
 use crate::core::undelivered::trail::{set_sender_trail, trail_of};
 use crate::core::unit::Unit;
 use crate::core::unit::reports::reporter;
+use crate::core::unit::stores::Stores;
 use crate::refusal::RefusedBy;
 use crate::settings::QueueAddress;
 
@@ -28,6 +29,17 @@ pub(in crate::core) enum Forwarded {
     Accepted(Option<Id>),
     /// The device that it is for has refused it.
     DeadLetter(Reason),
+}
+
+/// Where a device's put goes.
+pub(super) enum PutTarget {
+    /// A source's outbox, with the queue manager that the put names there.
+    Source(String, QMgrName),
+    Device(DeviceName),
+    /// The embedded queue manager. If that does not know the name, it may be a new device's.
+    Embedded,
+    /// The name may be that of a source which has not connected yet.
+    Ambiguous,
 }
 
 impl Placement {
@@ -76,8 +88,35 @@ impl Placement {
         self.forward_device_message(device, rights, body, is_to_device, msg_id, unit)
     }
 
-    /// Forwards a device's message to another device, an outbox or the embedded queue manager. `is_to_device` is whether a
-    /// device has the name of its queue manager.
+    /// Returns where a device's put to a queue manager goes. `is_to_device` is whether a device has that name.
+    pub(super) fn put_target(&self, q_mgr: QMgrName, is_to_device: bool, stores: &Stores) -> PutTarget {
+        if self.addressing.names.contains(&q_mgr) {
+            return PutTarget::Embedded;
+        }
+        if let Some(source) = self.source_for(&q_mgr, stores) {
+            return PutTarget::Source(source, QMgrName::BLANK);
+        }
+
+        let default = self.addressing.default_source.clone().filter(|_| q_mgr != stores.queue_manager.name());
+        // An unknown name that may enrol is treated as a device. MQ resolves any other name.
+        let is_device = |name: &DeviceName| is_to_device || self.may_enrol_anywhere(name, stores);
+        match self.device_named(q_mgr, stores).filter(is_device) {
+            Some(device) if is_to_device || default.is_some() => PutTarget::Device(device),
+            None if !q_mgr.is_blank() && self.is_ambiguous(&q_mgr, default.as_deref(), stores) => {
+                PutTarget::Ambiguous
+            }
+            _ => default.map_or(PutTarget::Embedded, |source| PutTarget::Source(source, q_mgr)),
+        }
+    }
+
+    /// Returns the device that a queue manager's name could stand for. One with the name of this queue manager or the gateway must
+    /// not receive their messages.
+    fn device_named(&self, q_mgr: QMgrName, stores: &Stores) -> Option<DeviceName> {
+        let is_local = q_mgr == stores.queue_manager.name() || self.addressing.names.contains(&q_mgr);
+        DeviceName::try_from(q_mgr).ok().filter(|_| !q_mgr.is_blank() && !is_local)
+    }
+
+    /// Forwards a device's message to its [`Self::put_target`].
     pub(super) fn forward_device_message(
         &mut self,
         device: DeviceName,
@@ -88,43 +127,19 @@ impl Placement {
         unit: &mut Unit<'_>,
     ) -> Result<Forwarded, Reason> {
         let DevicePutBody { queue, q_mgr, ref message, .. } = *body;
-        // A device that has the name of this queue manager, a source's queue manager or the gateway must not
-        // receive their messages.
-        let is_gateway = self.addressing.names.contains(&q_mgr);
-        let is_local = q_mgr == unit.stores.queue_manager.name() || is_gateway;
-        let is_named = !q_mgr.is_blank() && !is_local;
-        if !is_gateway && let Some(source) = self.source_for(&q_mgr, unit.stores) {
-            return self
-                .put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit)
-                .map(Forwarded::Accepted);
-        }
-
-        let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
-        if let Some(target) = target.filter(|_| is_to_device) {
-            return self.put_to_device(device, &target, message, unit);
-        }
-        let default = if is_local { None } else { self.addressing.default_source.clone() };
-        let is_device = target.is_some_and(|target| self.may_enrol_anywhere(&target, unit.stores));
-        if !q_mgr.is_blank()
-            && !is_gateway
-            && !is_device
-            && self.is_ambiguous(&q_mgr, default.as_deref(), unit.stores)
-        {
-            tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
-            return Err(Reason::Q_MGR_QUIESCING);
-        }
-
-        if let Some(source) = default {
-            // An unknown name that may enrol is treated as a device. MQ resolves any other name.
-            if is_device && let Some(target) = target {
-                return self.put_to_device(device, &target, message, unit);
+        match self.put_target(q_mgr, is_to_device, unit.stores) {
+            PutTarget::Source(source, q_mgr) => {
+                let entry = self.put_into_outbox(&source, &device, q_mgr, message.clone(), unit)?;
+                return Ok(Forwarded::Accepted(entry));
             }
-            return self
-                .put_into_outbox(&source, &device, q_mgr, message.clone(), unit)
-                .map(Forwarded::Accepted);
+            PutTarget::Device(target) => return self.put_to_device(device, &target, message, unit),
+            PutTarget::Ambiguous => {
+                tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
+                return Err(Reason::Q_MGR_QUIESCING);
+            }
+            PutTarget::Embedded => {}
         }
 
-        let is_local = !is_named;
         message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(unit.turn.now.wall_ms) else {
             // The message expired in transit, so accept it without a put.
@@ -155,8 +170,8 @@ impl Placement {
                 Ok(Forwarded::Accepted(None))
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
-            Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_local => match DeviceName::try_from(q_mgr) {
-                Ok(target) if is_device || self.sharding.is_none() => {
+            Err(Reason::UNKNOWN_REMOTE_Q_MGR) => match self.device_named(q_mgr, unit.stores) {
+                Some(target) if self.sharding.is_none() || self.may_enrol_anywhere(&target, unit.stores) => {
                     self.put_to_device(device, &target, message, unit)
                 }
                 _ => Err(Reason::UNKNOWN_REMOTE_Q_MGR),

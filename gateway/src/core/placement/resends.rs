@@ -11,6 +11,7 @@ use qmgr::RouteOutcome;
 use store::Id;
 
 use super::Placement;
+use super::forward::PutTarget;
 use super::sharding::{HUB_QUEUE, Queue};
 use super::transit::name;
 use crate::core::undelivered::trail::trail_of;
@@ -80,19 +81,17 @@ impl Placement {
         stores: &Stores,
         now_ms: u64,
     ) -> Result<Option<String>, EnqueueError> {
-        let is_gateway = self.addressing.names.contains(&q_mgr);
-        let is_local = is_gateway || q_mgr == stores.queue_manager.name();
+        // A hub does not know the devices of its members.
         let is_device =
-            |name: &DeviceName| stores.area.has_device(name) || self.may_enrol_anywhere(name, stores);
-        let device = DeviceName::try_from(q_mgr).ok().filter(|name| !is_local && is_device(name));
-        let default = self.addressing.default_source.clone().filter(|_| !is_local && device.is_none());
-        let source = self.source_for(&q_mgr, stores).filter(|_| !is_gateway).or(default);
-        let route = || match (&source, device) {
-            (Some(source), _) => Route::Outbox(source.clone()),
-            (None, Some(device)) => self.route_to(device),
-            (None, None) => Route::of_put(message.queue, q_mgr, stores),
-        };
-        check_resend(message, route, stores, now_ms).map(|()| source)
+            |name: DeviceName| stores.area.has_device(&name) || self.may_enrol_anywhere(&name, stores);
+        let (route, source) =
+            match self.put_target(q_mgr, DeviceName::try_from(q_mgr).is_ok_and(is_device), stores) {
+                PutTarget::Source(source, _) => (Route::Outbox(source.clone()), Some(source)),
+                PutTarget::Device(device) => (self.route_to(device), None),
+                PutTarget::Embedded => (Route::of_put(message.queue, q_mgr, stores), None),
+                PutTarget::Ambiguous => return Ok(self.addressing.default_source.clone()),
+            };
+        check_resend(message, || route.clone(), stores, now_ms).map(|()| source)
     }
 }
 
