@@ -2,6 +2,7 @@
 
 use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::ha::Role;
+use integration_tests::postgres::Cluster;
 use integration_tests::remote;
 
 use super::in_transit::{
@@ -50,6 +51,33 @@ fn order_for_another_member_is_a_letter_until_the_first_has_its_outcome() {
         let expected: &[&str] = if has_arrived { &["end"] } else { &["again", "end"] };
         assert_eq!(pull(hub, &other, expected.len()), expected);
     }
+}
+
+#[suite::postgres]
+#[test]
+fn standby_of_the_hub_knows_that_the_first_was_sent() {
+    let cluster = Cluster::start(0);
+    let config = [REWRITE, DEDUPLICATE].concat();
+    let layout = Layout { members: 1, config: &config, has_link_proxy: true, ..Layout::default() };
+    let mut shards =
+        Shards::start(GATEWAY, Layout { database: Some(&cluster), has_standbys: true, ..layout });
+    shards.standbys[0].start();
+    shards.add(1);
+    let [other, device] = [0, 1].map(|gateway| device_of(&shards, gateway));
+    shards.links.refuse(is_confirmation);
+    put_expiring_order(&shards[0], &device);
+    assert_eq!(pull(&shards[1], &device, 1), ["first"]);
+    shards[0].destroy();
+    std::mem::swap(&mut shards.gateways[0], &mut shards.standbys[0]);
+    shards[0].wait_until(Role::Active);
+
+    let hub = &shards[0];
+    wait_until_free(hub, "m:1");
+    put(hub, &format!("ORDERS%{other}"), "again", "--property order=1");
+    wait_for_depth(hub, DEAD_LETTERS, 1);
+    shards.links.refuse(|_| false);
+    wait_for_keys(hub, &["m:1"]);
+    fails(hub, "dead-letters retry --all --yes", "an earlier message has had the same order");
 }
 
 #[test]
