@@ -201,7 +201,7 @@ impl Scenario {
     }
 
     /// Adds `deduplicate`, and gives some messages the key of the previous one with the same recipients. On a sharded gateway, the
-    /// resend of one that expires can be for another device, and so take another route.
+    /// resend of one that expires is for any device in half of the cases, and so can take another route.
     fn add_duplicates(&mut self) {
         self.features.insert(Deduplication);
         self.exit_settings.insert_str(0, "[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:number'\n");
@@ -218,7 +218,7 @@ impl Scenario {
             }
             if is_sharded && matches!(message.route, Route::ToDevice(device) if device != UNKNOWN_DEVICE) {
                 message.duplicates = expiring.take();
-                if message.duplicates.is_none() && message.expiry.is_some() {
+                if message.duplicates.is_none() && message.expiry.is_some() && message.number % 2 == 1 {
                     expiring = Some(message.number);
                 }
                 if message.duplicates.is_some() || expiring.is_some() {

@@ -76,12 +76,24 @@ impl<'a> Model<'a> {
         !self.was_read(message) && (holds_key || self.was_read(other))
     }
 
-    /// Returns whether the other message with its key is for another device, and has expired before this one's end.
+    /// Returns whether the other message with its key is for another device, and has expired on its way there, where it still was
+    /// after this one's put.
     pub(super) fn may_overtake_its_first(&self, message: &Message) -> bool {
-        let end = self.timeline(message).life.end;
-        self.other_with_key(message).is_some_and(|other| {
-            other.route != message.route && self.expiry_time(other).is_some_and(|expired| expired <= end)
-        })
+        let life = self.timeline(message).life;
+        let other = self.other_with_key(message).filter(|other| other.route != message.route);
+        let Some((other, expired)) = other.and_then(|other| Some((other, self.expiry_time(other)?))) else {
+            return false;
+        };
+        let mut in_transit = self.timeline(other).periods_in(Location::Outbox);
+        expired <= life.end
+            && in_transit.any(|stay| life.start.max(expired) <= stay.widened(SYNC_TIME_MAX).end)
+    }
+
+    /// Returns whether a message was left out as a duplicate, so that it cannot have taken the place of a version.
+    pub(super) fn was_left_out(&self, message: &Message) -> bool {
+        self.other_with_key(message).is_some_and(|other| self.was_read(other))
+            && !self.was_read(message)
+            && !self.may_be_lost_in_restart(message)
     }
 
     /// Returns whether a stay in the device store can have been in a device's queue, and not only in the schedule, the park area

@@ -58,6 +58,7 @@ impl Model<'_> {
             let may_follow = other.number > message.number || other.not_before.is_some();
             may_follow
                 && other.number != message.number
+                && !self.was_left_out(other)
                 && self.put_time(other) <= self.timeline(message).life.end
         };
         let mut later = self.scenario.messages.iter().filter(is_later);
