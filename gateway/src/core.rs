@@ -72,7 +72,7 @@ pub(crate) use devices::recent_logins::LoginOrder;
 pub(crate) use devices::refusals::RefusedAction;
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
-pub(crate) use exit_state::{ExitAttempt, KeyCollisions, KeyRange, MovingKeys, StateUse};
+pub(crate) use exit_state::{ExitAttempt, KeyRange, MovingKeys, StateUse};
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard, write_body_file};
 pub(crate) use incidents::IncidentKind;
 pub(crate) use jms::JmsCommand;

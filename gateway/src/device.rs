@@ -6,7 +6,7 @@ mod bucket;
 mod connection;
 mod core_connection;
 mod download;
-mod early_resends;
+pub(crate) mod early_resends;
 mod handshake;
 mod http;
 mod metadata;

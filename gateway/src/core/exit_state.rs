@@ -41,7 +41,7 @@ pub(crate) use self::attempt::{ExitAttempt, StateUse};
 pub(crate) use self::claims::ClaimChange;
 pub(super) use self::claims::Duplicate;
 pub(super) use self::member_keys::ANY_GROUP;
-pub(crate) use self::moving::{KeyCollisions, MovingKeys};
+pub(crate) use self::moving::MovingKeys;
 pub(super) use self::notes::{DeviceKey, Note, NoteTable};
 pub(crate) use self::pages::KeyRange;
 pub(crate) use self::shared::SharedState;

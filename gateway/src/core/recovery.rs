@@ -348,7 +348,8 @@ impl Core {
         previous: Option<(ProcessState, StorageLog)>,
     ) -> Self {
         let RecoveredState { store, state_machines, times, mut presence, .. } = state;
-        let StateMachines { queue_manager, area, outbox, sharding, identity } = state_machines;
+        let StateMachines { queue_manager, mut area, outbox, sharding, identity } = state_machines;
+        area.set_claim_reader(super::placement::peer_claims::claimed_until_ms);
         let seal = Arc::new(Seal::new(identity.origin(), context.state_factory.peer_secrets()));
         let (process, log) = previous.unzip();
         let (sender, lanes) = lanes::lanes();

@@ -1,37 +1,44 @@
 //! Finds the resends that were queued for a device here, before it moved from the gateway that had their first messages.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use mqe::peer::Request;
 use mqe::{DeviceMessage, DeviceName};
 use store::Id;
 use tokio::sync::oneshot;
 
 use crate::core::{
-    Command, CoreHandle, InspectCommand, InspectedMessage, KeyCollisions, Lane, MessageOperation,
-    MessageOwner, QueuedOrder,
+    Command, Core, CoreHandle, InspectCommand, InspectedMessage, Lane, MessageOperation, MessageOwner,
+    QueuedOrder,
 };
 use crate::schema::Problem;
-use crate::system;
+use crate::{clock, system};
 
 /// The number of messages that are checked at once.
 const PAGE_MESSAGES: usize = 1_000;
 
-/// Withdraws the resends for the devices whose move these requests would end. That must precede END, after which a resend would
-/// replace the versions that have moved. Nothing of the search is stored, because the peer sends the keys again with each END.
-pub(super) async fn withdraw(
+/// Withdraws the resends for devices whose move is about to end, after which a resend would replace the versions that have moved.
+/// Returns the devices with one that cannot be withdrawn yet. Nothing of the search is stored, because each attempt repeats it.
+pub(crate) async fn withdraw(
     core: &CoreHandle,
-    requests: &[(DeviceName, Request)],
-    collisions: KeyCollisions,
-) -> anyhow::Result<()> {
-    for &(device, ref request) in requests {
-        if matches!(request, Request::End(..))
-            && collisions.concern(&device)
-            && core.query(move |core| core.placement.may_have_resends(&device, &core.stores)).await?
-        {
-            search_queue(core, device).await?;
-        }
+    devices: BTreeSet<DeviceName>,
+) -> anyhow::Result<Vec<DeviceName>> {
+    if devices.is_empty() {
+        return Ok(Vec::new());
     }
-    Ok(())
+    let select = move |core: &Core| {
+        let now_ms = clock::now().wall_ms;
+        let (undecided, mut others): (Vec<_>, Vec<_>) = devices
+            .iter()
+            .partition(|device| core.placement.has_undecided_resend(device, &core.stores, now_ms));
+        others.retain(|device| core.placement.may_have_resends(device, &core.stores));
+        (undecided, others)
+    };
+    let (undecided, suspects) = core.query(select).await?;
+    for device in suspects {
+        search_queue(core, device).await?;
+    }
+    Ok(undecided)
 }
 
 async fn search_queue(core: &CoreHandle, device: DeviceName) -> anyhow::Result<()> {
@@ -43,10 +50,11 @@ async fn search_queue(core: &CoreHandle, device: DeviceName) -> anyhow::Result<(
             responder,
         })
         .await?;
-        let Some(last) = page.last() else { return Ok(()) };
-        from = Id::from_u64(last.view.id.as_u64() + 1);
+        let next = page.last().map(|last| Id::from_u64(last.view.id.as_u64() + 1));
         let orders = system::blocking(move || Vec::from_iter(page.iter().filter_map(order_in))).await?;
         operate(core, device, |responder| MessageOperation::WithdrawResends { orders, responder }).await?;
+        let Some(next) = next else { return Ok(()) };
+        from = next;
     }
 }
 

@@ -19,8 +19,7 @@ use super::DeviceServer;
 use super::early_resends;
 use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
 use crate::core::{
-    self, Command, CoreHandle, KeyCollisions, Lane, LeavingOrder, MovingKeys, MovingMessage, PeerCommand,
-    Stopped,
+    self, Command, CoreHandle, Lane, LeavingOrder, MovingKeys, MovingMessage, PeerCommand, Stopped,
 };
 use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::schema::human;
@@ -40,7 +39,6 @@ const KEYS_FRAME: &[u8] = b"K";
 pub(crate) struct IncomingMoves {
     /// The keys for the next batch of requests that cannot be stored yet. Only their devices must wait.
     undecided: MovingKeys,
-    collisions: KeyCollisions,
 }
 
 /// A batch of requests whose messages have been read.
@@ -127,9 +125,7 @@ impl IncomingMoves {
         if let Some(keys) = frame.strip_prefix(KEYS_FRAME) {
             let keys = MovingKeys::decode(keys).context("the peer sent malformed keys")?;
             let import = |responder| Command::Peer(PeerCommand::ImportKeys { keys, responder });
-            let (undecided, collisions) = core.call(Lane::Request, import).await?;
-            self.undecided.extend(undecided);
-            self.collisions.extend(collisions);
+            self.undecided.extend(core.call(Lane::Request, import).await?);
             return Ok(None);
         }
 
@@ -137,17 +133,21 @@ impl IncomingMoves {
         let undecided = std::mem::take(&mut self.undecided);
         let mut records = MovedRecords::new();
         let requests = peer::decode_requests_with_records(frame, &mut records)?;
+        let ends = requests.iter().filter(|(_, request)| matches!(request, Request::End(..)));
+        let (mut delayed, arriving): (BTreeSet<_>, _) =
+            ends.map(|(device, _)| *device).partition(|device| undecided.has_order_for(device.as_str()));
+        delayed.extend(early_resends::withdraw(core, arriving).await?);
+
         let mut ready = Vec::new();
         let mut waiting = Vec::new();
         for (index, (device, request)) in requests.into_iter().enumerate() {
-            if matches!(request, Request::End(..)) && undecided.has_order_for(device.as_str()) {
+            if matches!(request, Request::End(..)) && delayed.contains(&device) {
                 waiting.push(index);
             } else {
                 ready.push((device, request));
             }
         }
 
-        early_resends::withdraw(core, &ready, std::mem::take(&mut self.collisions)).await?;
         let mut responses = apply_requests(core, peer, ready, records).await?;
         for index in waiting {
             responses.insert(index, Response::Refused(WAITS_FOR_SOURCE.to_owned()));

@@ -13,7 +13,7 @@ use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
 
 use super::Devices;
-use crate::core::exit_state::{KeyCollisions, MovingKeys};
+use crate::core::exit_state::MovingKeys;
 use crate::core::placement::Placement;
 use crate::core::storage::Storage;
 use crate::core::turn::{Turn, reply};
@@ -46,7 +46,7 @@ pub(crate) enum PeerCommand {
     },
     /// Stores the keys of devices whose END follows. The response to that shows that they are durable. Returns those that must
     /// wait, and the devices that may have resends here.
-    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<(MovingKeys, KeyCollisions)> },
+    ImportKeys { keys: MovingKeys, responder: oneshot::Sender<MovingKeys> },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
     /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
@@ -115,8 +115,8 @@ impl Devices {
             }
             PeerCommand::ImportKeys { mut keys, responder } => {
                 let undecided = stores.exit_state.take_undecided(&mut keys);
-                let collisions = stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch);
-                reply(responder, (undecided, collisions));
+                stores.exit_state.import(keys, &stores.watched, now.wall_ms, batch);
+                reply(responder, undecided);
             }
             PeerCommand::Closed { peer, error } => {
                 stores.area.on_peer_disconnected(now, peer, error.as_deref());

@@ -146,6 +146,10 @@ impl MovingKeys {
 }
 
 impl Duplicate {
+    pub(in crate::core) fn is_from_peer(&self) -> bool {
+        ClaimValue::decode(&self.stored).is_some_and(|value| value.is_from_peer())
+    }
+
     pub(in crate::core) fn is_for_group(&self) -> bool {
         is_for_group(&self.stored)
     }

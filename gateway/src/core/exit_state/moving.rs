@@ -119,20 +119,6 @@ impl MovingKeys {
     }
 }
 
-/// The digests of the devices for which a peer has sent a key that is in use here, or whose ordinary form may be.
-#[derive(Debug, Default)]
-pub(crate) struct KeyCollisions(BTreeSet<[u8; 4]>);
-
-impl KeyCollisions {
-    pub(crate) fn concern(&self, device: &DeviceName) -> bool {
-        !self.0.is_empty() && self.0.contains(&ClaimValue::digest_of(device.as_str()))
-    }
-
-    pub(crate) fn extend(&mut self, other: Self) {
-        self.0.extend(other.0);
-    }
-}
-
 impl StateUse {
     /// Notes the message's claims of keys that a peer's orders for the same device have. Its exit could not tell, unless the
     /// address had named the device by then. Such a message is outdated, and the exit discards it in the next attempt.
@@ -204,6 +190,21 @@ impl ExitState {
         MovingKeys(keys.0.extract_if(.., is_resent).collect())
     }
 
+    /// Returns whether such a transaction has a resend of an order that has come with this device.
+    pub(in crate::core) fn has_undecided_resend(&self, device: &str, now_ms: u64) -> bool {
+        let writes = self.held.values().flat_map(|held| &held.writes);
+        let mut claims = writes.filter_map(|(key, write)| {
+            let is_for_device = ClaimValue::recipient_in(&write.value) == Some(ClaimValue::digest_of(device));
+            Claim::of_stored(&key.exit, &key.key, &write.value).filter(|_| is_for_device)
+        });
+        claims.any(|claim| self.shared.find_set_aside(&claim, device, None, now_ms).is_some())
+    }
+
+    /// Returns whether any exit has state.
+    pub(in crate::core) fn has_keys(&self) -> bool {
+        self.shared.tables().iter().any(|(name, table)| !NoteTable::is_name(name) && !table.is_empty())
+    }
+
     /// Stores another gateway's notes, and its keys. Those that are in use here count for their devices alone. An order here that repeats one
     /// of its orders becomes a dead letter if it is watched.
     pub(in crate::core) fn import(
@@ -212,18 +213,14 @@ impl ExitState {
         watched: &WatchedMessages,
         now_ms: u64,
         batch: &mut Batch,
-    ) -> KeyCollisions {
+    ) {
         let mut writes = Writes::new();
-        let mut collisions = KeyCollisions::default();
         for (mut key, write) in keys.0 {
             if NoteTable::is_name(&key.exit) {
                 writes.insert(key, write);
                 continue;
             }
             let Some(mut value) = ClaimValue::decode(&write.value) else { continue };
-            if key.key.starts_with(RECIPIENT_KEY_PREFIX) || self.shared.get_at(&key, now_ms).is_some() {
-                collisions.0.extend(ClaimValue::recipient_in(&write.value));
-            }
             if let Some(stored) = self.shared.get_at(&key, now_ms) {
                 match ClaimValue::decode(&stored).filter(|own| value.is_repeated_by(own)) {
                     Some(_) => {
@@ -249,7 +246,6 @@ impl ExitState {
         let mut commit = Commit::default();
         self.apply(&writes, &mut commit, now_ms);
         batch.commit(commit);
-        collisions
     }
 
     /// Finds an order for the same device that has taken a key of a peer's message here.

@@ -15,7 +15,7 @@ use super::operate::OperationResult;
 use super::scan::DeviceScan;
 use crate::core::event_loop::Core;
 use crate::core::operator::scheduled::ScheduledBacklog;
-use crate::core::placement::peer_claims::QueuedOrder;
+use crate::core::placement::peer_claims::{QueuedOrder, forget_ended_resends};
 use crate::core::turn::{Turn, reply};
 use crate::schema::{Problem, RemoveMode, Scope, StatusReport, human};
 
@@ -238,6 +238,7 @@ impl Core {
                     continue;
                 }
                 MessageOperation::WithdrawResends { orders, responder } => {
+                    forget_ended_resends(&device, &mut self.stores, turn);
                     for order in orders.iter().filter(|_| ready.is_ok()) {
                         order.withdraw_if_resend(&device, &mut self.stores, turn);
                     }

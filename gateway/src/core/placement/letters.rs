@@ -237,7 +237,11 @@ impl Placement {
 
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
-        let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
+        let mut letter = match trail.stage {
+            // No exit names the device of a copy again.
+            Stage::Copy => DeadLetter::for_device(&message, device, Reason::NONE, wall_ms),
+            _ => DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms),
+        };
         if message.via_queue.is_blank() && trail.sender().is_some() {
             // The put has no destination, so an operator must give it one.
             letter.queue = QName::BLANK;

@@ -79,6 +79,15 @@ impl QueuedOrder {
     }
 }
 
+/// Keeps an arriving device's resends that have left its queue from replacing any version.
+pub(in crate::core) fn forget_ended_resends(device: &DeviceName, stores: &mut Stores, turn: &mut Turn) {
+    let is_resend = |annotation: &str| {
+        let trail = serde_json::from_str(annotation).unwrap_or_default();
+        stores.exit_state.find_first_at_peer(&trail, device, turn.now.wall_ms).is_some()
+    };
+    stores.area.forget_ended_resends(device, is_resend, &mut turn.batch);
+}
+
 impl Placement {
     /// Marks the keys of leaving orders, until their outcome is known. That must be durable before they are sent, or two
     /// gateways could each discard the other's copy. Returns the new trails of those that have lost a key.
@@ -112,8 +121,7 @@ impl Placement {
             }
 
             // This also ends the watch of a message that was deleted while it was being read.
-            let until_ms = trail.claims.iter().map(|claim| claim.until_s.saturating_mul(1_000)).max();
-            let expiry_ms = expiry_ms.into_iter().chain(until_ms).min();
+            let expiry_ms = expiry_ms.into_iter().chain(last_expiry_ms(&trail)).min();
             let moving_device = Some(device.to_string());
             let risks = Risks { moving_device, is_offered: true, expiry_ms, ..Risks::default() };
             unit.stores.watched.add(record, trail, risks, unit.id, &mut unit.turn.batch);
@@ -159,11 +167,12 @@ impl Placement {
                     continue;
                 }
                 let keys = Vec::from_iter(trail.claims.iter().map(Claim::state_key));
+                // The device cannot have had a message that was put here, so that one is withdrawn instead.
+                let is_new_here = stores.area.is_arriving_for_first_time(device);
+                let earlier =
+                    stores.exit_state.find_earlier_order(&trail, device, &stores.area, None, now_ms);
                 let is_duplicate = keys.iter().any(|key| keys_in_batch.contains(key))
-                    || stores
-                        .exit_state
-                        .find_earlier_order(&trail, device, &stores.area, None, now_ms)
-                        .is_some();
+                    || earlier.is_some_and(|earlier| !is_new_here || earlier.is_from_peer());
                 let is_kept = is_duplicate && kept_on(&trail).is_some();
                 if is_duplicate {
                     arrivals.duplicates.insert(delivery.uid);
@@ -237,9 +246,15 @@ impl Placement {
         unit.commit(self);
     }
 
-    /// Returns whether a device's queue may hold a resend of a peer's message. A hub has checked the messages of all its members.
+    /// Returns whether an arriving device may have got a resend of a peer's message. A hub has checked the messages of all its
+    /// members.
     pub(crate) fn may_have_resends(&self, device: &DeviceName, stores: &Stores) -> bool {
-        self.has_whole_fleet() && stores.area.device(device).is_some_and(|view| view.waiting > 0)
+        self.has_whole_fleet() && stores.exit_state.has_keys() && stores.area.may_have_resends(device)
+    }
+
+    /// Returns whether such a resend is in a batch whose outcome is still open, so that it cannot be withdrawn yet.
+    pub(crate) fn has_undecided_resend(&self, device: &DeviceName, stores: &Stores, now_ms: u64) -> bool {
+        self.has_whole_fleet() && stores.exit_state.has_undecided_resend(device.as_str(), now_ms)
     }
 
     /// Puts a peer's duplicate to the queue that keeps those, at the queue manager that it came from.
@@ -269,6 +284,16 @@ impl Placement {
 /// Returns the queue that keeps a message if it is a duplicate.
 pub(super) fn kept_on(trail: &Trail) -> Option<QName> {
     trail.claims.iter().find_map(|claim| QName::new(claim.keep_on.as_ref()?).ok())
+}
+
+/// Returns the time at which the last key of a message expires, unless a device has put it.
+pub(in crate::core) fn claimed_until_ms(message: &DeviceMessage) -> Option<u64> {
+    let trail = trail_of(message, None);
+    last_expiry_ms(&trail).filter(|_| trail.sender().is_none())
+}
+
+fn last_expiry_ms(trail: &Trail) -> Option<u64> {
+    trail.claims.iter().map(|claim| claim.until_s.saturating_mul(1_000)).max()
 }
 
 /// Returns whether a message is from MQ and has keys of its own, unlike the copy of a group's message.

@@ -11,6 +11,7 @@ use crate::channels::{self, ResolveRequest};
 use crate::core::{
     Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand, StateMutation,
 };
+use crate::device::early_resends;
 use crate::schema::{
     ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct, human,
     parse_msg_id,
@@ -59,6 +60,12 @@ pub(in crate::service) async fn apply_to(
     let backend = || backend.ok_or_else(|| Problem::refused("the service is not running".to_owned()));
     let finished =
         |summary: Effects| Ok(AppliedOperation { report: OperationReport { done: summary? }, pending: None });
+    if let Operation::MoveDevice { device, to: MoveTarget::Adopt } = &operation
+        && let Ok(device) = device.parse()
+    {
+        let withdrawn = early_resends::withdraw(core, [device].into()).await;
+        withdrawn.map_err(|error| Problem::refused(format!("{error:#}")))?;
+    }
     let change = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
             let recovery = RecoveryOptions { new_queue_manager, outbox };

@@ -4,6 +4,7 @@ mod gateways;
 mod in_transit;
 mod moved_members;
 mod other_routes;
+mod spare_versions;
 
 use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::mq;

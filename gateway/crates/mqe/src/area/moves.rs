@@ -180,7 +180,11 @@ impl Moves {
         state.progress.stall_reason = None;
         tx.set(keys::move_state(number), state.to_bytes());
         let was_held = registry[number].is_held();
+        let was_arriving = registry[number].role() == Role::Arriving;
         registry.set_role(number, role);
+        if was_arriving && role != Role::Arriving {
+            messages.settle_spares(&registry[number], tx);
+        }
         if was_held != role.is_locked_by_move() {
             messages.reclassify_moving(&registry[number]);
         }

@@ -13,6 +13,7 @@ mod moves_out;
 mod puts;
 mod recovery;
 mod releases;
+mod resends;
 mod schedule;
 mod sessions;
 mod sharding;

@@ -323,6 +323,11 @@ fn gateways_never_discard_each_others_copy() {
     assert_eq!(pull(one, "DEV1", 5), ["cleared", "cleared", "crossed", "end", "last"]);
 }
 
+/// Returns whether a frame between peers has END, in either of its forms.
+pub(super) fn is_end_of_move(frame: &[u8]) -> bool {
+    frame.windows(5).any(|window| matches!(window, [b'D', b'E', b'V', _, 4 | 6]))
+}
+
 /// Returns whether a frame between peers has an order.
 pub(super) fn has_order(frame: &[u8]) -> bool {
     frame.windows(6).any(|window| window == b"ORDERS")
@@ -371,7 +376,7 @@ fn resend_that_arrives_ahead_of_its_device_is_not_delivered() {
     put_at(new, "GATE2", "DEV2", &["arriving", "crossed"]);
     put_at(old, "GATE1", "DEV2", &["crossed", "end"]);
     peers.proxy.refuse(|_| false);
-    wait_for_depth(new, DEAD_LETTERS, 2);
+    wait_for_depth(new, DEAD_LETTERS, 3);
     let mut orders = pull(new, "DEV2", 3);
     orders.sort();
     assert_eq!(orders, ["crossed", "end", "waits"]);
@@ -392,7 +397,7 @@ fn resend_ahead_of_its_device_stays_withdrawn_after_a_kill() {
     put_at(new, "GATE2", "DEV2", &["read"]);
 
     // The keys arrive, but END does not.
-    peers.proxy.refuse(|frame| frame.windows(5).any(|window| window == b"DEV2\x04"));
+    peers.proxy.refuse(is_end_of_move);
     wait::until("the moved key", TIMEOUT, || {
         let shown = run_tool(new, &["exits", "state", "show", "deduplicate"]);
         (shown.matches("at another gateway").count() == 2).then_some(())
@@ -600,7 +605,7 @@ fn resend_that_has_created_its_device_at_a_peer_is_not_delivered() {
         peers.move_device(0, "DEV1 --to GATE2").assert_success();
         put_at(new, "GATE2", "DEV1", &["read", "end"]);
         assert_eq!(pull(new, "DEV1", 3), ["waits", "other", "end"]);
-        wait_for_depth(new, DEAD_LETTERS, 1);
+        wait_for_depth(new, DEAD_LETTERS, 2);
         fails(new, "dead-letters retry --all --yes", "duplicate");
         let causes = run_tool(new, &["dead-letters", "list", "--causes"]);
         assert!(causes.contains("is a duplicate") && !causes.contains("add the device"), "{causes}");
@@ -638,7 +643,7 @@ fn resend_is_checked_when_a_move_is_abandoned_after_its_keys() {
     put_at(new, "GATE2", "DEV1", &["read", "other"]);
 
     // The keys arrive, but END does not.
-    peers.proxy.refuse(|frame| frame.windows(5).any(|window| window == b"DEV1\x04"));
+    peers.proxy.refuse(is_end_of_move);
     peers.move_device(0, "DEV1 --to GATE2 --wait 0");
     wait::until("the moved key", TIMEOUT, || {
         let shown = run_tool(new, &["exits", "state", "show", "deduplicate"]);

@@ -14,7 +14,7 @@ fn put_to_group(gateway: &Service, name: &str, order: &str, suffix: &str, option
     put_text(gateway, name, &format!("{order}{suffix}"), &put)
 }
 
-fn put_with(gateway: &Service, name: &str, to: &str, order: &str, options: &str) -> String {
+pub(super) fn put_with(gateway: &Service, name: &str, to: &str, order: &str, options: &str) -> String {
     put_text(
         gateway,
         name,
@@ -24,13 +24,13 @@ fn put_with(gateway: &Service, name: &str, to: &str, order: &str, options: &str)
 }
 
 /// Runs a put, waits until the gateway has taken its message, and returns the MsgId.
-fn put_text(gateway: &Service, name: &str, text: &str, put: &str) -> String {
+pub(super) fn put_text(gateway: &Service, name: &str, text: &str, put: &str) -> String {
     let output = assert_shell(gateway, &format!("printf {text} | gw {put}"), true, "");
     wait_for_depth(gateway, name, 0);
     serde_json::from_str::<serde_json::Value>(&output).unwrap()["message_id"].as_str().unwrap().to_owned()
 }
 
-fn start_peers(deduplicate: &str) -> Peers {
+pub(super) fn start_peers(deduplicate: &str) -> Peers {
     let peers = Peers::start_with(GATEWAY, &[REWRITE, deduplicate].concat());
     for (gateway, members) in peers.gateways.iter().zip(["DEV1 DEV2", "DEV3"]) {
         succeeds(gateway, &format!("devices add {members}"), "");
@@ -312,7 +312,7 @@ fn member_that_was_added_before_its_move_gets_each_order_once() {
 }
 
 /// Starts peers that both have DEV1 in their group.
-fn start_with_member_at_both() -> Peers {
+pub(super) fn start_with_member_at_both() -> Peers {
     let peers = start_peers(DEDUPLICATE);
     succeeds(&peers.gateways[1], "devices add DEV1", "");
     succeeds(&peers.gateways[1], "groups add north DEV1", "");

@@ -119,6 +119,13 @@ pub enum SenderMistake {
         /// The id of the other.
         by: MsgId,
     },
+    /// A resend has replaced a version before its device arrived from a peer, and is not delivered either.
+    ReplacedByResend {
+        /// The device.
+        device: DeviceName,
+        /// The id of the resend.
+        msg_id: MsgId,
+    },
 }
 
 #[derive(Debug, Default)]

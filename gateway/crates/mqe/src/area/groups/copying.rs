@@ -281,6 +281,7 @@ impl CopyStep<'_> {
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
         if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
             self.messages.note_if_outranked_on_arrival(member, self.original);
+            self.messages.note_skipped_spare(member, self.original);
             self.messages.skip_obsolete(self.original, member.number, outcome, self.tx);
             return Ok(());
         }

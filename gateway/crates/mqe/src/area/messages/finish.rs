@@ -38,6 +38,7 @@ impl Messages {
             // It is deleted when its queue is next loaded.
             _ if is_offloaded => {}
             Some(report) => self.reports.add(id, entry.location, owner.name, report, self.now.instant, tx),
+            None if outcome == Outcome::Replaced => self.discard_replaced(owner, &entry, tx),
             None => tx.delete(id, entry.location),
         }
         if matches!(outcome, Outcome::Undeliverable(_)) && !is_offloaded {

@@ -113,7 +113,7 @@ impl Messages {
             let entry = self.recovered_entry_of(&registry[number], message);
             let is_in_doubt =
                 self.mailboxes[number].is_marked(&entry) && !was_skipped(number, self.uid(entry.id));
-            if !self.tracking.collect(&entry, &mut tx) {
+            if !self.collect(&registry[number], &entry, &mut tx) {
                 self.restore(&registry[number], entry, is_in_doubt, remaining[number], &mut tx);
             }
             remaining[number] -= 1;

@@ -51,6 +51,14 @@ impl PendingReport {
     }
 }
 
+fn stored_value((code, reason): (u8, i32), device: &DeviceName) -> Vec<u8> {
+    let mut value = Vec::with_capacity(5 + device.trimmed().len());
+    value.put_u8(code);
+    value.put_i32(reason);
+    value.put_slice(device.trimmed());
+    value
+}
+
 #[derive(Debug)]
 struct ReportEntry {
     device: DeviceName,
@@ -70,6 +78,8 @@ pub(crate) struct PendingReports {
     by_device: BTreeSet<(DeviceName, Id)>,
     /// The messages that are only kept for later releases or copies. They are never due.
     kept: BTreeSet<Id>,
+    /// The spares that the start has found, each with the time until which it is kept.
+    recovered_spares: Vec<(Id, u32)>,
     /// When a report last succeeded after a refusal.
     recovered_at: Option<Instant>,
 }
@@ -85,16 +95,32 @@ impl PendingReports {
         now: Instant,
         commit: &mut Commit,
     ) {
-        let (code, reason) = report.to_parts();
-        let mut value = Vec::with_capacity(5 + device.trimmed().len());
-        value.put_u8(code);
-        value.put_i32(reason);
-        value.put_slice(device.trimmed());
-        commit.set(keys::pending_report(id), value);
+        commit.set(keys::pending_report(id), stored_value(report.to_parts(), &device));
         self.all
             .insert(id, ReportEntry { device, report, location: Some(location), due: Some(now), tries: 0 });
         self.due.insert((now, id));
         self.by_device.insert((device, id));
+    }
+
+    /// Keeps a replaced message that may have to be put again. The time is stored in place of a reason. Version 0.1.14 ignores it
+    /// and puts the message at once, which is then replaced again.
+    pub(super) fn add_spare(
+        &mut self,
+        (id, location): (Id, Location),
+        device: DeviceName,
+        until_s: u32,
+        commit: &mut Commit,
+    ) {
+        let report = PendingReport::Again;
+        let (code, _) = report.to_parts();
+        commit.set(keys::pending_report(id), stored_value((code, until_s.cast_signed()), &device));
+        self.all.insert(id, ReportEntry { device, report, location: Some(location), due: None, tries: 0 });
+        self.kept.insert(id);
+        self.by_device.insert((device, id));
+    }
+
+    pub(super) fn take_recovered_spares(&mut self) -> Vec<(Id, u32)> {
+        std::mem::take(&mut self.recovered_spares)
     }
 
     /// Restores a pending report from its stored value.
@@ -108,6 +134,9 @@ impl PendingReports {
             PendingReport::from_parts(code, reason).ok_or(error(DecodeErrorKind::Code { found: code }))?;
         let device = value.get(5..).and_then(DeviceName::from_stored);
         let device = device.ok_or(error(DecodeErrorKind::Name))?;
+        if report == PendingReport::Again && reason != 0 {
+            self.recovered_spares.push((id, reason.cast_unsigned()));
+        }
         self.all.insert(id, ReportEntry { device, report, location: None, due: Some(now), tries: 0 });
         self.due.insert((now, id));
         self.by_device.insert((device, id));
@@ -145,7 +174,7 @@ impl PendingReports {
     }
 
     /// Returns the ids of a device's messages that have a pending report.
-    pub(super) fn ids_for(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
+    pub(crate) fn ids_for(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
         let all = (*device, Id::from_u64(0))..=(*device, Id::from_u64(u64::MAX));
         self.by_device.range(all).map(|(_, id)| *id)
     }
@@ -176,7 +205,9 @@ impl PendingReports {
     }
 
     pub(crate) fn has_any(&self, report: PendingReport) -> bool {
-        self.all.values().any(|entry| entry.report == report)
+        self.all.iter().any(|(id, entry)| {
+            entry.report == report && !(report == PendingReport::Again && self.is_kept(*id))
+        })
     }
 
     pub(crate) fn has_untried_letters(&self, slots: &SlotSet) -> bool {

@@ -26,6 +26,7 @@ mod requests;
 mod results;
 mod retention;
 mod schedule;
+mod spares;
 mod travelling;
 mod versions;
 mod view;
@@ -67,6 +68,7 @@ pub use results::ResultState;
 use results::StoredResult;
 use retention::Retention;
 pub use schedule::Scheduled;
+use spares::{ClaimReader, Spares};
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
@@ -95,6 +97,7 @@ pub struct TrackingRules {
 pub(crate) struct Tracking {
     /// No new message is tracked until the rules are set.
     rules: Option<TrackingRules>,
+    claim_reader: Option<ClaimReader>,
     is_suspended: bool,
     /// Whether this is a member of a sharded gateway, whose summaries are parts of a whole.
     is_sharded: bool,
@@ -104,6 +107,7 @@ pub(crate) struct Tracking {
     requests: Requests,
     retention: Retention,
     kept: KeptIndex,
+    spares: Spares,
     versions: Versions,
     put_times: PutTimes,
     /// The next copy of each version whose waiting copies are being withdrawn. After a restart it begins again.
@@ -254,6 +258,7 @@ impl Messages {
         let mut has_more = false;
         if self.sweep_paused_until().is_none() {
             self.expire_kept(now.wall_ms, &mut tx);
+            self.expire_spares(&mut tx);
             has_more |= self.tracking.time_out_results(now.wall_ms, registry);
             has_more |= self.tracking.prune(now.wall_ms, &mut tx);
         }

@@ -133,7 +133,7 @@ impl Moves {
         id: MoveId,
     ) -> Result<(), RequestError> {
         match self.states.get_mut(&device.number).filter(|state| state.role != Role::Home) {
-            None if device.device().is_some_and(|found| found.highest_incarnation.0 > 0) => {
+            None if device.has_connected() => {
                 return Err(RequestError::NameInUse);
             }
             Some(state) if state.role != Role::Away => {
@@ -173,6 +173,12 @@ impl Moves {
         let incoming = &mut self.state_mut(number).incoming;
         let before = incoming.pop_if(|before| follows(*before.end()));
         incoming.push(*before.as_ref().unwrap_or(&ids).start()..=*ids.end());
+    }
+
+    /// Returns whether a message has arrived in its device's current move.
+    pub(crate) fn is_incoming(&self, number: DeviceNumber, id: Id) -> bool {
+        let ranges = self.states.get(&number).map_or(&[][..], |state| &state.incoming);
+        ranges.get(ranges.partition_point(|ids| *ids.end() < id)).is_some_and(|ids| ids.contains(&id))
     }
 
     /// Records the uid by which a device may know a message that was in doubt when it moved here.

@@ -2,13 +2,11 @@
 
 use std::time::Instant;
 
-use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
 use crate::area::Area;
 use crate::area::common::{DeviceNumber, OnboardError, PendingReport};
 use crate::area::messages::{KeptMessage, Outcome, PurgeSummary, Scheduled, Transaction};
-use crate::area::registry::Role;
 use crate::{DeviceName, Now, Uid};
 
 /// The maximum number of parked messages removed in one call.
@@ -136,25 +134,6 @@ impl Area {
         true
     }
 
-    /// Removes an arriving device's waiting message that repeats one from its previous gateway. It becomes a dead letter with this
-    /// reason, unless it is a copy of a group's message. Returns whether it has removed such a copy. The queue must be loaded.
-    #[doc(hidden)]
-    pub fn withdraw_resend(
-        &mut self,
-        device: &DeviceName,
-        id: Id,
-        reason: Reason,
-        batch: &mut Batch,
-    ) -> bool {
-        let Some(owner) = self.registry.find(device).filter(|it| it.role() == Role::Arriving) else {
-            return false;
-        };
-        let mut tx = Transaction::default();
-        let is_copy = self.messages.withdraw_resend(owner, id, reason, &mut tx);
-        self.messages.commit(tx, batch);
-        is_copy
-    }
-
     /// Returns the number of pending reports.
     pub fn pending_report_count(&self) -> usize {
         self.messages.reports().len()
@@ -163,7 +142,7 @@ impl Area {
     /// Returns whether one of a device's completed messages has a pending action.
     #[doc(hidden)]
     pub fn has_pending_reports(&self, device: &DeviceName) -> bool {
-        self.messages.reports().has_any_for(device)
+        self.messages.reports().ids_for(device).any(|id| !self.messages.is_spare(id))
     }
 
     /// Returns whether a segment or a member of a message group may be among a device's messages.

@@ -101,6 +101,15 @@ impl Recipient {
         self.role().is_locked_by_move()
     }
 
+    /// Returns whether a peer could still move a device with this name here, because none has connected.
+    pub(crate) fn may_arrive(&self) -> bool {
+        !self.is_group() && self.role() == Role::Home && !self.has_connected()
+    }
+
+    pub(crate) fn has_connected(&self) -> bool {
+        self.device().is_some_and(|device| device.highest_incarnation.0 > 0)
+    }
+
     /// Returns whether this is a device of this gateway, rather than of a peer.
     pub(crate) fn belongs_here(&self) -> bool {
         self.is_device() && !self.role().belongs_to_peer()

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::held_copies::CopyOf;
+use super::spares::Claims;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Ending, Rollout, Version};
 use crate::area::messages::Usage;
@@ -83,6 +84,8 @@ pub(super) struct Extras {
     /// For a group's message that was stored beyond the limits with all its copies: the bytes that they share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shared_overflow: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) claims: Option<Box<Claims>>,
     #[serde(skip)]
     pub(super) results: ResultTotals,
 }

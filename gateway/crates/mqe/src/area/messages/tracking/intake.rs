@@ -426,6 +426,9 @@ impl Messages {
                 record.extras.get_or_insert_default().is_overtaken = true;
             }
             self.tracking.set_held_as(&mut record);
+            if to.is_group() || to.may_arrive() {
+                self.note_claims(&mut record, message);
+            }
             let source = (origin == Origin::Local && !is_retry && !is_returning && !was_held)
                 .then_some(message.origin_qmgr);
             let is_outdated = is_retry

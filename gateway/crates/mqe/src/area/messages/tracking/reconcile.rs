@@ -210,7 +210,9 @@ impl Messages {
         let Some(record) = self.tracking.records.get(at.record) else { return };
         let own_slot = Slot::new(to.number, record);
         let any_key = self.is_newest_only(to, &record.queue);
-        for (slot, older) in Vec::from_iter(self.older_versions(to, (at.record, record))) {
+        let versions = Vec::from_iter(self.older_versions(to, (at.record, record)));
+        self.tracking.records.set_replaceable(own_slot, at, true);
+        for (slot, older) in versions {
             let is_finished =
                 self.tracking.records.copy_at(older).is_some_and(|copy| !copy.state.is_pending());
             if is_finished {
@@ -229,7 +231,6 @@ impl Messages {
                 self.tracking.records.set_replaceable(slot, older, false);
             }
         }
-        self.tracking.records.set_replaceable(own_slot, at, true);
     }
 
     /// Withdraws a waiting message that was cancelled or replaced while that could not be done. Returns whether it did.

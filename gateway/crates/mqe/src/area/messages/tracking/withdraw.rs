@@ -10,8 +10,7 @@ use store::{Batch, Id};
 
 use super::Tracking;
 use super::record::{CopyRef, CopyState};
-use super::replace::Slot;
-use crate::area::common::DeviceNumber;
+use crate::area::common::{DeviceNumber, Notices};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::queue::Entry;
@@ -33,20 +32,22 @@ impl Tracking {
         let (_, copy) = self.records.copy(self.records.find(id)?)?;
         (copy.number == number).then_some(copy.state)
     }
-
-    /// Deletes a message if it was withdrawn, and returns whether it was.
-    pub(crate) fn collect(&mut self, entry: &Entry, tx: &mut Transaction) -> bool {
-        let Some(at) = self.records.find(entry.id) else { return false };
-        if !self.is_withdrawn(entry.id) {
-            return false;
-        }
-        self.records.update(at, |copy| copy.is_uncollected = false);
-        tx.delete(entry.id, entry.location);
-        true
-    }
 }
 
 impl Messages {
+    /// Discards a message if it was withdrawn, and returns whether it was.
+    pub(crate) fn collect(&mut self, owner: &Recipient, entry: &Entry, tx: &mut Transaction) -> bool {
+        let records = &mut self.tracking.records;
+        let Some(at) = records.find(entry.id) else { return false };
+        match records.copy_at(at).map(|copy| copy.state) {
+            Some(CopyState::Replaced) => self.discard_replaced(owner, entry, tx),
+            Some(CopyState::Cancelled) => tx.delete(entry.id, entry.location),
+            _ => return false,
+        }
+        self.tracking.records.update(at, |copy| copy.is_uncollected = false);
+        true
+    }
+
     /// Cancels a message that has no record, unless its device may have all of it.
     pub(crate) fn cancel_untracked(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) {
         let is_unsent = self.mailboxes[to.number].queue.find(id).is_some_and(|entry| entry.deliveries() == 0);
@@ -67,6 +68,7 @@ impl Messages {
         id: Id,
         reason: Reason,
         tx: &mut Transaction,
+        notices: &mut Notices,
     ) -> bool {
         if self.may_have_message(to.number, id) {
             return false;
@@ -75,14 +77,14 @@ impl Messages {
         let records = &self.tracking.records;
         let found = records.find(id).and_then(|at| Some((at, records.get(at.record)?)));
         let copy = found.filter(|(_, record)| record.address.is_class()).map(|(at, _)| at);
-        let indexed = found.map(|(at, record)| (Slot::new(to.number, record), at));
+        let tracked = found.map(|(at, _)| at);
         self.finish(
             message,
             if copy.is_some() { Outcome::Omitted } else { Outcome::Undeliverable(reason) },
             tx,
         );
-        if let Some((slot, at)) = indexed {
-            self.tracking.records.forget_replaceable(slot, at);
+        if let Some(mistake) = tracked.and_then(|at| self.forget_resend(to, at, tx)) {
+            notices.add_mistake(mistake);
         }
         let Some(at) = copy else { return false };
         self.tracking.records.update(at, |copy| copy.has_returned = true);
@@ -159,7 +161,7 @@ impl Messages {
         let number = device.number;
         let mut tx = Transaction::default();
         let collected =
-            Usage::of_entries(entries.extract_if(.., |entry| self.tracking.collect(entry, &mut tx)));
+            Usage::of_entries(entries.extract_if(.., |entry| self.collect(device, entry, &mut tx)));
         // A salvaged store may lack some of the messages.
         let missing =
             self.tracking.records.uncollected.range((number, CopyRef::MIN)..=(number, CopyRef::MAX));
