@@ -23,9 +23,22 @@ fn start_after_first_version(settings: &str) -> Peers {
 fn expect_after_move(peers: &Peers, expected: &[&str]) {
     let new = &peers.gateways[1];
     peers.move_device(0, "DEV1 --to GATE2").assert_success();
-    wait::until("the spares", TIMEOUT, || (new.status()["area"]["owed"] == 0).then_some(()));
+    wait_for_spares(new);
     put_text(new, "GATE2", "end", "amqsput OTHER%DEV1 GATE2 --json");
     assert_eq!(pull(new, "DEV1", expected.len() + 1), [expected, &["end"]].concat());
+}
+
+/// Waits until the needed spares have been put again.
+fn wait_for_spares(gateway: &Service) {
+    wait::until("the spares", TIMEOUT, || (gateway.status()["area"]["owed"] == 0).then_some(()));
+}
+
+fn abandon_move(peers: &Peers) {
+    peers.proxy.refuse(has_order);
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0");
+    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
+    peers.move_device(0, "DEV1 --abandon --wait 0");
+    peers.proxy.refuse(|_| false);
 }
 
 #[test]
@@ -121,12 +134,41 @@ fn version_follows_a_device_whose_move_is_abandoned() {
         put_with(new, "GATE2", "DEV1", order, LIST);
     }
     put_at(old, "GATE1", "DEV1", &["waits"]);
-    peers.proxy.refuse(has_order);
-    peers.move_device(0, "DEV1 --to GATE2 --wait 0");
-    wait::until("the batch", TIMEOUT, || peers.proxy.has_refused().then_some(()));
-    peers.move_device(0, "DEV1 --abandon --wait 0");
-    peers.proxy.refuse(|_| false);
+    abandon_move(&peers);
     assert_eq!(pull_after_abandonment(old, 2), ["waits", "latest"]);
+}
+
+#[test]
+fn version_does_not_return_without_a_resend() {
+    for is_abandoned in [false, true] {
+        let peers = start_after_first_version(if is_abandoned { "" } else { "delivery_record_seconds = 1" });
+        let [old, new] = &peers.gateways;
+        let ids = ["bad", "worse"].map(|order| put_with(new, "GATE2", "DEV1", order, LIST));
+        succeeds(new, &format!("deliveries cancel {} --yes", ids[1]), "");
+        put_at(old, "GATE1", "DEV1", &["waits"]);
+        if !is_abandoned {
+            wait::until("the end of the records", TIMEOUT, || {
+                (!run_tool(new, &["deliveries", "list"]).contains("DEV1")).then_some(())
+            });
+            expect_after_move(&peers, &["waits"]);
+            continue;
+        }
+        abandon_move(&peers);
+        assert_eq!(pull_after_abandonment(old, 1), ["waits"]);
+        wait_for_spares(new);
+        put_at(new, "GATE2", "DEV1", &["end"]);
+        assert_eq!(pull(old, "DEV1", 1), ["end"]);
+    }
+}
+
+#[test]
+fn purge_deletes_the_spares() {
+    let peers = start_after_first_version("");
+    for order in ["latest", "old"] {
+        put_with(&peers.gateways[1], "GATE2", "DEV1", order, LIST);
+    }
+    succeeds(&peers.gateways[1], "devices purge DEV1 --yes", "");
+    expect_after_move(&peers, &[]);
 }
 
 #[test]

@@ -102,8 +102,7 @@ impl PendingReports {
         self.by_device.insert((device, id));
     }
 
-    /// Keeps a replaced message that may have to be put again. The time is stored in place of a reason. Version 0.1.14 ignores it
-    /// and puts the message at once, which is then replaced again.
+    /// Keeps a replaced message that may have to be put again. The time is stored in place of a reason.
     pub(super) fn add_spare(
         &mut self,
         (id, location): (Id, Location),
@@ -204,10 +203,12 @@ impl PendingReports {
         self.all.get(&id).map(|entry| entry.report)
     }
 
+    pub(crate) fn is_spare(&self, id: Id) -> bool {
+        self.is_kept(id) && self.get(id) == Some(PendingReport::Again)
+    }
+
     pub(crate) fn has_any(&self, report: PendingReport) -> bool {
-        self.all.iter().any(|(id, entry)| {
-            entry.report == report && !(report == PendingReport::Again && self.is_kept(*id))
-        })
+        self.all.iter().any(|(id, entry)| entry.report == report && !self.is_spare(*id))
     }
 
     pub(crate) fn has_untried_letters(&self, slots: &SlotSet) -> bool {

@@ -258,9 +258,9 @@ impl Messages {
         let mut has_more = false;
         if self.sweep_paused_until().is_none() {
             self.expire_kept(now.wall_ms, &mut tx);
-            self.expire_spares(&mut tx);
             has_more |= self.tracking.time_out_results(now.wall_ms, registry);
             has_more |= self.tracking.prune(now.wall_ms, &mut tx);
+            has_more |= self.expire_spares(registry, &mut tx);
         }
         self.commit(tx, batch);
         self.tracking.next_check = (!has_more).then(|| now.instant + CHECK_INTERVAL);

@@ -20,6 +20,7 @@ impl Area {
         let summary = self.messages.plan_purge(number);
         let mut tx = Transaction::for_device(number);
         self.messages.purge(&self.registry[number], &mut tx);
+        self.messages.purge_spares(&self.registry[number], &mut tx);
         self.messages.commit(tx, batch);
         self.exchange().set_timer(number);
         Ok(summary)
@@ -142,7 +143,8 @@ impl Area {
     /// Returns whether one of a device's completed messages has a pending action.
     #[doc(hidden)]
     pub fn has_pending_reports(&self, device: &DeviceName) -> bool {
-        self.messages.reports().ids_for(device).any(|id| !self.messages.is_spare(id))
+        let reports = self.messages.reports();
+        reports.ids_for(device).any(|id| !reports.is_spare(id))
     }
 
     /// Returns whether a segment or a member of a message group may be among a device's messages.

@@ -129,9 +129,18 @@ impl Messages {
         to: &Recipient,
         record: &Record,
     ) -> impl DoubleEndedIterator<Item = (CopyRef, &Record)> {
+        (!to.is_held()).then(|| self.indexed_versions(to, record)).into_iter().flatten()
+    }
+
+    /// Like [`Self::versions`], also during a move.
+    pub(super) fn indexed_versions(
+        &self,
+        to: &Recipient,
+        record: &Record,
+    ) -> impl DoubleEndedIterator<Item = (CopyRef, &Record)> {
         let records = &self.tracking.records;
         let any_key = self.is_newest_only(to, &record.queue);
-        let has_versions = (any_key || record.key.is_some()) && !to.is_held();
+        let has_versions = any_key || record.key.is_some();
         let range = has_versions.then(|| Slot::new(to.number, record).copies(any_key));
         let indexed = range.into_iter().flat_map(|range| records.replaceable.range(range));
         let found = indexed.filter_map(|(_, at)| Some((*at, records.get(at.record)?)));

@@ -141,6 +141,7 @@ impl Tracking {
             self.retention.postponed.push_back((at_ms, id));
         } else {
             self.cover_older_than_record(id);
+            self.give_up_spares_in(id);
             if is_previous {
                 self.records.delete_copies(id, commit);
             } else {

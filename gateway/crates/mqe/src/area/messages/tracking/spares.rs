@@ -1,26 +1,30 @@
 //! Keeps the versions that a possible resend has replaced, while their device may still arrive from a peer.
 //!
 //! Only the keys that come with the device show whether a message is a resend. If it is, the device needs such a *spare*. Until
-//! then that counts as replaced, and waits outside every queue and limit.
+//! then that counts as replaced, and waits outside every queue and limit. A needed one counts as moved until it is back, because it
+//! then continues its record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use store::Id;
 
+use super::Tracking;
 use super::rank::is_newer;
 use super::record::{CopyRef, CopyState, Record};
-use super::replace::Slot;
+use super::replace::{Slot, are_versions};
 use crate::DeviceMessage;
-use crate::area::common::{PendingReport, SenderMistake};
+use crate::area::common::{DeviceNumber, PendingReport, SenderMistake};
 use crate::area::messages::Messages;
 use crate::area::messages::queue::Entry;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::Recipient;
+use crate::area::registry::{Recipient, Registry, Role};
 
 const SPARES_MAX: usize = 100_000;
 /// The spares may have this fraction of the gateway-wide size limit.
 const BYTES_DIVISOR: u64 = 10;
+/// The maximum number of spares that one step deletes.
+const STEP_MAX: usize = 1_000;
 
 /// Returns the time until which a message has keys that a peer's message could have too, if it has any.
 pub(super) type ClaimReader = fn(&DeviceMessage) -> Option<u64>;
@@ -31,30 +35,32 @@ pub(super) struct Claims {
     until_ms: u64,
     /// The message's annotation, which lists them.
     annotation: Box<str>,
-    /// Whether it stands in the place of a version that could not be kept.
-    lacks_spare: bool,
+    /// The numbers of the devices for which it stands in the place of a version that is not kept.
+    without_spare: BTreeSet<u32>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Spare {
-    until_s: u32,
+    id: Id,
+    number: DeviceNumber,
     length: u32,
+    until_s: u32,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
-    all: BTreeMap<Id, Spare>,
+    all: BTreeMap<CopyRef, Spare>,
     bytes: u64,
 }
 
 impl Spares {
-    fn insert(&mut self, id: Id, spare: Spare) {
-        self.all.insert(id, spare);
+    fn insert(&mut self, at: CopyRef, spare: Spare) {
+        self.all.insert(at, spare);
         self.bytes += u64::from(spare.length);
     }
 
-    fn remove(&mut self, id: Id) -> bool {
-        self.all.remove(&id).inspect(|spare| self.bytes -= u64::from(spare.length)).is_some()
+    fn remove(&mut self, at: CopyRef) -> Option<Spare> {
+        self.all.remove(&at).inspect(|spare| self.bytes -= u64::from(spare.length))
     }
 }
 
@@ -63,8 +69,34 @@ impl Record {
         self.extras.as_ref()?.claims.as_deref()
     }
 
-    fn lacks_spare(&self) -> bool {
-        self.claims().is_some_and(|claims| claims.lacks_spare)
+    fn lacks_spare(&self, number: DeviceNumber) -> bool {
+        self.claims().is_some_and(|claims| claims.without_spare.contains(&number.0))
+    }
+}
+
+impl Tracking {
+    /// Gives up the spares of a record that is about to be deleted. The next step deletes them.
+    pub(super) fn give_up_spares_in(&mut self, record: Id) {
+        let spares = self.spares.all.range_mut(CopyRef::all_in(record)).map(|(_, spare)| {
+            spare.until_s = 0;
+            spare.number
+        });
+        for number in Vec::from_iter(spares) {
+            self.note_missing_spare(record, number);
+        }
+    }
+
+    /// Records that a device's copy in a record is not kept, with the latest version that may be a resend.
+    fn note_missing_spare(&mut self, id: Id, number: DeviceNumber) {
+        let Some(record) = self.records.get(id) else { return };
+        let versions = self.records.replaceable.range(Slot::new(number, record).copies(record.key.is_none()));
+        let has_claims =
+            |other: &Id| *other != id && self.records.get(*other).and_then(Record::claims).is_some();
+        if let Some(latest) = versions.map(|(_, at)| at.record).filter(has_claims).max() {
+            self.records.change_extras(latest, |extras| {
+                extras.claims.iter_mut().for_each(|claims| _ = claims.without_spare.insert(number.0));
+            });
+        }
     }
 }
 
@@ -81,7 +113,7 @@ impl Messages {
             && let Some(until_ms) = self.tracking.claim_reader.and_then(|read| read(message))
             && let Some(annotation) = message.annotation().and_then(|bytes| str::from_utf8(bytes).ok())
         {
-            let claims = Claims { until_ms, annotation: annotation.into(), lacks_spare: false };
+            let claims = Claims { until_ms, annotation: annotation.into(), without_spare: BTreeSet::new() };
             record.extras.get_or_insert_default().claims = Some(Box::new(claims));
         }
     }
@@ -93,105 +125,133 @@ impl Messages {
         entry: &Entry,
         tx: &mut Transaction,
     ) {
-        let record = self.has_peers().then(|| self.tracking.records.find(entry.id)).flatten();
-        let Some((resend, until_ms)) = record.and_then(|at| self.possible_resend(owner, at.record)) else {
+        let number = owner.number;
+        let found = self.has_peers().then(|| self.tracking.records.find(entry.id)).flatten();
+        let Some((at, until_ms)) = found.and_then(|at| Some((at, self.needed_until_ms(owner, at.record)?)))
+        else {
             return tx.delete(entry.id, entry.location);
         };
         let Spares { all, bytes } = &self.tracking.spares;
-        let has_room = all.len() < SPARES_MAX
-            && bytes + u64::from(entry.length()) <= self.settings.total_bytes_max / BYTES_DIVISOR;
-        if !has_room
-            || record.and_then(|at| self.tracking.records.get(at.record)).is_some_and(Record::lacks_spare)
+        let can_keep = all.len() < SPARES_MAX
+            && bytes + u64::from(entry.length()) <= self.settings.total_bytes_max / BYTES_DIVISOR
+            && !self.tracking.has_older_reader;
+        if !can_keep || self.tracking.records.get(at.record).is_some_and(|record| record.lacks_spare(number))
         {
-            self.note_missing_spare(resend);
+            self.tracking.note_missing_spare(at.record, number);
         }
-        if !has_room {
+        if !can_keep {
             return tx.delete(entry.id, entry.location);
         }
 
         let until_ms = if entry.expiry_ms == 0 { until_ms } else { until_ms.min(entry.expiry_ms) };
         let until_s = u32::try_from(until_ms / 1_000).unwrap_or(u32::MAX).max(1);
         self.reports.add_spare((entry.id, entry.location), owner.name, until_s, tx);
-        self.tracking.spares.insert(entry.id, Spare { until_s, length: entry.length() });
+        self.tracking.spares.insert(at, Spare { id: entry.id, number, length: entry.length(), until_s });
     }
 
     /// Records that a member gets no copy of a group's message, if that is because of a possible resend.
     pub(crate) fn note_skipped_spare(&mut self, member: &Recipient, original: Id) {
-        if let Some((resend, _)) = self.possible_resend(member, original) {
-            self.note_missing_spare(resend);
+        if self.needed_until_ms(member, original).is_some() {
+            self.tracking.note_missing_spare(original, member.number);
         }
     }
 
-    pub(crate) fn is_spare(&self, id: Id) -> bool {
-        self.tracking.spares.all.contains_key(&id)
-    }
-
-    pub(super) fn recover_spares(&mut self) {
+    pub(super) fn recover_spares(&mut self, tx: &mut Transaction) {
         for (id, until_s) in self.reports.take_recovered_spares() {
-            let copy = self.tracking.records.find(id).and_then(|at| self.tracking.records.copy_at(at));
-            if self.reports.keep(id) {
-                self.tracking
-                    .spares
-                    .insert(id, Spare { until_s, length: copy.map_or(0, |copy| copy.length) });
+            let records = &self.tracking.records;
+            match records.find(id).and_then(|at| Some((at, records.copy_at(at)?))) {
+                Some((at, copy)) if self.reports.keep(id) => {
+                    self.tracking
+                        .spares
+                        .insert(at, Spare { id, number: copy.number, length: copy.length, until_s });
+                }
+                _ => _ = self.report_sent(id, tx),
             }
         }
     }
 
-    pub(super) fn expire_spares(&mut self, tx: &mut Transaction) {
-        let now_s = self.now.wall_ms / 1_000;
-        let expired = self.tracking.spares.all.iter().filter(|(_, spare)| u64::from(spare.until_s) <= now_s);
-        for id in Vec::from_iter(expired.map(|(id, _)| *id)) {
-            self.delete_spare(id, tx);
+    /// Deletes some of the spares that can no longer be needed, or all that keep their devices' queues in memory when that is short.
+    /// Returns whether more may be due.
+    pub(super) fn expire_spares(&mut self, registry: &Registry, tx: &mut Transaction) -> bool {
+        let is_needless = |spare: &Spare| {
+            let may_need = |to: &Recipient| to.may_arrive() || to.role() == Role::Arriving;
+            self.has_expired(spare) || !registry.get(spare.number).is_some_and(may_need)
+        };
+        let is_short = self.is_over_budget();
+        let spares =
+            self.tracking.spares.all.iter().map(|(at, spare)| (*at, spare.number, is_needless(spare)));
+        let due = Vec::from_iter(spares.filter(|(.., is_needless)| *is_needless || is_short).take(STEP_MAX));
+        for &(at, number, is_needless) in &due {
+            if !is_needless {
+                self.tracking.note_missing_spare(at.record, number);
+            }
+            self.delete_spare(at, tx);
+        }
+        due.len() == STEP_MAX
+    }
+
+    pub(crate) fn purge_spares(&mut self, to: &Recipient, tx: &mut Transaction) {
+        for at in self.spares_of(to) {
+            self.delete_spare(at, tx);
         }
     }
 
-    /// Iterates over a device's versions that have left its queue but may be resends, with their annotations.
+    /// Iterates over a device's versions that have left its queue but may be resends, with their annotations. Its spares are first.
     pub(crate) fn ended_claimants(&self, to: &Recipient) -> impl Iterator<Item = (CopyRef, &str)> {
         let records = &self.tracking.records;
         let latest = records.replaceable.range(Slot::all_of(to.number)).map(|(_, at)| *at);
-        let ended = latest.filter(|at| records.copy_at(*at).is_some_and(|copy| !copy.state.is_pending()));
-        let spares = self.spares_of(to).filter_map(|id| records.find(id));
-        ended.chain(spares).filter_map(|at| Some((at, &*records.get(at.record)?.claims()?.annotation)))
+        let ended = latest.filter(|at| !self.is_pending(*at));
+        let all = self.spares_of(to).into_iter().chain(ended);
+        all.filter_map(|at| Some((at, &*records.get(at.record)?.claims()?.annotation)))
     }
 
-    /// Removes a resend from a device's versions. Returns a report if the device may lack the one that it has replaced.
+    /// Removes a resend from a device's versions, and marks its spares as needed. Returns a report if one of those is missing.
     pub(crate) fn forget_resend(
         &mut self,
         to: &Recipient,
         at: CopyRef,
         tx: &mut Transaction,
     ) -> Option<SenderMistake> {
-        let (id, _) = self.tracking.records.copy(at)?;
-        if self.delete_spare(id, tx) {
+        if self.delete_spare(at, tx) {
             return None;
         }
-        let record = self.tracking.records.get(at.record)?;
-        let mistake = SenderMistake::ReplacedByResend { device: to.name, msg_id: record.msg_id };
-        let mistake = record.lacks_spare().then_some(mistake);
-        self.tracking.records.forget_replaceable(Slot::new(to.number, record), at);
+        let records = &self.tracking.records;
+        let resend = records.get(at.record)?;
+        let mistake = SenderMistake::ReplacedByResend { device: to.name, msg_id: resend.msg_id };
+        let mistake = resend.lacks_spare(to.number).then_some(mistake);
+        let slot = Slot::new(to.number, resend);
+        let any_key = self.is_newest_only(to, &resend.queue);
+        let mut needed = self.spares_of(to);
+        needed.retain(|spare| records.get(spare.record).is_some_and(|it| are_versions(resend, it, any_key)));
+
+        self.tracking.records.forget_replaceable(slot, at);
+        for spare in needed {
+            self.tracking.records.update(spare, |copy| copy.state = CopyState::Moved);
+        }
         mistake
     }
 
-    /// Has those spares of a device put again that nothing outranks after its arrival, and deletes the others. If the move was
-    /// abandoned, none is outranked here, and the peer decides.
+    /// Has a device's needed spares put again at the end of its arrival, unless they are still outranked, and deletes the others.
     pub(crate) fn settle_spares(&mut self, to: &Recipient, tx: &mut Transaction) {
-        self.expire_spares(tx);
-        for id in Vec::from_iter(self.spares_of(to)).into_iter().rev() {
-            if let Some(at) = self.tracking.records.find(id) {
-                let is_own = self.tracking.records.copy_at(at).is_some_and(|copy| copy.number == to.number);
-                if !is_own || self.obsolete_outcome(to, at.record).is_some() {
-                    self.delete_spare(id, tx);
-                    continue;
-                }
-                // It then continues its record when it returns, and outranks the older spares. A dead letter would count as a failure.
-                let records = &mut self.tracking.records;
-                records.update(at, |copy| copy.state = CopyState::Moved);
-                if let Some(slot) = records.get(at.record).map(|record| Slot::new(to.number, record)) {
-                    records.set_replaceable(slot, at, true);
-                }
+        for at in self.spares_of(to).into_iter().rev() {
+            let records = &self.tracking.records;
+            let Some(record) = records.get(at.record) else { continue };
+            // After an abandoned move, only the peer can tell whether a message that is forwarded to it is a resend.
+            let is_undecided =
+                |(other, record): (CopyRef, &Record)| self.is_pending(other) && record.claims().is_some();
+            let is_needed = records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Moved)
+                || to.is_held() && self.indexed_versions(to, record).any(is_undecided);
+            let spare = self.tracking.spares.all[&at];
+            if !is_needed || self.has_expired(&spare) || self.obsolete_outcome(to, at.record).is_some() {
+                self.delete_spare(at, tx);
+                continue;
             }
-            self.tracking.spares.remove(id);
-            self.renew_report(id, PendingReport::Again, self.now.instant, tx);
+
+            let slot = Slot::new(to.number, record);
+            self.tracking.records.update(at, |copy| copy.state = CopyState::Moved);
+            self.tracking.records.set_replaceable(slot, at, true);
+            self.tracking.spares.remove(at);
+            self.renew_report(spare.id, PendingReport::Again, self.now.instant, tx);
         }
     }
 
@@ -199,29 +259,38 @@ impl Messages {
         !self.settings.peers.is_empty() && !self.tracking.is_sharded
     }
 
-    /// Returns the record of the latest version that outranks a message for a device and may be a resend, and until when it may.
-    fn possible_resend(&self, to: &Recipient, id: Id) -> Option<(Id, u64)> {
+    fn has_expired(&self, spare: &Spare) -> bool {
+        u64::from(spare.until_s) <= self.now.wall_ms / 1_000
+    }
+
+    fn is_pending(&self, at: CopyRef) -> bool {
+        self.tracking.records.copy_at(at).is_some_and(|copy| copy.state.is_pending())
+    }
+
+    /// Returns until when the latest version that outranks a message for a device may turn out to be a resend.
+    fn needed_until_ms(&self, to: &Recipient, id: Id) -> Option<u64> {
         let record = self.tracking.records.get(id).filter(|_| to.may_arrive())?;
         self.versions(to, record).rev().find_map(|(at, other)| {
             let until_ms = other.claims()?.until_ms;
-            let is_cause = until_ms > self.now.wall_ms && is_newer((at.record, other), (id, record));
-            is_cause.then_some((at.record, until_ms))
+            (until_ms > self.now.wall_ms && is_newer((at.record, other), (id, record))).then_some(until_ms)
         })
     }
 
-    fn note_missing_spare(&mut self, resend: Id) {
-        if self.tracking.records.get(resend).is_some_and(|record| !record.lacks_spare()) {
-            self.tracking.records.change_extras(resend, |extras| {
-                extras.claims.iter_mut().for_each(|it| it.lacks_spare = true)
-            });
+    fn spares_of(&self, to: &Recipient) -> Vec<CopyRef> {
+        let is_own =
+            |at: &CopyRef| self.tracking.spares.all.get(at).is_some_and(|spare| spare.number == to.number);
+        self.reports
+            .ids_for(&to.name)
+            .filter_map(|id| self.tracking.records.find(id))
+            .filter(is_own)
+            .collect()
+    }
+
+    fn delete_spare(&mut self, at: CopyRef, tx: &mut Transaction) -> bool {
+        let Some(spare) = self.tracking.spares.remove(at) else { return false };
+        if self.tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Moved) {
+            self.tracking.records.update(at, |copy| copy.state = CopyState::Replaced);
         }
-    }
-
-    fn spares_of(&self, to: &Recipient) -> impl Iterator<Item = Id> {
-        self.reports.ids_for(&to.name).filter(|id| self.is_spare(*id))
-    }
-
-    fn delete_spare(&mut self, id: Id, tx: &mut Transaction) -> bool {
-        self.tracking.spares.remove(id) && self.report_sent(id, tx)
+        self.report_sent(spare.id, tx)
     }
 }
