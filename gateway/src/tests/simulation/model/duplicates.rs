@@ -89,6 +89,12 @@ impl<'a> Model<'a> {
             && in_transit.any(|stay| life.start.max(expired) <= stay.widened(SYNC_TIME_MAX).end)
     }
 
+    /// Returns whether a resend may have waited for its device to arrive. It then becomes a dead letter after it has passed the exits.
+    pub(super) fn may_be_early_resend(&self, message: &Message) -> bool {
+        self.occurred_in(self.timeline(message).life, |event| *event == Event::ReturnStarted)
+            && self.may_be_discarded_as_duplicate(message)
+    }
+
     /// Returns whether a message was left out as a duplicate, so that it cannot have taken the place of a version.
     pub(super) fn was_left_out(&self, message: &Message) -> bool {
         self.other_with_key(message).is_some_and(|other| self.was_read(other))

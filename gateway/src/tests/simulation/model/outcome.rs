@@ -297,12 +297,7 @@ impl Model<'_> {
                 .global
                 .iter()
                 .any(|entry| entry.event == Event::DeviceRemovalRequested && entry.at <= life.end);
-        // A resend that waits for its device to arrive is returned, where otherwise it would be discarded.
-        let is_early_resend = || {
-            device == Some(ROAMING_DEVICE)
-                && self.occurred_in(life, |event| *event == Event::ReturnStarted)
-                && self.may_be_discarded_as_duplicate(message)
-        };
+        let is_early_resend = || device == Some(ROAMING_DEVICE) && self.may_be_early_resend(message);
 
         match reason {
             _ if self.may_be_set_aside_for(message, reason) => true,

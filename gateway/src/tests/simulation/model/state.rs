@@ -7,6 +7,7 @@ use mqe_exits::STOPPED_BY_MSG_EXIT;
 use super::super::exits::TALLY_SUMS;
 use super::super::feature::Feature;
 use super::super::history::Event;
+use super::super::scenario::ROAMING_DEVICE;
 use super::super::workload::{ExitAction, Route};
 use super::{Guarantee, Model, Violation};
 
@@ -52,6 +53,7 @@ impl Model<'_> {
             let is_direct = matches!(message.route, Route::ToDevice(_) | Route::FromDevice { .. });
             let is_refused_by_exit = is_direct
                 && !matches!(message.exit, ExitAction::Split(_))
+                && !(message.route == Route::ToDevice(ROAMING_DEVICE) && self.may_be_early_resend(message))
                 && has(|event| matches!(event, Event::DeadLetter { reason: STOPPED_BY_MSG_EXIT, .. }));
 
             let is_refused = is_refused_by_exit || has(|event| *event == Event::Refused);
