@@ -67,6 +67,26 @@ fn resend_reaches_only_the_members_that_have_not_had_it() {
 }
 
 #[test]
+fn key_moves_after_the_retention_time_of_delivery_records() {
+    let peers = start_peers(&format!("{DEDUPLICATE}[devices]\ndelivery_record_seconds = 1\n"));
+    let [old, new] = &peers.gateways;
+    put_to_group(old, "GATE1", "1", "", "");
+    let later = put_text(old, "GATE1", "later", "amqsput ORDERS%/north GATE1 --json");
+    for device in ["DEV1", "DEV2"] {
+        assert_eq!(pull(old, device, 2), ["1", "later"]);
+    }
+    wait::until("the end of the later record", TIMEOUT, || {
+        (!run_tool(old, &["deliveries", "list"]).contains(&later)).then_some(())
+    });
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    for order in ["1", "end"] {
+        put_to_group(new, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(new, "DEV1", 1), ["end-again"]);
+}
+
+#[test]
 fn keys_from_a_former_peer_apply_in_a_sharded_gateway() {
     let mut peers = start_peers(DEDUPLICATE);
     let old = &peers.gateways[0];

@@ -27,7 +27,8 @@ pub(super) struct Retention {
     finished: [VecDeque<Finished>; 2],
     /// The records that were due for deletion, but still needed.
     postponed: VecDeque<Finished>,
-    /// The records that are past their time, but guard the retries of dead letters. They may use half of the memory limit.
+    /// The records that are past their time, but guard the retries of dead letters or the keys of moving devices. They
+    /// may use half of the memory limit.
     guards: BTreeMap<Finished, u64>,
     guard_bytes: u64,
     /// The guard that was examined last.
@@ -73,7 +74,7 @@ impl Tracking {
             self.delete_unless_needed(finished, commit);
         }
         let has_progress = has_pruned || self.retention.postponed.len() < postponed;
-        self.review_guards(bytes_max / 2, commit);
+        self.review_guards(now_ms, bytes_max / 2, commit);
         for _ in 0..STEP_MAX {
             if self.records.delete_next_chunk(commit) {
                 continue;
@@ -83,7 +84,7 @@ impl Tracking {
                 queue.front().is_some_and(|(at_ms, _)| is_full || *at_ms <= cutoff_ms)
             };
             match self.retention.finished.iter_mut().find(is_due).and_then(VecDeque::pop_front) {
-                Some(finished) if self.is_guard(finished) => {
+                Some(finished) if self.is_guard(finished, now_ms) => {
                     let bytes = self.records.take_retained_bytes(finished.1);
                     self.retention.bytes -= bytes;
                     self.retention.guard_bytes += bytes;
@@ -96,19 +97,20 @@ impl Tracking {
         true
     }
 
-    fn is_guard(&self, (at_ms, id): Finished) -> bool {
-        let guards = |record: &Record| record.finished_ms == Some(at_ms) && record.guards_retries();
-        self.retention.has_dead_letters && self.records.get(id).is_some_and(guards)
+    fn is_guard(&self, (at_ms, id): Finished, now_ms: u64) -> bool {
+        self.records.get(id).filter(|record| record.finished_ms == Some(at_ms)).is_some_and(|record| {
+            self.retention.has_dead_letters && record.guards_retries() || record.guards_moves(now_ms)
+        })
     }
 
     /// Deletes the oldest guards above their memory limit, and some of those that are no longer needed.
-    fn review_guards(&mut self, bytes_max: u64, commit: &mut Commit) {
+    fn review_guards(&mut self, now_ms: u64, bytes_max: u64, commit: &mut Commit) {
         let after = self.retention.cursor.map_or(Bound::Unbounded, Bound::Excluded);
         let next = Vec::from_iter(
             self.retention.guards.range((after, Bound::Unbounded)).take(STEP_MAX).map(|(guard, _)| *guard),
         );
         self.retention.cursor = next.get(STEP_MAX - 1).copied();
-        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard)));
+        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard, now_ms)));
         loop {
             let is_full = self.retention.guard_bytes > bytes_max;
             let oldest = if is_full { self.retention.guards.keys().next().copied() } else { None };

@@ -69,6 +69,11 @@ impl Record {
         self.extras.as_ref()?.claims.as_deref()
     }
 
+    /// Returns whether a member that moves to a peer needs this record, to take the keys of its group's message along.
+    pub(super) fn guards_moves(&self, now_ms: u64) -> bool {
+        self.address.is_class() && self.claims().is_some_and(|claims| claims.until_ms > now_ms)
+    }
+
     fn lacks_spare(&self, number: DeviceNumber) -> bool {
         self.claims().is_some_and(|claims| claims.without_spare.contains(&number.0))
     }
@@ -105,11 +110,11 @@ impl Messages {
         self.tracking.claim_reader = Some(reader);
     }
 
-    /// Gives a new version's record the keys of its message.
+    /// Gives the record of a new version, or of a message to a group, the keys of its message.
     pub(super) fn note_claims(&self, record: &mut Record, message: &DeviceMessage) {
         let has_newest_only = self.tracking.rules.as_ref().is_some_and(|rules| !rules.newest_only.is_empty());
         if self.has_peers()
-            && (record.key.is_some() || has_newest_only)
+            && (record.address.is_class() || record.key.is_some() || has_newest_only)
             && let Some(until_ms) = self.tracking.claim_reader.and_then(|read| read(message))
             && let Some(annotation) = message.annotation().and_then(|bytes| str::from_utf8(bytes).ok())
         {
