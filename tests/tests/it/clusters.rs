@@ -109,5 +109,5 @@ fn open_destinations_are_bounded() {
     }
     forward(&gateway);
     assert_eq!(INSTANCES.map(|name| hq.depth(name)), [25, 25]);
-    assert!(!gateway.log().contains("2017"), "{}", gateway.log());
+    assert!(!gateway.log().contains("MQRC_HANDLE_NOT_AVAILABLE"), "{}", gateway.log());
 }
