@@ -23,7 +23,7 @@ pub(crate) async fn withdraw(
     core: &CoreHandle,
     devices: BTreeSet<DeviceName>,
 ) -> anyhow::Result<Vec<DeviceName>> {
-    if devices.is_empty() {
+    if devices.is_empty() || !core.exit_state().has_keys() {
         return Ok(Vec::new());
     }
     let select = move |core: &Core| {

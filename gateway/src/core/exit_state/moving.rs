@@ -119,6 +119,13 @@ impl MovingKeys {
     }
 }
 
+impl SharedState {
+    /// Returns whether any exit has state.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.tables().iter().any(|(name, table)| !NoteTable::is_name(name) && !table.is_empty())
+    }
+}
+
 impl StateUse {
     /// Notes the message's claims of keys that a peer's orders for the same device have. Its exit could not tell, unless the
     /// address had named the device by then. Such a message is outdated, and the exit discards it in the next attempt.
@@ -198,11 +205,6 @@ impl ExitState {
             Claim::of_stored(&key.exit, &key.key, &write.value).filter(|_| is_for_device)
         });
         claims.any(|claim| self.shared.find_set_aside(&claim, device, None, now_ms).is_some())
-    }
-
-    /// Returns whether any exit has state.
-    pub(in crate::core) fn has_keys(&self) -> bool {
-        self.shared.tables().iter().any(|(name, table)| !NoteTable::is_name(name) && !table.is_empty())
     }
 
     /// Stores another gateway's notes, and its keys. Those that are in use here count for their devices alone. An order here that repeats one

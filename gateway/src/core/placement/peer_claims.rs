@@ -249,7 +249,7 @@ impl Placement {
     /// Returns whether an arriving device may have got a resend of a peer's message. A hub has checked the messages of all its
     /// members.
     pub(crate) fn may_have_resends(&self, device: &DeviceName, stores: &Stores) -> bool {
-        self.has_whole_fleet() && stores.exit_state.has_keys() && stores.area.may_have_resends(device)
+        self.has_whole_fleet() && stores.area.may_have_resends(device)
     }
 
     /// Returns whether such a resend is in a batch whose outcome is still open, so that it cannot be withdrawn yet.
