@@ -44,6 +44,7 @@ pub(crate) enum IncidentKind {
     RepeatedOrder,
     OutrankedPut,
     ReplacedByResend,
+    KeyWithoutRecord,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -82,6 +82,13 @@ fn describe(mistake: &SenderMistake) -> Option<(IncidentKind, String)> {
                  and was then left out as a resend; put the latest version again with a new key for `deduplicate`"
             ),
         ),
+        SenderMistake::KeyWithoutRecord { msg_id } => (
+            IncidentKind::KeyWithoutRecord,
+            format!(
+                "the record of message {msg_id} was deleted before its key for `deduplicate`, so a member that moves to a peer \
+                 could get its resend: raise [devices] delivery_record_bytes_max, or shorten the exit's retention"
+            ),
+        ),
         _ => return None,
     })
 }

@@ -87,6 +87,18 @@ fn key_moves_after_the_retention_time_of_delivery_records() {
 }
 
 #[test]
+fn status_reports_a_key_that_has_lost_its_record() {
+    let peers = start_peers(&format!("{DEDUPLICATE}[devices]\ndelivery_record_bytes_max = 65536\n"));
+    let gateway = &peers.gateways[1];
+    let count = 120;
+    for order in 0..count {
+        put_to_group(gateway, "GATE2", &order.to_string(), "", "");
+    }
+    pull(gateway, "DEV3", count);
+    gateway.wait_until_problem("a member that moves to a peer could get its resend");
+}
+
+#[test]
 fn keys_from_a_former_peer_apply_in_a_sharded_gateway() {
     let mut peers = start_peers(DEDUPLICATE);
     let old = &peers.gateways[0];

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
+use mq_wire::MsgId;
 use store::{Commit, Id};
 
 use super::Tracking;
@@ -36,6 +37,8 @@ pub(super) struct Retention {
     /// Whether a dead-letter queue may hold messages for devices.
     pub(super) has_dead_letters: bool,
     bytes: u64,
+    /// The last message whose record the memory limit has deleted although moving devices need it. It has yet to be reported.
+    pub(super) lost_guard: Option<MsgId>,
 }
 
 impl Retention {
@@ -116,6 +119,8 @@ impl Tracking {
             let oldest = if is_full { self.retention.guards.keys().next().copied() } else { None };
             let Some(guard) = unneeded.pop().or(oldest) else { return };
             self.retention.guard_bytes -= self.retention.guards.remove(&guard).unwrap_or(0);
+            let needed = self.records.get(guard.1).filter(|record| is_full && record.guards_moves(now_ms));
+            self.retention.lost_guard = needed.map(|record| record.msg_id).or(self.retention.lost_guard);
             self.delete_unless_needed(guard, commit);
         }
     }

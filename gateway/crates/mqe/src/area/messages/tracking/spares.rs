@@ -123,6 +123,10 @@ impl Messages {
         }
     }
 
+    pub(crate) fn take_lost_guard(&mut self) -> Option<SenderMistake> {
+        self.tracking.retention.lost_guard.take().map(|msg_id| SenderMistake::KeyWithoutRecord { msg_id })
+    }
+
     /// Deletes a replaced message, unless it must be kept as a spare.
     pub(in crate::area::messages) fn discard_replaced(
         &mut self,
