@@ -190,6 +190,7 @@ impl Core {
     fn run_area_timers(&mut self, turn: &mut Turn) {
         self.stores.area.set_dead_letters(self.may_have_letters(turn));
         self.stores.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
+        self.stores.exit_state.keep_recipients(&mut self.stores.area, turn.now.wall_ms, &mut turn.batch);
     }
 
     pub(super) fn begin_turn(&mut self) -> Turn {

@@ -16,14 +16,13 @@ pub(super) const REPORTED_FOR: Duration = Duration::from_secs(3_600);
 /// The shortest time between two stored incidents of a kind, because one can occur for every message.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 /// The kinds that concern what a device has received, and that a restart therefore does not end, with their stored keys.
-const LASTING: [(IncidentKind, &[u8]); 7] = [
+const LASTING: [(IncidentKind, &[u8]); 6] = [
     (IncidentKind::UnconvertedText, b"text"),
     (IncidentKind::UnmarkedPart, b"unmarked"),
     (IncidentKind::MissingPart, b"missing"),
     (IncidentKind::UnjoinedMessage, b"unjoined"),
     (IncidentKind::RepeatedOrder, b"repeated"),
     (IncidentKind::OutrankedPut, b"outranked"),
-    (IncidentKind::ReplacedByResend, b"replaced"),
 ];
 
 /// The kinds of incident. `status` has one line for each, so that a frequent kind cannot hide another.
@@ -43,8 +42,6 @@ pub(crate) enum IncidentKind {
     UnwrittenBody,
     RepeatedOrder,
     OutrankedPut,
-    ReplacedByResend,
-    KeyWithoutRecord,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -184,7 +184,7 @@ impl PendingReports {
         if pending == PendingReport::Delivered {
             unit.note_delivered_part(device, &message);
         }
-        if let Err(reason) = put_pending_report(&device, message, pending, placement, &mut unit) {
+        if let Err(reason) = put_pending_report(&device, id, message, pending, placement, &mut unit) {
             tracing::warn!(%device, %id, owed = ?pending, %reason, "cannot put a pending report or dead letter yet");
             unit.back_out(placement);
             self.refusal = Some((id, reason));
@@ -202,6 +202,7 @@ impl PendingReports {
 
 fn put_pending_report(
     device: &DeviceName,
+    id: Id,
     message: DeviceMessage,
     pending: PendingReport,
     placement: &Placement,
@@ -222,7 +223,7 @@ fn put_pending_report(
             return placement.dead_letter_to_origin(Some(device), message.origin_qmgr, letter, unit);
         }
 
-        PendingReport::Again => return placement.retry_put(device, message, unit),
+        PendingReport::Again => return placement.retry_put(device, id, message, unit),
         _ => {}
     }
 

@@ -44,7 +44,8 @@ impl Exits {
         LetterRecord::read(DataDescription::from_md(&header.msg_desc), &body)?;
 
         let record = core.seal().verify(&header.msg_desc, &body);
-        let (msg_desc, body) = without_record(header.msg_desc.clone(), body);
+        let (mut msg_desc, body) = without_record(header.msg_desc.clone(), body);
+        record.iter().for_each(|record| record.restore_put_time(&mut msg_desc));
         fetched.file.take_if(|file| file.length() > application_data(&msg_desc, &body).len() as u64);
         fetched.message = super::headers::rewrap(
             fetched.message.origin(),

@@ -307,8 +307,8 @@ fn released_remote_list_keeps_its_age_and_sender() {
     }
 }
 
-#[test]
-fn release_works_without_authority_to_set_the_context() {
+/// Starts a queue manager without a dead-letter queue, and a gateway that may not set the context of its puts there.
+fn start_without_setall() -> (Service, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     crate::mqsc(
@@ -318,6 +318,28 @@ fn release_works_without_authority_to_set_the_context() {
          SET AUTHREC PROFILE('**') OBJTYPE(QUEUE) PRINCIPAL('plain') AUTHADD(PUT,GET,BROWSE,INQ)",
     );
     let gateway = start(&[DEVICES, &format!("[[source]]\nconnect = '{}'", hq.server("PLAIN"))]);
+    (hq, gateway)
+}
+
+#[test]
+fn released_version_keeps_its_place_without_authority_to_set_the_context() {
+    let (hq, gateway) = start_without_setall();
+    put(&hq, "PRICES%/pilot", "old", KEY);
+    wait::until("parking", TIMEOUT, || (gateway.status()["area"]["parked"] == 1).then_some(()));
+    succeeds(&gateway, "groups add pilot VAN1", "");
+    put(&hq, "PRICES%/pilot", "new", KEY);
+    assert_eq!(pull(&gateway, "VAN1", 1), ["new"]);
+
+    succeeds(&gateway, "park release --device GATE1", "");
+    wait::until("the release", TIMEOUT, || gateway.log().contains("grant SETALL").then_some(()));
+    wait::until("the outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+    put(&hq, "NEWS%/pilot", "last", "");
+    assert_eq!(pull(&gateway, "VAN1", 1), ["last"]);
+}
+
+#[test]
+fn release_works_without_authority_to_set_the_context() {
+    let (hq, gateway) = start_without_setall();
     (0..3).for_each(|_| _ = put(&hq, "PRICES%/pilot", "list", ""));
     wait::until("parking", TIMEOUT, || (gateway.status()["area"]["parked"] == 3).then_some(()));
     succeeds(&gateway, "groups add pilot VAN1 && gw park release --device GATE1", "");

@@ -49,9 +49,9 @@ pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, M
 #[doc(hidden)]
 pub use messages::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DownloadStep, DownloadView,
-    DueSummary, Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecountError,
-    RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, SuspectView, TotalLimits,
-    TrackingRules, TrackingStats, Treatment, UncheckedMessage, VersionStanding, VisitView,
+    DueSummary, Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecipientList,
+    RecountError, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, SuspectView,
+    TotalLimits, TrackingRules, TrackingStats, Treatment, UncheckedMessage, VersionStanding, VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,

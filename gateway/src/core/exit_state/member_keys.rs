@@ -10,10 +10,13 @@ use mq_wire::MsgId;
 use mqe::DeviceName;
 use mqe::area::Area;
 use mqe_exits::{Claim, ClaimValue, StateKey, Trail};
-use store::UnitId;
+use store::{Batch, UnitId};
+use twox_hash::XxHash64;
 
 use super::moving::MovingKeys;
-use super::{Duplicate, ExitState, SharedState, StateUse, WatchedMessages, Write, Writes};
+use super::{
+    Duplicate, ExitState, KeyRange, Note, NoteTable, SharedState, StateUse, WatchedMessages, Write, Writes,
+};
 
 /// Stands for the recipient in the key of a message to any group.
 pub(in crate::core) const ANY_GROUP: &str = "/";
@@ -21,6 +24,31 @@ pub(in crate::core) const ANY_GROUP: &str = "/";
 const STEP_MAX: usize = 20_000;
 
 impl ExitState {
+    /// Stores the recipients of the groups' messages whose delivery records are due before their keys, and deletes those records.
+    pub(in crate::core) fn keep_recipients(&mut self, area: &mut Area, now_ms: u64, batch: &mut Batch) {
+        area.delete_listed_records(batch, |list, batch| {
+            let key = [&list.msg_id.0[..], &XxHash64::oneshot(0, &list.encoded).to_be_bytes()].concat();
+            let ttl_s = list.until_ms.saturating_sub(now_ms).div_ceil(1_000);
+            self.commit_note(
+                &Note { table: NoteTable::Recipients, key: &key, value: &list.encoded, ttl_s },
+                now_ms,
+                batch,
+            );
+        });
+    }
+
+    /// Returns those of the sought devices that have had a message to a group, or still can.
+    pub(in crate::core) fn certain_recipients(
+        &self,
+        msg_id: MsgId,
+        area: &Area,
+        is_sought: impl FnMut(&DeviceName) -> bool,
+    ) -> Vec<DeviceName> {
+        let range = KeyRange { prefix: msg_id.0.to_vec(), ..KeyRange::default() };
+        let notes = self.shared.list(NoteTable::Recipients.name(), &range, usize::MAX);
+        area.certain_recipients(msg_id, &Vec::from_iter(notes.into_iter().map(|note| note.value)), is_sought)
+    }
+
     /// Replaces the keys of messages to groups with those for the leaving devices that have had them. Returns the keys that are
     /// left for a further step.
     pub(in crate::core) fn split_by_member(
@@ -40,7 +68,7 @@ impl ExitState {
             let Some(value) = ClaimValue::decode(&write.value) else { continue };
             let Some(msg_id) = value.msg_id() else { continue };
             let members = recipients.entry(msg_id).or_insert_with(|| {
-                area.certain_recipients(msg_id, |name| {
+                self.certain_recipients(msg_id, area, |name| {
                     work += 1;
                     leaving.contains(name.as_str())
                 })

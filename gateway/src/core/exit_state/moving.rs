@@ -260,7 +260,7 @@ impl ExitState {
         now_ms: u64,
     ) -> Option<Duplicate> {
         let is_for_device = |value: &ClaimValue| {
-            let has_copy = |msg_id| !area.certain_recipients(msg_id, |name| name == device).is_empty();
+            let has_copy = |msg_id| !self.certain_recipients(msg_id, area, |name| name == device).is_empty();
             value.is_for(device.as_str()) || value.is_for(ANY_GROUP) && value.msg_id().is_some_and(has_copy)
         };
         trail.claims.iter().find_map(|claim| {

@@ -28,6 +28,8 @@ pub(in crate::core) enum NoteTable {
     Term,
     /// The latest incident of each kind that outlasts a restart.
     Incidents,
+    /// The members that have had a group's message, if its keys outlast its delivery record. The number of those keys limits it.
+    Recipients,
 }
 
 #[derive(Debug)]
@@ -68,6 +70,7 @@ impl NoteTable {
             Self::OldScopes,
             Self::Term,
             Self::Incidents,
+            Self::Recipients,
         ]
         .map(Self::name)
         .contains(&name)
@@ -83,6 +86,7 @@ impl NoteTable {
             Self::OldScopes => StateKey::OLD_SCOPES,
             Self::Term => "(term)",
             Self::Incidents => "(incidents)",
+            Self::Recipients => "(recipients)",
         }
     }
 
@@ -149,7 +153,9 @@ impl ExitState {
         &Note { table, key, value, ttl_s }: &Note<'_>,
         now_ms: u64,
     ) -> Option<(StateKey, Write)> {
-        if self.shared.bytes(table.name()) >= TABLE_BYTES_MAX && !self.has_note(table, key) {
+        let is_full =
+            !matches!(table, NoteTable::Recipients) && self.shared.bytes(table.name()) >= TABLE_BYTES_MAX;
+        if is_full && !self.has_note(table, key) {
             return None;
         }
         let value = (ttl_s > 0).then(|| Bytes::copy_from_slice(value));

@@ -62,7 +62,7 @@ impl Core {
     }
 
     pub(super) fn tracking_report(&self) -> TrackingReport {
-        let TrackingStats { records, open: pending, requests, uncollected, withdrawn, .. } =
+        let TrackingStats { records, open: pending, requests, uncollected, spares, withdrawn, .. } =
             self.stores.area.tracking_stats();
         let (replaced, cancelled) = (withdrawn[CopyState::Replaced], withdrawn[CopyState::Cancelled]);
         let KeptStats { scheduled, current, rollouts, paused: paused_rollouts, .. } =
@@ -73,7 +73,7 @@ impl Core {
             requests,
             replaced,
             cancelled,
-            uncollected,
+            uncollected: uncollected + spares,
             scheduled,
             current,
             rollouts,

@@ -75,20 +75,6 @@ fn describe(mistake: &SenderMistake) -> Option<(IncidentKind, String)> {
                  that is right for an old dead letter, but if it is a new message, correct its sender's clock and put it again"
             ),
         ),
-        SenderMistake::ReplacedByResend { device, msg_id } => (
-            IncidentKind::ReplacedByResend,
-            format!(
-                "device {device} may lack its latest version: message {msg_id} had replaced that before the device moved here, \
-                 and was then left out as a resend; put the latest version again with a new key for `deduplicate`"
-            ),
-        ),
-        SenderMistake::KeyWithoutRecord { msg_id } => (
-            IncidentKind::KeyWithoutRecord,
-            format!(
-                "the record of message {msg_id} was deleted before its key for `deduplicate`, so a member that moves to a peer \
-                 could get its resend: raise [devices] delivery_record_bytes_max, or shorten the exit's retention"
-            ),
-        ),
         _ => return None,
     })
 }

@@ -7,6 +7,7 @@ use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
+use store::Id;
 
 use super::Placement;
 use super::claims::Stay;
@@ -220,6 +221,7 @@ impl Placement {
     pub(in crate::core) fn retry_put(
         &self,
         device: &DeviceName,
+        id: Id,
         mut message: DeviceMessage,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
@@ -237,10 +239,10 @@ impl Placement {
 
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
-        let mut letter = match trail.stage {
-            // No exit names the device of a copy again.
-            Stage::Copy => DeadLetter::for_device(&message, device, Reason::NONE, wall_ms),
-            _ => DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms),
+        let mut letter = if unit.stores.area.is_returning_spare(id) {
+            DeadLetter::of_spare(&message, device, wall_ms)
+        } else {
+            DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms)
         };
         if message.via_queue.is_blank() && trail.sender().is_some() {
             // The put has no destination, so an operator must give it one.

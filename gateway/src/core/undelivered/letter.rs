@@ -89,6 +89,13 @@ impl DeadLetter {
         }
     }
 
+    /// Like [`Self::for_device`], for a spare that is put again. It has been in its device's queue, so it has passed the exits that name that device.
+    pub(in crate::core) fn of_spare(message: &DeviceMessage, device: &DeviceName, wall_ms: u64) -> Self {
+        let mut letter = Self::for_device(message, device, Reason::NONE, wall_ms);
+        letter.trail.get_or_insert_default().spare_of = Some(device.to_string());
+        letter
+    }
+
     /// Like [`Self::of_message`], for an outbox entry.
     pub(crate) fn of_entry(
         entry: &OutboxEntry,

@@ -10,8 +10,8 @@ use std::sync::{PoisonError, RwLock};
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use mq_wire::{
-    Ccsid, Coding, DataDescription, MessageFlags, Mqmd, Mqrfh2, Properties, PropertyHeaders, PropertyValue,
-    QMgrName, Reader, parse_properties, without_properties,
+    Ccsid, Chars, Coding, DataDescription, MessageFlags, Mqmd, Mqrfh2, Properties, PropertyHeaders,
+    PropertyValue, QMgrName, Reader, parse_properties, without_properties,
 };
 use mqe_exits::Trail;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,9 @@ pub(crate) struct LetterRecord {
     /// Whether the message gets MQMF_SEGMENTATION_ALLOWED back when the record is removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_be_split: bool,
+    /// The message's PutDate and PutTime, which a put without the authority for its context replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    put: Option<(String, String)>,
     #[serde(flatten)]
     pub(crate) trail: Trail,
 }
@@ -57,6 +60,14 @@ impl LetterRecord {
 
     pub(super) fn from_properties(properties: &Properties) -> Option<Self> {
         serde_json::from_str(&properties.get(RECORD_PROPERTY)?.to_string()).ok()
+    }
+
+    /// Gives a message that has returned its first put time, which decides its place among the versions and in its record.
+    pub(crate) fn restore_put_time(&self, md: &mut Mqmd) {
+        if let Some((date, time)) = &self.put {
+            md.put_date = Chars::truncated(date);
+            md.put_time = Chars::truncated(time);
+        }
     }
 
     /// Returns whether the message would pass the same exits without it.
@@ -100,13 +111,17 @@ impl Seal {
 
     /// Returns the properties with a letter's record and its signatures.
     pub(super) fn sign(&self, letter: &DeadLetter) -> Option<[(&'static str, PropertyValue); 2]> {
+        let trail = letter.trail()?;
+        let Mqmd { put_date, put_time, .. } = letter.md;
+        let is_for_device = trail.sender().is_none() || trail.address.is_some();
         let record = LetterRecord {
             reason: letter.reason.0,
             queue: letter.queue.to_string(),
             q_mgr: letter.q_mgr.to_string(),
             has_id: !letter.md.msg_id.is_none(),
             may_be_split: letter.is_splittable_put(),
-            trail: letter.trail()?.clone(),
+            put: is_for_device.then(|| (put_date.text(), put_time.text())),
+            trail: trail.clone(),
         };
         let text = serde_json::to_string(&record).ok()?;
 

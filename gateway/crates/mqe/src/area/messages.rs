@@ -80,8 +80,8 @@ pub use totals::Usage;
 use tracking::Tracking;
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DueSummary, KeptMessage, KeptStats,
-    RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, TrackingRules,
-    TrackingStats, Treatment, VersionStanding,
+    RecipientList, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck,
+    TrackingRules, TrackingStats, Treatment, VersionStanding,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Need, Selection};
 use transaction::Changes;

@@ -233,7 +233,8 @@ pub(super) fn keep_for_recipients(claims: &[Claim], msg_id: MsgId, expiry_ms: u6
     };
     let missed = area.copies(msg_id, CopyRef::MIN).filter(is_missed);
     let missed = BTreeSet::from_iter(missed.filter_map(|copy| area.name_of(copy.number)));
-    let recipients = area.certain_recipients(msg_id, |device| !missed.contains(device));
+    let recipients =
+        unit.stores.exit_state.certain_recipients(msg_id, area, |device| !missed.contains(device));
     store_recipients_keys(MovingKeys::for_recipients(claims, msg_id, &recipients), unit);
 }
 

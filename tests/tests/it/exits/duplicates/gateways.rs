@@ -414,20 +414,22 @@ fn resend_ahead_of_its_device_stays_withdrawn_after_a_kill() {
     wait_for_depth(new, DEAD_LETTERS, 1);
 }
 
+/// Restarts a gateway with a remote source behind this proxy.
+pub(super) fn add_source(gateway: &mut Service, link: &FaultProxy) {
+    let port = link.address().port();
+    let source = format!("[[source]]\nname = 'hq'\nconnect = 'DEV.ADMIN.SVRCONN/TCP/127.0.0.1({port})'\n");
+    fs::write(gateway.config_file(), fs::read_to_string(gateway.config_file()).unwrap() + &source).unwrap();
+    gateway.stop();
+    gateway.restart();
+}
+
 #[test]
 fn only_its_own_move_waits_for_the_outcome_of_a_resend_from_a_remote_source() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let link = FaultProxy::start(hq.mq()).unwrap();
     let mut peers = Peers::start_with(GATEWAY, &[REWRITE, DEDUPLICATE].concat());
-    let one = &mut peers.gateways[0];
-    let source = format!(
-        "[[source]]\nname = 'hq'\nconnect = 'DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})'\n",
-        link.address().port()
-    );
-    fs::write(one.config_file(), fs::read_to_string(one.config_file()).unwrap() + &source).unwrap();
-    one.stop();
-    one.restart();
+    add_source(&mut peers.gateways[0], &link);
 
     let [one, two] = &peers.gateways;
     put(&hq, "ORDERS%DEV1", "first", "--property order=first");

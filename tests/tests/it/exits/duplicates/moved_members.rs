@@ -2,10 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
+use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::peers::Peers;
 use mq_wire::MsgId;
 
-use super::gateways::{has_order, pull_after_abandonment, put_at};
+use super::gateways::{add_source, has_order, pull_after_abandonment, put_at};
 use super::*;
 
 /// Puts an order to the group, with its key and `suffix` as the text.
@@ -28,6 +29,13 @@ pub(super) fn put_text(gateway: &Service, name: &str, text: &str, put: &str) -> 
     let output = assert_shell(gateway, &format!("printf {text} | gw {put}"), true, "");
     wait_for_depth(gateway, name, 0);
     serde_json::from_str::<serde_json::Value>(&output).unwrap()["message_id"].as_str().unwrap().to_owned()
+}
+
+/// Waits until a message to a group has no delivery record.
+pub(super) fn wait_until_deleted(gateway: &Service, id: &str) {
+    wait::until("the end of a record", TIMEOUT, || {
+        (!run_tool(gateway, &["deliveries", "list"]).contains(id)).then_some(())
+    });
 }
 
 pub(super) fn start_peers(deduplicate: &str) -> Peers {
@@ -75,9 +83,7 @@ fn key_moves_after_the_retention_time_of_delivery_records() {
     for device in ["DEV1", "DEV2"] {
         assert_eq!(pull(old, device, 2), ["1", "later"]);
     }
-    wait::until("the end of the later record", TIMEOUT, || {
-        (!run_tool(old, &["deliveries", "list"]).contains(&later)).then_some(())
-    });
+    wait_until_deleted(old, &later);
     peers.move_device(0, "DEV1 --to GATE2").assert_success();
 
     for order in ["1", "end"] {
@@ -87,15 +93,64 @@ fn key_moves_after_the_retention_time_of_delivery_records() {
 }
 
 #[test]
-fn status_reports_a_key_that_has_lost_its_record() {
-    let peers = start_peers(&format!("{DEDUPLICATE}[devices]\ndelivery_record_bytes_max = 65536\n"));
-    let gateway = &peers.gateways[1];
-    let count = 120;
+fn keys_move_although_their_records_were_deleted_for_lack_of_memory() {
+    let mut peers = start_peers(&format!("{DEDUPLICATE}[devices]\ndelivery_record_bytes_max = 65536\n"));
+    let old = &mut peers.gateways[0];
+    succeeds(old, "groups add pilot DEV2", "");
+    put_to_group(old, "GATE1", "waves", "", "--property mqe_waves=pilot,100%");
+    pull(old, "DEV2", 1);
+    pull(old, "DEV1", 1);
+    let cancelled = put_to_group(old, "GATE1", "cancelled", "", "");
+    pull(old, "DEV2", 1);
+    succeeds(old, &format!("deliveries cancel {cancelled} --yes"), "");
+    let count = 100;
     for order in 0..count {
-        put_to_group(gateway, "GATE2", &order.to_string(), "", "");
+        put_to_group(old, "GATE1", &order.to_string(), "", "");
     }
-    pull(gateway, "DEV3", count);
-    gateway.wait_until_problem("a member that moves to a peer could get its resend");
+    for device in ["DEV1", "DEV2"] {
+        pull(old, device, count);
+    }
+    wait_until_deleted(old, &cancelled);
+    old.kill();
+    old.restart();
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    let [old, new] = &peers.gateways;
+    for order in ["waves", "0", "1", "99", "cancelled"] {
+        put_to_group(new, "GATE2", order, "-again", "");
+    }
+    assert_eq!(pull(new, "DEV1", 1), ["cancelled-again"]);
+    assert_eq!([old.problems(), new.problems()], ["", ""]);
+}
+
+#[test]
+fn move_waits_for_the_batch_with_a_resend_of_a_groups_order() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let link = FaultProxy::start(hq.mq()).unwrap();
+    let mut peers = start_peers(DEDUPLICATE);
+    add_source(&mut peers.gateways[0], &link);
+    let [new, old] = &peers.gateways;
+    put(&hq, "ORDERS%DEV3", "waits", "--property order=waits");
+    wait_for_keys(new, &["m:waits"]);
+    put_to_group(old, "GATE2", "order", "", "");
+    assert_eq!(pull(old, "DEV3", 1), ["order"]);
+
+    link.arm(Fault::HoldCommit(1), None);
+    put(&hq, "ORDERS%DEV3", "resend", "--property order=order");
+    let commit = link.wait_for_held(TIMEOUT);
+    peers.move_device(1, "DEV3 --to GATE1 --wait 0");
+    wait::until("the refusal", TIMEOUT, || {
+        run_tool(old, &["devices", "show", "DEV3"])
+            .contains("until a source has completed its batch")
+            .then_some(())
+    });
+    commit.release();
+    put(&hq, "ORDERS%DEV3", "end", "");
+    wait::until("the end of the move", TIMEOUT, || {
+        run_tool(old, &["devices", "list", "--state", "moved"]).contains("DEV3").then_some(())
+    });
+    assert_eq!(pull(new, "DEV3", 2), ["waits", "end"]);
 }
 
 #[test]

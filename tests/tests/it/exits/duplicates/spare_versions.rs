@@ -3,11 +3,13 @@
 use integration_tests::peers::Peers;
 
 use super::gateways::{has_order, is_end_of_move, pull_after_abandonment, put_at};
-use super::moved_members::{put_text, put_with, start_peers, start_with_member_at_both};
+use super::moved_members::{put_text, put_with, start_peers, start_with_member_at_both, wait_until_deleted};
 use super::*;
+use crate::delivery::replies;
+use crate::rollouts::wait_for_report;
 
 const LIST: &str = "--property mqe_replace=list";
-const LACKS_VERSION: &str = "device DEV1 may lack its latest version";
+const SUMMARY: &str = "--property mqe_summary=true --reply-to DEV.QUEUE.1";
 
 /// Starts peers with these settings for devices. DEV1 has had the order `old` at the first, and is listed at the second.
 fn start_after_first_version(settings: &str) -> Peers {
@@ -31,6 +33,27 @@ fn expect_after_move(peers: &Peers, expected: &[&str]) {
 /// Waits until the needed spares have been put again.
 fn wait_for_spares(gateway: &Service) {
     wait::until("the spares", TIMEOUT, || (gateway.status()["area"]["owed"] == 0).then_some(()));
+}
+
+/// Waits until the retention time has passed for the records that have finished so far.
+fn outlast_records(gateway: &Service) {
+    let id = put_text(gateway, "GATE2", "later", "amqsput OTHER%/north GATE2 --json");
+    pull(gateway, "DEV3", 1);
+    wait_until_deleted(gateway, &id);
+}
+
+/// Has the second gateway's own member of the group connect.
+fn connect_resident(gateway: &Service) {
+    put_at(gateway, "GATE2", "DEV3", &["hello"]);
+    pull(gateway, "DEV3", 1);
+}
+
+fn wait_for_no_spares(gateway: &Service) {
+    wait::until("the end of the spares", TIMEOUT, || {
+        // Reading a queue collects what was replaced while it was offloaded.
+        succeeds(gateway, "messages list DEV1", "");
+        (gateway.metric("mqe_copies_uncollected") == 0.0).then_some(())
+    });
 }
 
 fn abandon_move(peers: &Peers) {
@@ -70,7 +93,6 @@ fn device_gets_the_latest_version_that_is_no_resend() {
     peers.gateways[1].restart();
 
     expect_after_move(&peers, &["latest0", "latest1", "latest2", "latest3", "latest4"]);
-    assert!(!peers.gateways[1].problems().contains(LACKS_VERSION));
 }
 
 #[test]
@@ -147,9 +169,7 @@ fn version_does_not_return_without_a_resend() {
         succeeds(new, &format!("deliveries cancel {} --yes", ids[1]), "");
         put_at(old, "GATE1", "DEV1", &["waits"]);
         if !is_abandoned {
-            wait::until("the end of the records", TIMEOUT, || {
-                (!run_tool(new, &["deliveries", "list"]).contains("DEV1")).then_some(())
-            });
+            outlast_records(new);
             expect_after_move(&peers, &["waits"]);
             continue;
         }
@@ -179,26 +199,273 @@ fn spares_are_invisible_to_a_device_that_connects_instead_of_arriving() {
     put_at(new, "GATE2", "DEV3", &["end"]);
     new.kill();
     new.restart();
-    crate::rollouts::wait_for_report(new, &ids[0], "/counts/replaced", 1);
+    wait_for_report(new, &ids[0], "/counts/replaced", 1);
     assert_eq!(new.depth(DEAD_LETTERS), 0);
     assert_eq!(pull(new, "DEV3", 2), ["3", "end"]);
     assert_eq!(new.problems(), "");
 }
 
 #[test]
-fn status_names_a_device_whose_version_could_not_be_kept() {
-    let mut peers = start_after_first_version("total_bytes_max = 4_000_000\nmessage_bytes_max = 1_000_000");
-    let new = &mut peers.gateways[1];
-    let send = format!(
-        "head -c 500000 /dev/zero > long; gw send DEV1 ORDERS --file long --property order=long {LIST}"
-    );
-    assert_shell(new, &send, true, "");
-    put_with(&peers.gateways[0], "GATE1", "DEV1", "waits", "");
-    for order in ["old", "waits"] {
-        put_with(&peers.gateways[1], "GATE2", "DEV1", order, LIST);
+fn version_whose_wave_comes_after_the_resend_arrives() {
+    for options in ["", "--property mqe_retain=true"] {
+        let peers = start_after_first_version("");
+        let new = &peers.gateways[1];
+        succeeds(new, "groups add north DEV1", "");
+        succeeds(new, "groups add pilot DEV3", "");
+        let waves = format!("{LIST} {options} --property mqe_waves=pilot,100%");
+        let latest = put_with(new, "GATE2", "/north", "latest", &waves);
+        put_with(new, "GATE2", "DEV1", "old", LIST);
+        assert_eq!(pull(new, "DEV3", 1), ["latest"]);
+        wait_for_report(new, &latest, "/counts/replaced", 1);
+        wait_for_report(new, &latest, "/rollout/state", "completed");
+
+        expect_after_move(&peers, &["latest"]);
+        wait_for_report(new, &latest, "/counts/delivered", 2);
+        wait_for_report(new, &latest, "/copies", 2);
+        assert!(!run_tool(new, &["deliveries", "behind"]).contains("DEV1"));
     }
+}
+
+#[test]
+fn further_summary_counts_a_version_that_has_returned() {
+    for (to, waves, others) in
+        [("DEV1", "", 0), ("/north", "", 1), ("/north", "--property mqe_waves=100%", 1)]
+    {
+        let peers = start_after_first_version("");
+        let new = &peers.gateways[1];
+        succeeds(new, "groups add north DEV1", "");
+        put_with(new, "GATE2", to, "latest", &format!("{LIST} {SUMMARY} {waves}"));
+        if others > 0 {
+            assert_eq!(pull(new, "DEV3", 1), ["latest"]);
+        }
+        put_with(new, "GATE2", "DEV1", "old", LIST);
+        let next_counts = || {
+            let counts = &replies(new, 1)[0]["counts"];
+            ["delivered", "replaced"].map(|state| counts[state].as_u64().unwrap_or(0))
+        };
+        assert_eq!(next_counts(), [others, 1]);
+        expect_after_move(&peers, &["latest"]);
+        assert_eq!(next_counts(), [others + 1, 0]);
+    }
+}
+
+#[test]
+fn version_outlasts_the_limits_for_records_and_queues_and_a_restore() {
+    let mut peers = start_after_first_version("delivery_record_seconds = 1");
+    let new = &mut peers.gateways[1];
+    let config = fs::read_to_string(new.config_file()).unwrap();
+    fs::write(new.config_file(), config.replace("[store]\n", "[store]\nindex_bytes_max = 0\n")).unwrap();
+    new.stop();
+    new.restart();
+    put_with(new, "GATE2", "DEV1", "latest", LIST);
+    let resend = put_with(new, "GATE2", "DEV1", "old", LIST);
+    succeeds(new, &format!("deliveries cancel {resend} --yes"), "");
+    outlast_records(new);
+    succeeds(new, "backup copy", "");
+    new.kill();
+    fs::remove_dir_all(new.data()).unwrap();
+    succeeds(new, "restore copy", "");
+    new.restart();
+    outlast_records(new);
+
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    Client::connect_and_subscribe(&peers.gateways[1], "DEV1", QoS::AtLeastOnce).expect_message("latest");
+}
+
+#[test]
+fn resend_that_a_connected_member_gets_leaves_its_group_on_one_version() {
+    for options in ["", "--property mqe_retain=true", "--property mqe_waves=pilot,100%"] {
+        let peers = start_after_first_version("");
+        let new = &peers.gateways[1];
+        succeeds(new, "groups add north DEV1", "");
+        succeeds(new, "devices add DEV4", "");
+        succeeds(new, "groups add pilot DEV4", "");
+        connect_resident(new);
+        let replaced = put_with(new, "GATE2", "/north", "replaced", &format!("{LIST} {options}"));
+        put_with(new, "GATE2", "/north", "old", LIST);
+        assert_eq!(pull(new, "DEV3", 1), ["old"]);
+        expect_after_move(&peers, &[]);
+        wait_for_report(new, &replaced, "/counts/replaced", 2);
+    }
+}
+
+#[test]
+fn version_for_the_device_alone_stays_replaced_by_a_groups_that_is_no_resend() {
+    for is_offloaded in [false, true] {
+        let peers = start_after_first_version("");
+        let new = &peers.gateways[1];
+        succeeds(new, "groups add north DEV1", "");
+        connect_resident(new);
+        put_with(new, "GATE2", "DEV1", "own", LIST);
+        wait::until("the offloading", TIMEOUT, || {
+            (!is_offloaded || new.status()["area"]["evicted_devices"] == 1).then_some(())
+        });
+        for order in ["latest", "old"] {
+            put_with(new, "GATE2", "/north", order, LIST);
+        }
+        expect_after_move(&peers, &["latest"]);
+    }
+}
+
+#[test]
+fn further_summary_counts_all_waves_after_their_retention_time() {
+    let peers = start_after_first_version("delivery_record_seconds = 1");
+    let new = &peers.gateways[1];
+    succeeds(new, "devices add DEV4 DEV5", "");
+    succeeds(new, "groups add south DEV1 DEV4 DEV5", "");
+    succeeds(new, "groups add pilot DEV4 DEV5", "");
+    let waves = format!("{LIST} {SUMMARY} --property mqe_waves=pilot,100%");
+    let latest = put_with(new, "GATE2", "/south", "latest", &waves);
+    pull(new, "DEV4", 1);
+    pull(new, "DEV5", 1);
+    wait_for_report(new, &latest, "/counts/waiting", 1);
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    assert_eq!(replies(new, 1)[0]["counts"]["delivered"], 2);
+    outlast_records(new);
+    expect_after_move(&peers, &["latest"]);
+    assert_eq!(replies(new, 1)[0]["counts"]["delivered"], 3);
+}
+
+#[test]
+fn spares_count_towards_no_limit_and_end_when_their_device_connects() {
+    let peers = start_after_first_version("total_bytes_max = 2_000_000\nmessage_bytes_max = 1_000_000");
+    let new = &peers.gateways[1];
+    let long = format!("amqsput ORDERS%$device GATE2 {LIST} --file long --property order=$device$order");
+    let puts = format!("for order in 1 2 3 4; do for device in DEV1 DEV3; do gw {long}; done; done");
+    assert_shell(new, &format!("head -c 600000 /dev/zero > long; {puts}"), true, "");
+    for (device, order) in [("DEV1", "latest"), ("DEV1", "old"), ("DEV3", "last")] {
+        put_with(new, "GATE2", device, order, LIST);
+    }
+    assert_eq!(new.metric("mqe_copies_uncollected"), 9.0);
+    assert_eq!(new.problems(), "");
+
+    assert_eq!(pull(new, "DEV3", 1), ["last"]);
+    expect_after_move(&peers, &["latest"]);
+    wait_for_no_spares(new);
+}
+
+#[test]
+fn resend_to_a_group_does_not_end_the_version_of_another() {
+    let peers = start_after_first_version("");
+    let new = &peers.gateways[1];
+    succeeds(new, "groups add north DEV1", "");
+    succeeds(new, "groups add south DEV1", "");
+    connect_resident(new);
+    put_with(new, "GATE2", "/south", "latest", LIST);
+    put_with(new, "GATE2", "/north", "old", LIST);
+    assert_eq!(pull(new, "DEV3", 1), ["old"]);
+    expect_after_move(&peers, &["latest"]);
+}
+
+#[test]
+fn group_with_a_connected_member_keeps_no_spares() {
+    let peers = start_after_first_version("");
+    let new = &peers.gateways[1];
+    succeeds(new, "groups add north DEV1", "");
+    connect_resident(new);
+    for order in ["1", "2", "3"] {
+        put_with(new, "GATE2", "/north", order, LIST);
+    }
+    assert_eq!(pull(new, "DEV3", 1), ["3"]);
+    wait_for_no_spares(new);
+}
+
+#[test]
+fn refused_spare_pauses_no_rollout_and_is_refused_again_when_it_returns() {
+    let peers = start_peers(&format!("{DEDUPLICATE}{BY_FILE}"));
+    let [old, new] = &peers.gateways;
+    put_with(old, "GATE1", "DEV1", "old", LIST);
+    pull(old, "DEV1", 1);
+    succeeds(new, "devices add DEV1", "");
+    succeeds(new, "groups add north DEV1", "");
+    succeeds(new, "groups add pilot DEV3", "");
+    let latest =
+        put_with(new, "GATE2", "/north", "latest", &format!("{LIST} --property mqe_waves=pilot,100%"));
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    instruct(new, "DEV1", "refuse");
+    pull(new, "DEV3", 1);
+    wait_for_report(new, &latest, "/rollout/state", "completed");
+    assert_eq!(new.depth(DEAD_LETTERS), 0);
+
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    wait_for_depth(new, DEAD_LETTERS, 2);
+    wait_for_report(new, &latest, "/counts/dead_lettered", 1);
+    instruct(new, "DEV1", "");
+    fails(new, "dead-letters retry --all --yes", "1 dead letter queued");
+    assert_eq!(pull(new, "DEV1", 1), ["latest"]);
+}
+
+#[test]
+fn spare_that_returns_to_a_full_queue_is_missing_until_its_retry() {
+    let mut peers = start_after_first_version("messages_max = 2\ndelivery_record_seconds = 1");
+    let [old, new] = &peers.gateways;
+    let latest = put_with(new, "GATE2", "DEV1", "latest", &format!("{LIST} {SUMMARY}"));
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    assert_eq!(replies(new, 1)[0]["counts"]["replaced"], 1);
+    put_at(old, "GATE1", "DEV1", &["a", "b"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    wait_for_depth(new, DEAD_LETTERS, 2);
     peers.gateways[1].kill();
     peers.gateways[1].restart();
-    expect_after_move(&peers, &["waits"]);
-    assert!(peers.gateways[1].problems().contains(LACKS_VERSION));
+
+    let new = &peers.gateways[1];
+    wait_for_report(new, &latest, "/counts/dead_lettered", 1);
+    assert_eq!(pull(new, "DEV1", 2), ["a", "b"]);
+    fails(new, "dead-letters retry --all --yes", "1 dead letter queued");
+    assert_eq!(pull(new, "DEV1", 1), ["latest"]);
+    assert_eq!(replies(new, 1)[0]["counts"]["delivered"], 1);
+    succeeds(new, "dead-letters discard --all --yes", "");
+    wait::until("the end of the records", TIMEOUT, || {
+        (new.metric("mqe_delivery_records") == 0.0).then_some(())
+    });
+}
+
+#[test]
+fn returning_version_skips_the_exits_that_saw_it_before_its_change() {
+    let exits = "[[exit]]\nkind = 'size-limit'\ndata = 'max=500'\n[[exit]]\nkind = 'decompress'\n";
+    let peers = start_peers(&format!("{DEDUPLICATE}{exits}"));
+    let [old, new] = &peers.gateways;
+    put_with(old, "GATE1", "DEV1", "old", LIST);
+    pull(old, "DEV1", 1);
+    succeeds(new, "devices add DEV1", "");
+    let latest = "x".repeat(2_000);
+    let put = format!("gw amqsput ORDERS%DEV1 GATE2 --file packed --property order=latest {LIST}");
+    assert_shell(new, &format!("printf {latest} | gzip > packed; {put}"), true, "");
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    expect_after_move(&peers, &[&latest]);
+}
+
+#[test]
+fn rollback_of_a_retained_resend_makes_the_version_of_its_members_current() {
+    let peers = start_after_first_version("");
+    let new = &peers.gateways[1];
+    succeeds(new, "groups add south DEV1", "");
+    let retained = format!("{LIST} --property mqe_retain=true");
+    let [_, resend] = ["latest", "old"].map(|order| put_with(new, "GATE2", "/south", order, &retained));
+    expect_after_move(&peers, &["latest"]);
+    succeeds(new, "deliveries behind", "DEV1");
+
+    succeeds(new, &format!("deliveries rollback {resend} --yes"), "");
+    succeeds(new, "groups add south DEV3", "");
+    assert_eq!(pull(new, "DEV3", 1), ["latest"]);
+    put_at(new, "GATE2", "DEV1", &["last"]);
+    assert_eq!(pull(new, "DEV1", 1), ["last"]);
+    assert!(!run_tool(new, &["deliveries", "behind"]).contains("DEV1"));
+}
+
+#[test]
+fn version_returns_with_its_device_although_a_resend_was_forwarded_after_it() {
+    let peers = start_peers(DEDUPLICATE);
+    let [first, second] = &peers.gateways;
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    put_with(second, "GATE2", "DEV1", "old", LIST);
+    assert_eq!(pull(second, "DEV1", 1), ["old"]);
+    for order in ["latest", "old"] {
+        let id = put_with(first, "GATE1", "DEV1", order, LIST);
+        wait_for_report(first, &id, "/counts/moved", 1);
+    }
+
+    peers.move_device(1, "DEV1 --to GATE1").assert_success();
+    put_text(first, "GATE1", "end", "amqsput OTHER%DEV1 GATE1 --json");
+    assert_eq!(pull(first, "DEV1", 2), ["latest", "end"]);
 }

@@ -119,18 +119,6 @@ pub enum SenderMistake {
         /// The id of the other.
         by: MsgId,
     },
-    /// The record of a group's message was deleted for lack of memory, so its keys no longer move with a member.
-    KeyWithoutRecord {
-        /// The message's id.
-        msg_id: MsgId,
-    },
-    /// A resend has replaced a version before its device arrived from a peer, and is not delivered either.
-    ReplacedByResend {
-        /// The device.
-        device: DeviceName,
-        /// The id of the resend.
-        msg_id: MsgId,
-    },
 }
 
 #[derive(Debug, Default)]

@@ -275,13 +275,18 @@ impl CopyStep<'_> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
+        if self.messages.is_copied_as_spare(member, self.original) {
+            self.decide_and_write(member, is_early)?;
+            self.messages.note_if_outranked_on_arrival(member, self.original);
+            self.messages.mark_served_as_spare(self.original, member.number);
+            return Ok(());
+        }
         if self.messages.count_if_covered(self.original, member.number, self.tx) {
             return Ok(());
         }
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
         if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
             self.messages.note_if_outranked_on_arrival(member, self.original);
-            self.messages.note_skipped_spare(member, self.original);
             self.messages.skip_obsolete(self.original, member.number, outcome, self.tx);
             return Ok(());
         }

@@ -89,6 +89,9 @@ impl Messages {
         {
             return Ok(None);
         }
+        if matches!(plan.route, Route::Copy { original, .. } if self.is_copied_as_spare(to, original)) {
+            return Ok(None);
+        }
         // If a disabled device refused the messages that move with it, the move could never finish and the device could not
         // be enabled.
         if plan.route != Route::Moved

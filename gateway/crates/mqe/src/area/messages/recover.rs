@@ -103,6 +103,8 @@ impl Messages {
             }
         }
         let mut tx = Transaction::default();
+        self.reports.discard_missing(&mut tx);
+        self.recover_spares(&mut tx);
         for (number, message) in owned() {
             if self.reports.contains(message.id) {
                 continue;
@@ -134,7 +136,6 @@ impl Messages {
             }
             self.tracking.recover_staged(prepared)?;
         }
-        self.reports.discard_missing(&mut tx);
         self.recover_unread_letters(recovered, &mut tx)?;
         self.recover_kept(&mut tx);
         self.record_identity(batch.start(), &mut tx);

@@ -136,8 +136,9 @@ impl Totals {
 
 impl Messages {
     pub(crate) fn limit_stored_bytes(&mut self, bytes: u64) {
-        // Held and current messages have a limit of their own.
-        self.totals.stored_bytes = Some(bytes.saturating_sub(self.tracking.kept_bytes()));
+        // Held and current messages have a limit of their own, and spares count towards none.
+        self.totals.stored_bytes =
+            Some(bytes.saturating_sub(self.tracking.kept_bytes() + self.tracking.spare_bytes()));
     }
 
     /// Sums the messages by category again, after the classes have changed.

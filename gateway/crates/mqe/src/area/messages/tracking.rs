@@ -1,6 +1,7 @@
 //! Delivery records: the outcome of a message at each device, and the replacement and cancellation of waiting copies
 //! (devices.md#delivery-records).
 
+mod claims;
 mod credit;
 mod discarded;
 mod extras;
@@ -43,6 +44,8 @@ use super::transaction::Transaction;
 use crate::Now;
 use crate::area::common::{DeviceNumber, Version, WaveMinimum, keys};
 use crate::area::registry::Registry;
+use claims::ClaimReader;
+pub use claims::RecipientList;
 pub(crate) use credit::Freed;
 pub(crate) use extras::Selection;
 pub(crate) use handover::ImportedDeliveries;
@@ -68,7 +71,7 @@ pub use results::ResultState;
 use results::StoredResult;
 use retention::Retention;
 pub use schedule::Scheduled;
-use spares::{ClaimReader, Spares};
+use spares::Spares;
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
@@ -179,8 +182,10 @@ impl Tracking {
                 copy.is_uncollected = is_uncollected;
             });
             self.restore_retried(at, number, state);
-            if state == CopyState::Delivered {
-                self.on_delivered(at.record, number);
+            match state {
+                CopyState::Delivered => self.on_delivered(at.record, number),
+                CopyState::Moved => self.forget_possible_resend(number, at),
+                _ => {}
             }
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
             self.end_deferral(id);
@@ -259,8 +264,8 @@ impl Messages {
         if self.sweep_paused_until().is_none() {
             self.expire_kept(now.wall_ms, &mut tx);
             has_more |= self.tracking.time_out_results(now.wall_ms, registry);
-            has_more |= self.tracking.prune(now.wall_ms, &mut tx);
             has_more |= self.expire_spares(registry, &mut tx);
+            has_more |= self.tracking.prune(now.wall_ms, &mut tx);
         }
         self.commit(tx, batch);
         self.tracking.next_check = (!has_more).then(|| now.instant + CHECK_INTERVAL);

@@ -7,7 +7,8 @@ use store::{Batch, Commit, Id, UnitId};
 use crate::area::Area;
 use crate::area::common::{PendingReport, TrackingError};
 use crate::area::messages::{
-    CopyCounts, CopyRef, CopyView, DeliveryView, DueSummary, TrackingRules, TrackingStats, Transaction,
+    CopyCounts, CopyRef, CopyView, DeliveryView, DueSummary, RecipientList, TrackingRules, TrackingStats,
+    Transaction,
 };
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -90,15 +91,23 @@ impl Area {
     }
 
     /// Returns those of the `sought` devices that have had a message to a group, or still can. If several messages to groups have
-    /// the MsgId, that must hold for all.
+    /// the MsgId, that must hold for all. `lists` are those that [`Self::delete_listed_records`] has given for it.
     #[doc(hidden)]
     pub fn certain_recipients(
         &self,
         msg_id: MsgId,
-        mut is_sought: impl FnMut(&DeviceName) -> bool,
+        lists: &[Vec<u8>],
+        is_sought: impl FnMut(&DeviceName) -> bool,
     ) -> Vec<DeviceName> {
-        let name_of = |number| self.registry.get(number).map(|device| device.name).filter(&mut is_sought);
-        self.messages.tracking().certain_recipients(msg_id, name_of)
+        let numbers = self.messages.tracking().certain_recipients(msg_id, lists).into_iter();
+        numbers.filter_map(|number| Some(self.registry.get(number)?.name)).filter(is_sought).collect()
+    }
+
+    /// Deletes the records of groups' messages that are due before their keys, each after `store` has written its recipients. If a
+    /// claim reader is set, call this after [`Self::handle_timeout`].
+    #[doc(hidden)]
+    pub fn delete_listed_records(&mut self, batch: &mut Batch, store: impl FnMut(RecipientList, &mut Batch)) {
+        self.messages.delete_listed_records(batch, store);
     }
 
     /// Returns whether a stored message must not be taken over by another store: it was withdrawn, or is a copy that

@@ -186,7 +186,6 @@ impl Area {
     pub fn take_mistakes(&mut self) -> Vec<SenderMistake> {
         let mut mistakes = self.notices.take_mistakes();
         mistakes.extend(self.messages.take_outranked());
-        mistakes.extend(self.messages.take_lost_guard());
         mistakes
     }
 

@@ -1,6 +1,6 @@
 //! Withdraws the messages that were put for an arriving device here, and that repeat one from its previous gateway.
 
-use mq_wire::Reason;
+use mq_wire::{MsgId, Reason};
 use store::{Batch, Id};
 
 use crate::area::Area;
@@ -44,9 +44,23 @@ impl Area {
     ) -> bool {
         let Some(owner) = arriving(&self.registry, device) else { return false };
         let mut tx = Transaction::default();
-        let is_copy = self.messages.withdraw_resend(owner, id, reason, &mut tx, &mut self.notices);
+        let is_copy = self.messages.withdraw_resend(owner, id, reason, &mut tx);
         self.messages.commit(tx, batch);
         is_copy
+    }
+
+    /// Returns whether a message that is to be put again is a version which such a resend had replaced.
+    #[doc(hidden)]
+    pub fn is_returning_spare(&self, id: Id) -> bool {
+        self.messages.is_returning_spare(id)
+    }
+
+    /// Records that a message for a device was refused, if it is such a version.
+    #[doc(hidden)]
+    pub fn note_refused_spare(&mut self, device: &DeviceName, msg_id: MsgId, is_discarded: bool) {
+        if let Some(owner) = self.registry.find(device) {
+            self.messages.note_refused_spare(owner.number, msg_id, is_discarded);
+        }
     }
 
     /// Keeps the resends that have left the queue from replacing any version. `is_resend` gets the annotation of each candidate.
@@ -62,9 +76,7 @@ impl Area {
         let resends: Vec<CopyRef> = resends.map(|(at, _)| at).collect();
         let mut tx = Transaction::default();
         for at in resends {
-            if let Some(mistake) = self.messages.forget_resend(owner, at, &mut tx) {
-                self.notices.add_mistake(mistake);
-            }
+            self.messages.forget_resend(owner, at, &mut tx);
         }
         self.messages.commit(tx, batch);
     }

@@ -24,6 +24,7 @@ impl DeviceCopy {
     pub(super) fn reported_state(self) -> CopyState {
         match self.state {
             CopyState::DeadLettered if self.is_letter_discarded => CopyState::Discarded,
+            _ if self.is_needed_spare => CopyState::Replaced,
             state => state,
         }
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::claims::Claims;
 use super::held_copies::CopyOf;
-use super::spares::Claims;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Ending, Rollout, Version};
 use crate::area::messages::Usage;
@@ -86,6 +86,12 @@ pub(super) struct Extras {
     pub(super) shared_overflow: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) claims: Option<Box<Claims>>,
+    /// When a group's message with a key expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) expiry_ms: Option<u64>,
+    /// Until when the record waits for a spare that is being put again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) awaits_spare_until_ms: Option<u64>,
     #[serde(skip)]
     pub(super) results: ResultTotals,
 }

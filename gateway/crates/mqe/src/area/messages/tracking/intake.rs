@@ -426,9 +426,7 @@ impl Messages {
                 record.extras.get_or_insert_default().is_overtaken = true;
             }
             self.tracking.set_held_as(&mut record);
-            if to.is_group() || to.may_arrive() {
-                self.note_claims(&mut record, message);
-            }
+            self.note_claims(&mut record, message, to.may_arrive());
             let source = (origin == Origin::Local && !is_retry && !is_returning && !was_held)
                 .then_some(message.origin_qmgr);
             let is_outdated = is_retry
@@ -638,6 +636,7 @@ impl Messages {
             }
             let is_superseded = self.tracking.superseding_version(registry, to.number, &record).is_some();
             let is_first_entry = self.tracking.is_refusal(at, other) || is_retried_in_halt || is_superseded;
+            let may_be_spare = other.has_sent_spare();
             if is_retried_in_halt || is_superseded {
                 self.tracking.uncount([at]);
             }
@@ -646,6 +645,9 @@ impl Messages {
                 if is_sharded {
                     // The next part corrects the one that has counted its dead letter.
                     self.tracking.requests.add_summary(record.msg_id, id, reply, commit);
+                } else if may_be_spare {
+                    // A further summary corrects the one that has counted it as replaced.
+                    self.tracking.requests.add_summary(record.msg_id, FIRST_ID, reply, commit);
                 }
                 // A copy that returns continues its record, so that it keeps its age and any cancellation.
                 return Some(at.record);

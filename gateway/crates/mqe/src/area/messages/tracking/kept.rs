@@ -383,7 +383,6 @@ impl Messages {
 
     /// Restores the state of the kept messages, after their locations.
     pub(crate) fn recover_kept(&mut self, tx: &mut Transaction) {
-        self.recover_spares(tx);
         let kept = self.tracking.records.iter_mut().filter(|(_, record)| record.kept().is_some());
         for (id, is_copying) in Vec::from_iter(kept.map(|(id, record)| (id, record.is_copying))) {
             // Only a salvaged store lacks the message.

@@ -130,6 +130,7 @@ impl Messages {
         if is_summarized {
             record.extras.get_or_insert_default().is_summarized = true;
         }
+        self.note_claims(&mut record, message, false);
         let early_result = moved.result.clone();
         let reply = if moved.awaits_summary { reply_envelope(message) } else { Bytes::new() };
         plan.record = Some(Box::new(NewRecord { early_result, ..NewRecord::new(record, reply) }));

@@ -212,6 +212,7 @@ impl Messages {
         let any_key = self.is_newest_only(to, &record.queue);
         let versions = Vec::from_iter(self.older_versions(to, (at.record, record)));
         self.tracking.records.set_replaceable(own_slot, at, true);
+        self.note_recipient(to, at.record);
         for (slot, older) in versions {
             let is_finished =
                 self.tracking.records.copy_at(older).is_some_and(|copy| !copy.state.is_pending());

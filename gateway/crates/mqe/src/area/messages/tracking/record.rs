@@ -19,8 +19,8 @@ use crate::{DeviceMessage, DeviceName};
 
 /// The stored state of a copy that has a result. Its real state and that result follow.
 const HAS_RESULT: u8 = 15;
-/// A flag in a copy's stored length. Earlier versions can read it, because they do not use the length of a dead letter.
-const LETTER_DISCARDED: u32 = 1 << 31;
+/// A flag in the stored length of a discarded dead letter or a needed spare. Earlier versions do not use those lengths.
+const LENGTH_FLAG: u32 = 1 << 31;
 /// How far a put time may be ahead of the gateway's clock. A later one would outrank the corrections of its message.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
@@ -153,6 +153,7 @@ pub(super) struct Totals {
     pub(super) uncollected: u32,
     /// The number of dead-lettered copies that are reported as discarded.
     pub(super) discarded_letters: u32,
+    pub(super) needed_spares: u32,
     /// The number of copies in the index of replaceable ones.
     pub(super) replaceable: u32,
     /// The share of the memory limit that the finished record uses.
@@ -172,7 +173,9 @@ impl Record {
         let counted_ms = not_before_ms.unwrap_or(0).max(arrived_ms);
         let counts_as_put =
             is_from_future.then(|| time_digits(counted_ms).filter(|_| origin == Origin::Local).unwrap_or(0));
-        let has_extras = result_s.is_some() || not_before_ms.is_some() || is_from_future;
+        let expiry_ms = message.expiry_ms.filter(|_| key.is_some() && address.is_class());
+        let has_extras =
+            result_s.is_some() || not_before_ms.is_some() || is_from_future || expiry_ms.is_some();
         let put_before_schedule = put_at(message).filter(|_| not_before_ms.is_some() || is_from_future);
         Self {
             msg_id: message.descriptor.msg_id,
@@ -195,6 +198,7 @@ impl Record {
                     not_before_ms,
                     put_before_schedule,
                     counts_as_put,
+                    expiry_ms,
                     ..Extras::default()
                 })
             }),
@@ -388,6 +392,8 @@ pub(super) struct DeviceCopy {
     pub(super) is_return: bool,
     /// Whether it was refused, and discarded in place of becoming a dead letter.
     pub(super) is_letter_discarded: bool,
+    /// Whether it is a spare that must return. It is `Moved`, so that it then continues this record, but counts as replaced.
+    pub(super) is_needed_spare: bool,
     pub(super) result: StoredResult,
 }
 
@@ -409,7 +415,8 @@ impl Chunk {
         out.put_u64(self.first_id.map_or(0, Id::as_u64));
         for copy in &self.copies {
             out.put_u32(copy.number.0);
-            out.put_u32(copy.length | if copy.is_letter_discarded { LETTER_DISCARDED } else { 0 });
+            let has_flag = copy.is_needed_spare || copy.is_letter_discarded && copy.state != CopyState::Moved;
+            out.put_u32(copy.length | if has_flag { LENGTH_FLAG } else { 0 });
             let has_result = copy.result != StoredResult::NONE;
             out.put_u8(pack(
                 if has_result { HAS_RESULT } else { copy.state as u8 },
@@ -439,13 +446,14 @@ impl Chunk {
             let (state, _) = *CopyState::ALL.get(state)?;
             copies.push(DeviceCopy {
                 number,
-                length: length & !LETTER_DISCARDED,
+                length: length & !LENGTH_FLAG,
                 state,
                 is_replaceable,
                 is_uncollected,
                 has_returned,
                 is_return,
-                is_letter_discarded: length & LETTER_DISCARDED != 0,
+                is_letter_discarded: length & LENGTH_FLAG != 0 && state != CopyState::Moved,
+                is_needed_spare: length & LENGTH_FLAG != 0 && state == CopyState::Moved,
                 result,
             });
         }

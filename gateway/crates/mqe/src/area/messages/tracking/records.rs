@@ -169,6 +169,12 @@ impl Records {
         chunk.copies.get((at.position - first.position) as usize).copied()
     }
 
+    /// Returns the state of a record's last copy, if that is this device's.
+    pub(super) fn last_state(&self, record: Id, number: DeviceNumber) -> Option<CopyState> {
+        let position = self.get(record)?.totals.next_position.checked_sub(1)?;
+        self.copy_at(CopyRef { record, position }).filter(|copy| copy.number == number).map(|copy| copy.state)
+    }
+
     /// Iterates over copies of one record, each with the id of its message if it has one.
     pub(super) fn copies(
         &self,
@@ -396,7 +402,11 @@ impl Records {
         if copy.has_returned {
             return;
         }
-        totals.counts[copy.state] = totals.counts[copy.state].saturating_add_signed(i64::from(change));
+        let counted = if copy.is_needed_spare { CopyState::Replaced } else { copy.state };
+        totals.counts[counted] = totals.counts[counted].saturating_add_signed(i64::from(change));
+        if copy.is_needed_spare {
+            totals.needed_spares = totals.needed_spares.saturating_add_signed(change);
+        }
         if let Some(extras) = record.extras.as_mut().filter(|extras| extras.result_s.is_some()) {
             extras.results.count(copy.result, change.into());
             copy.result
@@ -415,7 +425,7 @@ impl Records {
                 self.overflow.count(copy.number, copy.length, is_added);
             }
         }
-        if copy.reported_state() != copy.state {
+        if copy.reported_state() != counted {
             totals.discarded_letters = totals.discarded_letters.saturating_add_signed(change);
         }
         if matches!(copy.state, CopyState::DeadLettered | CopyState::Moved) && !record.msg_id.is_none() {
@@ -424,7 +434,7 @@ impl Records {
     }
 }
 
-fn set_member<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
     if is_member {
         set.insert(item);
     } else {

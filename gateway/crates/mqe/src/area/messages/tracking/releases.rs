@@ -223,7 +223,7 @@ impl Messages {
             extras.kept = release.is_retained.then(|| Kept { deferral, ..kept(message, true) });
         }
         self.tracking.set_held_as(&mut record);
-        self.note_claims(&mut record, message);
+        self.note_claims(&mut record, message, false);
         let source = record.wave().is_none().then_some(message.origin_qmgr);
         Box::new(NewRecord { source, ..NewRecord::new(record, reply) })
     }

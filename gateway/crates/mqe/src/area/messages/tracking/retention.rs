@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use mq_wire::MsgId;
-use store::{Commit, Id};
+use store::{Batch, Commit, Id};
 
 use super::Tracking;
+use super::claims::RecipientList;
 use super::record::Record;
 use super::records::Records;
+use crate::area::messages::Messages;
+use crate::area::messages::transaction::Transaction;
 
 /// The maximum number of records and stored keys that one step handles.
 const STEP_MAX: usize = 200;
@@ -28,8 +30,7 @@ pub(super) struct Retention {
     finished: [VecDeque<Finished>; 2],
     /// The records that were due for deletion, but still needed.
     postponed: VecDeque<Finished>,
-    /// The records that are past their time, but guard the retries of dead letters or the keys of moving devices. They
-    /// may use half of the memory limit.
+    /// The records that are past their time, but guard the retries of dead letters. They may use half of the memory limit.
     guards: BTreeMap<Finished, u64>,
     guard_bytes: u64,
     /// The guard that was examined last.
@@ -37,13 +38,19 @@ pub(super) struct Retention {
     /// Whether a dead-letter queue may hold messages for devices.
     pub(super) has_dead_letters: bool,
     bytes: u64,
-    /// The last message whose record the memory limit has deleted although moving devices need it. It has yet to be reported.
-    pub(super) lost_guard: Option<MsgId>,
+    /// The records that were due for deletion, but that spares need.
+    pinned: VecDeque<Finished>,
+    /// The records that are deleted once the caller has stored their recipients.
+    unlisted: Vec<Id>,
 }
 
 impl Retention {
     pub(super) fn is_blocked(&self) -> bool {
         self.postponed.len() > POSTPONED_MAX
+    }
+
+    fn waiting(&self) -> usize {
+        self.postponed.len() + self.pinned.len()
     }
 
     pub(super) fn recover(&mut self, records: &mut Records) {
@@ -72,11 +79,13 @@ impl Tracking {
         let cutoff_ms = now_ms.saturating_sub(rules.retention.as_millis() as u64);
         let bytes_max = rules.retained_bytes_max;
         let has_pruned = self.versions.prune(now_ms, now_ms - cutoff_ms, commit);
-        let postponed = self.retention.postponed.len();
-        for finished in Vec::from_iter(self.retention.postponed.drain(..postponed.min(STEP_MAX))) {
-            self.delete_unless_needed(finished, commit);
+        let waiting = self.retention.waiting();
+        let Retention { postponed, pinned, .. } = &mut self.retention;
+        let next = [postponed, pinned].into_iter().flat_map(|queue| queue.drain(..queue.len().min(STEP_MAX)));
+        for finished in Vec::from_iter(next) {
+            self.delete_unless_needed(finished, now_ms, commit);
         }
-        let has_progress = has_pruned || self.retention.postponed.len() < postponed;
+        let has_progress = has_pruned || self.retention.waiting() < waiting;
         self.review_guards(now_ms, bytes_max / 2, commit);
         for _ in 0..STEP_MAX {
             if self.records.delete_next_chunk(commit) {
@@ -87,23 +96,22 @@ impl Tracking {
                 queue.front().is_some_and(|(at_ms, _)| is_full || *at_ms <= cutoff_ms)
             };
             match self.retention.finished.iter_mut().find(is_due).and_then(VecDeque::pop_front) {
-                Some(finished) if self.is_guard(finished, now_ms) => {
+                Some(finished) if self.is_guard(finished) => {
                     let bytes = self.records.take_retained_bytes(finished.1);
                     self.retention.bytes -= bytes;
                     self.retention.guard_bytes += bytes;
                     self.retention.guards.insert(finished, bytes);
                 }
-                Some(finished) => self.delete_unless_needed(finished, commit),
+                Some(finished) => self.delete_unless_needed(finished, now_ms, commit),
                 None => return has_progress,
             }
         }
         true
     }
 
-    fn is_guard(&self, (at_ms, id): Finished, now_ms: u64) -> bool {
-        self.records.get(id).filter(|record| record.finished_ms == Some(at_ms)).is_some_and(|record| {
-            self.retention.has_dead_letters && record.guards_retries() || record.guards_moves(now_ms)
-        })
+    fn is_guard(&self, (at_ms, id): Finished) -> bool {
+        let guards = |record: &Record| record.finished_ms == Some(at_ms) && record.guards_retries();
+        self.retention.has_dead_letters && self.records.get(id).is_some_and(guards)
     }
 
     /// Deletes the oldest guards above their memory limit, and some of those that are no longer needed.
@@ -113,47 +121,79 @@ impl Tracking {
             self.retention.guards.range((after, Bound::Unbounded)).take(STEP_MAX).map(|(guard, _)| *guard),
         );
         self.retention.cursor = next.get(STEP_MAX - 1).copied();
-        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard, now_ms)));
+        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard)));
         loop {
             let is_full = self.retention.guard_bytes > bytes_max;
             let oldest = if is_full { self.retention.guards.keys().next().copied() } else { None };
             let Some(guard) = unneeded.pop().or(oldest) else { return };
             self.retention.guard_bytes -= self.retention.guards.remove(&guard).unwrap_or(0);
-            let needed = self.records.get(guard.1).filter(|record| is_full && record.guards_moves(now_ms));
-            self.retention.lost_guard = needed.map(|record| record.msg_id).or(self.retention.lost_guard);
-            self.delete_unless_needed(guard, commit);
+            self.delete_unless_needed(guard, now_ms, commit);
         }
     }
 
-    fn delete_unless_needed(&mut self, (at_ms, id): Finished, commit: &mut Commit) {
+    fn delete_unless_needed(&mut self, (at_ms, id): Finished, now_ms: u64, commit: &mut Commit) {
         let Some(record) = self.records.get(id).filter(|record| record.finished_ms == Some(at_ms)) else {
             return;
         };
         // The record may have to stop the remaining copies of an older message.
         let follows_copying = self.records.copying.first().is_some_and(|older| *older < id);
         // A kept message changes its record when it ends, which queues the record again.
-        let is_kept = record.kept().is_some();
-        let is_previous = record.kept().is_some_and(|kept| kept.is_previous);
+        let is_kept = record.kept().is_some_and(|kept| !kept.is_previous);
         let is_running = self.versions.running_with(record.msg_id).next().is_some();
         let is_needed = is_running
             || follows_copying
             || record.totals.uncollected > 0
             || self.requests.has_any(record.msg_id);
+        let is_pinned = self.is_needed_by_spares((id, record), now_ms);
+        let needs_list = record.has_keys_for_members(now_ms);
         // A postponed record stops counting, or others would be deleted in its place.
         self.retention.bytes -= self.records.take_retained_bytes(id);
-        if is_kept && !is_previous {
+        if is_kept {
             return;
         }
         if is_needed {
             self.retention.postponed.push_back((at_ms, id));
+        } else if is_pinned {
+            self.retention.pinned.push_back((at_ms, id));
+        } else if needs_list {
+            self.retention.unlisted.push(id);
         } else {
-            self.cover_older_than_record(id);
-            self.give_up_spares_in(id);
-            if is_previous {
-                self.records.delete_copies(id, commit);
-            } else {
-                self.records.delete(id, commit);
-            }
+            self.delete_record(id, commit);
         }
+    }
+
+    fn delete_record(&mut self, id: Id, commit: &mut Commit) {
+        self.cover_older_than_record(id);
+        if self.records.get(id).and_then(Record::kept).is_some() {
+            self.records.delete_copies(id, commit);
+        } else {
+            self.records.delete(id, commit);
+        }
+    }
+}
+
+impl Messages {
+    pub(crate) fn delete_listed_records(
+        &mut self,
+        batch: &mut Batch,
+        mut store: impl FnMut(RecipientList, &mut Batch),
+    ) {
+        let mut ids = std::mem::take(&mut self.tracking.retention.unlisted);
+        // A record that has changed since is queued again.
+        ids.retain(|id| {
+            let record = self.tracking.records.get(*id);
+            record.is_some_and(|record| record.finished_ms.is_some() && record.totals.retained_bytes == 0)
+        });
+        if ids.is_empty() {
+            return;
+        }
+        for list in ids.iter().filter_map(|id| self.tracking.recipient_list(*id)) {
+            store(list, batch);
+        }
+        let mut tx = Transaction::default();
+        for id in ids {
+            self.tracking.delete_record(id, &mut tx);
+        }
+        self.commit(tx, batch);
     }
 }

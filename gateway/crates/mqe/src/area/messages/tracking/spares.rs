@@ -1,43 +1,29 @@
 //! Keeps the versions that a possible resend has replaced, while their device may still arrive from a peer.
 //!
-//! Only the keys that come with the device show whether a message is a resend. If it is, the device needs such a *spare*. Until
-//! then that counts as replaced, and waits outside every queue and limit. A needed one counts as moved until it is back, because it
-//! then continues its record.
+//! Only the keys that come with the device show whether a message is a resend. If it is, the device needs such a *spare*. That
+//! counts as replaced until it is back, and waits outside every queue and limit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
-use serde::{Deserialize, Serialize};
+use mq_wire::MsgId;
 use store::Id;
 
 use super::Tracking;
-use super::rank::is_newer;
-use super::record::{CopyRef, CopyState, Record};
+use super::rank::{Ranked, is_newer};
+use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::{Slot, are_versions};
-use crate::DeviceMessage;
-use crate::area::common::{DeviceNumber, PendingReport, SenderMistake};
+use crate::area::common::{DeviceNumber, PendingReport};
 use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
 use crate::area::messages::queue::Entry;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry, Role};
 
-const SPARES_MAX: usize = 100_000;
-/// The spares may have this fraction of the gateway-wide size limit.
-const BYTES_DIVISOR: u64 = 10;
-/// The maximum number of spares that one step deletes.
-const STEP_MAX: usize = 1_000;
-
-/// Returns the time until which a message has keys that a peer's message could have too, if it has any.
-pub(super) type ClaimReader = fn(&DeviceMessage) -> Option<u64>;
-
-/// The keys of a version, by which it can be found to be a resend even after it has ended.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Claims {
-    until_ms: u64,
-    /// The message's annotation, which lists them.
-    annotation: Box<str>,
-    /// The numbers of the devices for which it stands in the place of a version that is not kept.
-    without_spare: BTreeSet<u32>,
-}
+/// The maximum number of spares that one step examines.
+const STEP_MAX: usize = 2_000;
+/// The maximum number of records with one MsgId that are searched for spares.
+const SIBLINGS_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, Copy)]
 struct Spare {
@@ -50,81 +36,113 @@ struct Spare {
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
     all: BTreeMap<CopyRef, Spare>,
+    by_device: BTreeSet<(DeviceNumber, CopyRef)>,
+    /// The total size, in which the copies of one message count once.
     bytes: u64,
+    /// The spare that was examined last.
+    cursor: Option<CopyRef>,
+    /// Whether there were spares or peers at the last step.
+    are_possible: bool,
 }
 
 impl Spares {
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
     fn insert(&mut self, at: CopyRef, spare: Spare) {
+        self.bytes -= self.bytes_in(at.record);
         self.all.insert(at, spare);
-        self.bytes += u64::from(spare.length);
+        self.by_device.insert((spare.number, at));
+        self.bytes += self.bytes_in(at.record);
     }
 
     fn remove(&mut self, at: CopyRef) -> Option<Spare> {
-        self.all.remove(&at).inspect(|spare| self.bytes -= u64::from(spare.length))
+        self.bytes -= self.bytes_in(at.record);
+        let spare = self.all.remove(&at).inspect(|spare| _ = self.by_device.remove(&(spare.number, at)));
+        self.bytes += self.bytes_in(at.record);
+        spare
+    }
+
+    fn first_in(&self, record: Id) -> Option<&Spare> {
+        self.all.range(CopyRef::all_in(record)).next().map(|(_, spare)| spare)
+    }
+
+    fn bytes_in(&self, record: Id) -> u64 {
+        self.first_in(record).map_or(0, |spare| spare.length.into())
+    }
+
+    /// Iterates over a device's spares, oldest first.
+    fn of(&self, number: DeviceNumber) -> impl Iterator<Item = CopyRef> {
+        self.by_device.range((number, CopyRef::MIN)..=(number, CopyRef::MAX)).map(|(_, at)| *at)
+    }
+}
+
+impl DeviceCopy {
+    fn set_needed_spare(&mut self, is_needed: bool) {
+        self.is_needed_spare = is_needed;
+        self.state = if is_needed { CopyState::Moved } else { CopyState::Replaced };
     }
 }
 
 impl Record {
-    fn claims(&self) -> Option<&Claims> {
-        self.extras.as_ref()?.claims.as_deref()
+    /// Returns whether any of its copies has been put again as a spare.
+    pub(super) fn has_sent_spare(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.awaits_spare_until_ms.is_some())
     }
 
-    /// Returns whether a member that moves to a peer needs this record, to take the keys of its group's message along.
-    pub(super) fn guards_moves(&self, now_ms: u64) -> bool {
-        self.address.is_class() && self.claims().is_some_and(|claims| claims.until_ms > now_ms)
-    }
-
-    fn lacks_spare(&self, number: DeviceNumber) -> bool {
-        self.claims().is_some_and(|claims| claims.without_spare.contains(&number.0))
+    fn awaits_spare(&self, now_ms: u64) -> bool {
+        self.totals.needed_spares > 0
+            && self.extras.as_ref().is_some_and(|it| it.awaits_spare_until_ms > Some(now_ms))
     }
 }
 
 impl Tracking {
-    /// Gives up the spares of a record that is about to be deleted. The next step deletes them.
-    pub(super) fn give_up_spares_in(&mut self, record: Id) {
-        let spares = self.spares.all.range_mut(CopyRef::all_in(record)).map(|(_, spare)| {
-            spare.until_s = 0;
-            spare.number
-        });
-        for number in Vec::from_iter(spares) {
-            self.note_missing_spare(record, number);
-        }
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.spares.bytes
     }
 
-    /// Records that a device's copy in a record is not kept, with the latest version that may be a resend.
-    fn note_missing_spare(&mut self, id: Id, number: DeviceNumber) {
-        let Some(record) = self.records.get(id) else { return };
-        let versions = self.records.replaceable.range(Slot::new(number, record).copies(record.key.is_none()));
-        let has_claims =
-            |other: &Id| *other != id && self.records.get(*other).and_then(Record::claims).is_some();
-        if let Some(latest) = versions.map(|(_, at)| at.record).filter(has_claims).max() {
-            self.records.change_extras(latest, |extras| {
-                extras.claims.iter_mut().for_each(|claims| _ = claims.without_spare.insert(number.0));
-            });
+    /// Iterates over a device's spares, and the replaced copies in its offloaded queue, which can become spares when that is loaded.
+    fn possible_spares(&self, number: DeviceNumber) -> impl Iterator<Item = CopyRef> {
+        let uncollected = self.records.uncollected.range((number, CopyRef::MIN)..=(number, CopyRef::MAX));
+        let is_replaced =
+            |at: &CopyRef| self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Replaced);
+        self.spares.of(number).chain(uncollected.map(|(_, at)| *at).filter(is_replaced))
+    }
+
+    /// Returns whether a spare depends on a record: for its own place and summary, or to find that its successor is a resend.
+    pub(super) fn is_needed_by_spares(&self, (id, record): Ranked<'_>, now_ms: u64) -> bool {
+        if !self.spares.are_possible {
+            return false;
         }
+        let may_have_spare = |(id, record): Ranked<'_>| {
+            self.spares.first_in(id).is_some() || record.awaits_spare(now_ms) || record.totals.uncollected > 0
+        };
+        let may_have_replaced_one = |copy: DeviceCopy| {
+            copy.state != CopyState::Delivered && self.possible_spares(copy.number).next().is_some()
+        };
+        let is_in_question = record.in_question_until_ms() > Some(now_ms) && record.totals.replaceable > 0;
+        let is_for_group = record.address.is_class() || record.copy_of().is_some();
+        let mut siblings = self.records.with_msg_id(record.msg_id, FIRST_ID).take(SIBLINGS_MAX);
+        may_have_spare((id, record))
+            || is_for_group && siblings.any(may_have_spare)
+            || is_in_question
+                && self.records.copies(CopyRef::all_in(id)).any(|(.., copy)| may_have_replaced_one(copy))
     }
 }
 
 impl Messages {
-    pub(crate) fn set_claim_reader(&mut self, reader: ClaimReader) {
-        self.tracking.claim_reader = Some(reader);
-    }
-
-    /// Gives the record of a new version, or of a message to a group, the keys of its message.
-    pub(super) fn note_claims(&self, record: &mut Record, message: &DeviceMessage) {
-        let has_newest_only = self.tracking.rules.as_ref().is_some_and(|rules| !rules.newest_only.is_empty());
-        if self.has_peers()
-            && (record.address.is_class() || record.key.is_some() || has_newest_only)
-            && let Some(until_ms) = self.tracking.claim_reader.and_then(|read| read(message))
-            && let Some(annotation) = message.annotation().and_then(|bytes| str::from_utf8(bytes).ok())
-        {
-            let claims = Claims { until_ms, annotation: annotation.into(), without_spare: BTreeSet::new() };
-            record.extras.get_or_insert_default().claims = Some(Box::new(claims));
+    /// Records that a group's version which may be a resend for some members has gone to one for which it is none.
+    pub(super) fn note_recipient(&mut self, to: &Recipient, id: Id) {
+        let is_first = |record: &Record| {
+            record.address.is_class()
+                && record.claims().is_some_and(|it| it.annotation.is_some() && !it.has_connected_recipient)
+        };
+        if self.has_peers() && to.has_connected() && self.tracking.records.get(id).is_some_and(is_first) {
+            self.tracking.records.change_extras(id, |extras| {
+                extras.claims.iter_mut().for_each(|claims| claims.has_connected_recipient = true);
+            });
         }
-    }
-
-    pub(crate) fn take_lost_guard(&mut self) -> Option<SenderMistake> {
-        self.tracking.retention.lost_guard.take().map(|msg_id| SenderMistake::KeyWithoutRecord { msg_id })
     }
 
     /// Deletes a replaced message, unless it must be kept as a spare.
@@ -134,38 +152,31 @@ impl Messages {
         entry: &Entry,
         tx: &mut Transaction,
     ) {
-        let number = owner.number;
-        let found = self.has_peers().then(|| self.tracking.records.find(entry.id)).flatten();
-        let Some((at, until_ms)) = found.and_then(|at| Some((at, self.needed_until_ms(owner, at.record)?)))
-        else {
-            return tx.delete(entry.id, entry.location);
-        };
-        let Spares { all, bytes } = &self.tracking.spares;
-        let can_keep = all.len() < SPARES_MAX
-            && bytes + u64::from(entry.length()) <= self.settings.total_bytes_max / BYTES_DIVISOR
-            && !self.tracking.has_older_reader;
-        if !can_keep || self.tracking.records.get(at.record).is_some_and(|record| record.lacks_spare(number))
-        {
-            self.tracking.note_missing_spare(at.record, number);
-        }
-        if !can_keep {
-            return tx.delete(entry.id, entry.location);
-        }
+        let records = &self.tracking.records;
+        let found = self.may_need_spares(owner).then(|| records.find(entry.id)).flatten();
+        let until_ms = found.and_then(|at| self.needed_until_ms(owner, (at.record, records.get(at.record)?)));
+        let Some((at, until_ms)) = found.zip(until_ms) else { return tx.delete(entry.id, entry.location) };
 
         let until_ms = if entry.expiry_ms == 0 { until_ms } else { until_ms.min(entry.expiry_ms) };
         let until_s = u32::try_from(until_ms / 1_000).unwrap_or(u32::MAX).max(1);
         self.reports.add_spare((entry.id, entry.location), owner.name, until_s, tx);
-        self.tracking.spares.insert(at, Spare { id: entry.id, number, length: entry.length(), until_s });
+        self.tracking
+            .spares
+            .insert(at, Spare { id: entry.id, number: owner.number, length: entry.length(), until_s });
     }
 
-    /// Records that a member gets no copy of a group's message, if that is because of a possible resend.
-    pub(crate) fn note_skipped_spare(&mut self, member: &Recipient, original: Id) {
-        if self.needed_until_ms(member, original).is_some() {
-            self.tracking.note_missing_spare(original, member.number);
-        }
+    /// Returns whether a member's first copy of a group's message is written although it is outranked, because it must be a spare.
+    pub(crate) fn is_copied_as_spare(&self, member: &Recipient, original: Id) -> bool {
+        let record = self.may_need_spares(member).then(|| self.tracking.records.get(original)).flatten();
+        record.is_some_and(|record| {
+            record.extras.as_ref().is_none_or(|extras| extras.unreleased.is_none())
+                && self.obsolete_outcome(member, original) == Some(Outcome::Replaced)
+                && self.needed_until_ms(member, (original, record)).is_some()
+                && self.place_of_repeat(original, member.number).is_none()
+        })
     }
 
-    pub(super) fn recover_spares(&mut self, tx: &mut Transaction) {
+    pub(in crate::area::messages) fn recover_spares(&mut self, tx: &mut Transaction) {
         for (id, until_s) in self.reports.take_recovered_spares() {
             let records = &self.tracking.records;
             match records.find(id).and_then(|at| Some((at, records.copy_at(at)?))) {
@@ -179,24 +190,32 @@ impl Messages {
         }
     }
 
-    /// Deletes some of the spares that can no longer be needed, or all that keep their devices' queues in memory when that is short.
-    /// Returns whether more may be due.
+    /// Deletes some of the spares that can no longer be needed. Returns whether more may be due.
     pub(super) fn expire_spares(&mut self, registry: &Registry, tx: &mut Transaction) -> bool {
-        let is_needless = |spare: &Spare| {
-            let may_need = |to: &Recipient| to.may_arrive() || to.role() == Role::Arriving;
-            self.has_expired(spare) || !registry.get(spare.number).is_some_and(may_need)
+        let Spares { all, cursor, .. } = &self.tracking.spares;
+        let step =
+            all.range((cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).take(STEP_MAX);
+        let next_cursor = step.clone().nth(STEP_MAX - 1).map(|(at, _)| *at);
+        let is_needless = |(at, spare): &(&CopyRef, &Spare)| {
+            let Some((to, record)) = registry.get(spare.number).zip(self.tracking.records.get(at.record))
+            else {
+                return true;
+            };
+            let has_ended = |(other_at, other): (CopyRef, &Record)| {
+                is_newer((other_at.record, other), (at.record, record))
+                    && self.has_ended_for_group(to, record, other)
+            };
+            self.has_expired(spare)
+                || !(to.may_arrive() || to.role() == Role::Arriving)
+                || self.versions(to, record).any(has_ended)
         };
-        let is_short = self.is_over_budget();
-        let spares =
-            self.tracking.spares.all.iter().map(|(at, spare)| (*at, spare.number, is_needless(spare)));
-        let due = Vec::from_iter(spares.filter(|(.., is_needless)| *is_needless || is_short).take(STEP_MAX));
-        for &(at, number, is_needless) in &due {
-            if !is_needless {
-                self.tracking.note_missing_spare(at.record, number);
-            }
-            self.delete_spare(at, tx);
+        let due = Vec::from_iter(step.filter(is_needless).map(|(at, _)| *at));
+        self.tracking.spares.are_possible = self.has_peers() || !all.is_empty();
+        self.tracking.spares.cursor = next_cursor;
+        for at in &due {
+            self.delete_spare(*at, tx);
         }
-        due.len() == STEP_MAX
+        next_cursor.is_some() && !due.is_empty()
     }
 
     pub(crate) fn purge_spares(&mut self, to: &Recipient, tx: &mut Transaction) {
@@ -211,33 +230,28 @@ impl Messages {
         let latest = records.replaceable.range(Slot::all_of(to.number)).map(|(_, at)| *at);
         let ended = latest.filter(|at| !self.is_pending(*at));
         let all = self.spares_of(to).into_iter().chain(ended);
-        all.filter_map(|at| Some((at, &*records.get(at.record)?.claims()?.annotation)))
+        all.filter_map(|at| Some((at, records.get(at.record)?.claims()?.annotation.as_deref()?)))
     }
 
-    /// Removes a resend from a device's versions, and marks its spares as needed. Returns a report if one of those is missing.
-    pub(crate) fn forget_resend(
-        &mut self,
-        to: &Recipient,
-        at: CopyRef,
-        tx: &mut Transaction,
-    ) -> Option<SenderMistake> {
+    /// Removes a resend from a device's versions, and marks its spares as needed.
+    pub(crate) fn forget_resend(&mut self, to: &Recipient, at: CopyRef, tx: &mut Transaction) {
         if self.delete_spare(at, tx) {
-            return None;
+            return;
         }
         let records = &self.tracking.records;
-        let resend = records.get(at.record)?;
-        let mistake = SenderMistake::ReplacedByResend { device: to.name, msg_id: resend.msg_id };
-        let mistake = resend.lacks_spare(to.number).then_some(mistake);
+        let Some(resend) = records.get(at.record) else { return };
         let slot = Slot::new(to.number, resend);
         let any_key = self.is_newest_only(to, &resend.queue);
         let mut needed = self.spares_of(to);
-        needed.retain(|spare| records.get(spare.record).is_some_and(|it| are_versions(resend, it, any_key)));
+        let is_needed = |spare: &Record| {
+            are_versions(resend, spare, any_key) && !self.has_ended_for_group(to, spare, resend)
+        };
+        needed.retain(|spare| records.get(spare.record).is_some_and(is_needed));
 
         self.tracking.records.forget_replaceable(slot, at);
         for spare in needed {
-            self.tracking.records.update(spare, |copy| copy.state = CopyState::Moved);
+            self.tracking.records.update(spare, |copy| copy.set_needed_spare(true));
         }
-        mistake
     }
 
     /// Has a device's needed spares put again at the end of its arrival, unless they are still outranked, and deletes the others.
@@ -246,9 +260,10 @@ impl Messages {
             let records = &self.tracking.records;
             let Some(record) = records.get(at.record) else { continue };
             // After an abandoned move, only the peer can tell whether a message that is forwarded to it is a resend.
-            let is_undecided =
-                |(other, record): (CopyRef, &Record)| self.is_pending(other) && record.claims().is_some();
-            let is_needed = records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Moved)
+            let is_undecided = |(other, record): (CopyRef, &Record)| {
+                self.is_pending(other) && record.in_question_until_ms().is_some()
+            };
+            let is_needed = records.copy_at(at).is_some_and(|copy| copy.is_needed_spare)
                 || to.is_held() && self.indexed_versions(to, record).any(is_undecided);
             let spare = self.tracking.spares.all[&at];
             if !is_needed || self.has_expired(&spare) || self.obsolete_outcome(to, at.record).is_some() {
@@ -257,14 +272,42 @@ impl Messages {
             }
 
             let slot = Slot::new(to.number, record);
-            self.tracking.records.update(at, |copy| copy.state = CopyState::Moved);
+            self.tracking.records.update(at, |copy| copy.set_needed_spare(true));
             self.tracking.records.set_replaceable(slot, at, true);
+            let until_ms = u64::from(spare.until_s) * 1_000;
+            self.tracking
+                .records
+                .change_extras(at.record, |extras| extras.awaits_spare_until_ms = Some(until_ms));
             self.tracking.spares.remove(at);
             self.renew_report(spare.id, PendingReport::Again, self.now.instant, tx);
         }
     }
 
-    fn has_peers(&self) -> bool {
+    pub(crate) fn is_returning_spare(&self, id: Id) -> bool {
+        let records = &self.tracking.records;
+        records.find(id).and_then(|at| records.copy_at(at)).is_some_and(|copy| copy.is_needed_spare)
+    }
+
+    /// Counts a spare that was put again as refused, if the device has one with this MsgId.
+    pub(crate) fn note_refused_spare(&mut self, number: DeviceNumber, msg_id: MsgId, is_discarded: bool) {
+        let records = &self.tracking.records;
+        let is_on_its_way = |at: &CopyRef| {
+            records.copy(*at).is_some_and(|(id, copy)| copy.is_needed_spare && !self.reports.contains(id))
+        };
+        let found = records.departed(msg_id, number..=number).map(|(_, at, _)| at).find(is_on_its_way);
+        let Some(at) = found else { return };
+        self.tracking.records.update(at, |copy| {
+            copy.state = CopyState::DeadLettered;
+            copy.is_needed_spare = false;
+            copy.is_letter_discarded = is_discarded;
+        });
+    }
+
+    fn may_need_spares(&self, to: &Recipient) -> bool {
+        self.has_peers() && to.may_arrive()
+    }
+
+    pub(super) fn has_peers(&self) -> bool {
         !self.settings.peers.is_empty() && !self.tracking.is_sharded
     }
 
@@ -277,28 +320,40 @@ impl Messages {
     }
 
     /// Returns until when the latest version that outranks a message for a device may turn out to be a resend.
-    fn needed_until_ms(&self, to: &Recipient, id: Id) -> Option<u64> {
-        let record = self.tracking.records.get(id).filter(|_| to.may_arrive())?;
+    fn needed_until_ms(&self, to: &Recipient, (id, record): Ranked<'_>) -> Option<u64> {
         self.versions(to, record).rev().find_map(|(at, other)| {
-            let until_ms = other.claims()?.until_ms;
-            (until_ms > self.now.wall_ms && is_newer((at.record, other), (id, record))).then_some(until_ms)
+            let until_ms = other.in_question_until_ms().filter(|until_ms| *until_ms > self.now.wall_ms)?;
+            let is_needed =
+                is_newer((at.record, other), (id, record)) && !self.has_ended_for_group(to, record, other);
+            is_needed.then_some(until_ms)
         })
     }
 
+    /// Returns whether a group's version has ended for all members, because a later one is real for a member that has connected
+    /// here. It must stay while it hides another spare, which would otherwise return in its place.
+    fn has_ended_for_group(&self, to: &Recipient, record: &Record, later: &Record) -> bool {
+        let tracking = &self.tracking;
+        let later = tracking.record_of_put(later);
+        let has_its_address = |record| tracking.record_of_put(record).address == later.address;
+        let hides_another = || {
+            let any_key = self.is_newest_only(to, &record.queue);
+            let mut spares =
+                tracking.possible_spares(to.number).filter_map(|at| tracking.records.get(at.record));
+            spares.any(|spare| !has_its_address(spare) && are_versions(record, spare, any_key))
+        };
+        later.claims().is_some_and(|claims| claims.has_connected_recipient)
+            && has_its_address(record)
+            && !hides_another()
+    }
+
     fn spares_of(&self, to: &Recipient) -> Vec<CopyRef> {
-        let is_own =
-            |at: &CopyRef| self.tracking.spares.all.get(at).is_some_and(|spare| spare.number == to.number);
-        self.reports
-            .ids_for(&to.name)
-            .filter_map(|id| self.tracking.records.find(id))
-            .filter(is_own)
-            .collect()
+        self.tracking.spares.of(to.number).collect()
     }
 
     fn delete_spare(&mut self, at: CopyRef, tx: &mut Transaction) -> bool {
         let Some(spare) = self.tracking.spares.remove(at) else { return false };
-        if self.tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Moved) {
-            self.tracking.records.update(at, |copy| copy.state = CopyState::Replaced);
+        if self.tracking.records.copy_at(at).is_some_and(|copy| copy.is_needed_spare) {
+            self.tracking.records.update(at, |copy| copy.set_needed_spare(false));
         }
         self.report_sent(spare.id, tx)
     }

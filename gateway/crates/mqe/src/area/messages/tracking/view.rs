@@ -1,6 +1,6 @@
 //! Read-only views of the delivery records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mq_wire::{MsgId, QName, UserId};
 use store::Id;
@@ -107,6 +107,8 @@ pub struct TrackingStats {
     pub requests: u64,
     /// The withdrawn messages that are still in the store.
     pub uncollected: u64,
+    /// The replaced versions that are kept for devices which may arrive from a peer.
+    pub spares: u64,
     /// The copies that were replaced and cancelled since the store was opened.
     pub withdrawn: CopyCounts,
     /// Whether a newest-only queue has no effect, because new records are suspended.
@@ -207,33 +209,10 @@ impl Tracking {
             open: self.records.open.len() as u64,
             requests: self.requests.len() as u64,
             uncollected: self.records.uncollected.len() as u64,
+            spares: self.spares.len() as u64,
             withdrawn: self.withdrawn,
             is_newest_only_suspended: self.is_suspended && has_newest_only,
         }
-    }
-
-    /// Returns the devices, among those with a name, whose copies of every group message with a MsgId have not been dropped.
-    pub(crate) fn certain_recipients(
-        &self,
-        msg_id: MsgId,
-        mut name_of: impl FnMut(DeviceNumber) -> Option<DeviceName>,
-    ) -> Vec<DeviceName> {
-        let mut by_put = BTreeMap::<_, BTreeSet<_>>::new();
-        for (id, record) in self.records.with_msg_id(msg_id, FIRST_ID) {
-            let put = self.record_of_put(record);
-            if !put.address.is_class() || put.origin != Origin::Local {
-                continue;
-            }
-            let devices = by_put.entry((put.address, put.put_at)).or_default();
-            for (.., copy) in self.records.copies(CopyRef::all_in(id)) {
-                let is_dropped = matches!(
-                    copy.reported_state(),
-                    CopyState::Expired | CopyState::Cancelled | CopyState::Discarded
-                );
-                devices.extend(name_of(copy.number).filter(|_| !is_dropped));
-            }
-        }
-        Vec::from_iter(by_put.into_values().reduce(|one, other| &one & &other).unwrap_or_default())
     }
 
     pub(super) fn missing_record(&self, msg_id: MsgId) -> TrackingError {

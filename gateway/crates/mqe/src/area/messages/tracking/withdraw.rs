@@ -10,7 +10,7 @@ use store::{Batch, Id};
 
 use super::Tracking;
 use super::record::{CopyRef, CopyState};
-use crate::area::common::{DeviceNumber, Notices};
+use crate::area::common::DeviceNumber;
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::queue::Entry;
@@ -68,7 +68,6 @@ impl Messages {
         id: Id,
         reason: Reason,
         tx: &mut Transaction,
-        notices: &mut Notices,
     ) -> bool {
         if self.may_have_message(to.number, id) {
             return false;
@@ -83,8 +82,8 @@ impl Messages {
             if copy.is_some() { Outcome::Omitted } else { Outcome::Undeliverable(reason) },
             tx,
         );
-        if let Some(mistake) = tracked.and_then(|at| self.forget_resend(to, at, tx)) {
-            notices.add_mistake(mistake);
+        if let Some(at) = tracked {
+            self.forget_resend(to, at, tx);
         }
         let Some(at) = copy else { return false };
         self.tracking.records.update(at, |copy| copy.has_returned = true);

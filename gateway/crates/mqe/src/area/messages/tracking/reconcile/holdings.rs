@@ -202,6 +202,14 @@ impl Messages {
         self.tracking.versions.set_mark(version, number, Mark::Served);
     }
 
+    /// Like [`Self::mark_served`], for a copy that was replaced as soon as it was written.
+    pub(crate) fn mark_served_as_spare(&mut self, original: Id, number: DeviceNumber) {
+        self.mark_served(original, number, None);
+        if self.tracking.records.last_state(original, number) == Some(CopyState::Replaced) {
+            self.tracking.on_copy_dropped(original, number, Outcome::Replaced);
+        }
+    }
+
     /// Records that a device from a peer gets no copy of a current message, because a move is not a join.
     pub(crate) fn skip_for_arrival(&mut self, current: Id, number: DeviceNumber) {
         let Some((version, _)) = self.tracking.selection(current) else { return };
