@@ -572,6 +572,9 @@ impl Service {
             serve,
         );
         self.tasks.spawn("MQ listener", accept);
+        if let Some(shard) = &self.backend.shard {
+            shard.catch_up().await;
+        }
         device::start(&self.devices, sockets.devices, &self.tasks)?;
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
     }

@@ -21,13 +21,14 @@ use std::time::Duration;
 use anyhow::Context;
 use mq_wire::{Chars, QName};
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use client::{CallError, Client};
 pub(crate) use source::HubQueue;
 
 use crate::admin::LocalApi;
 use crate::core::sharding::{Endpoints, Member, MemberName, Queue, Topology};
-use crate::core::{CoreHandle, watch};
+use crate::core::{Core, CoreHandle, watch};
 use crate::device::{Peer, Peers};
 use crate::net::{self, Certificates, IncomingBudget, Listener};
 use crate::settings::{Config, DeviceListener, MEMBERS_SOURCE};
@@ -36,6 +37,8 @@ use crate::supervisor::Supervisor;
 
 /// The delay before a failed call to another member is repeated. It is short, because slots may be waiting for that member.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long a start waits for the hub's entries before it serves devices.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 /// This process's part in a sharded gateway.
 #[derive(Debug)]
@@ -54,6 +57,8 @@ pub(crate) struct Shard {
     digests: Mutex<BTreeMap<String, String>>,
     /// The listener's task owns the API, because the API's backend owns this.
     api: OnceLock<Weak<LocalApi>>,
+    /// Cancelled once the entries that were waiting at the hub have been applied, or the hub has failed to respond.
+    caught_up: CancellationToken,
     /// At the hub, the state of the tasks that drain the members' queues.
     pub(crate) upstream: Option<Arc<SourceControl>>,
 }
@@ -81,6 +86,7 @@ impl Shard {
             listeners: OnceLock::new(),
             digests: Mutex::new(crate::ha::member_digests(config)),
             api: OnceLock::new(),
+            caught_up: CancellationToken::new(),
             upstream: (!config.is_member()).then(upstream),
         })))
     }
@@ -98,6 +104,14 @@ impl Shard {
     pub(crate) async fn changed_since(&self, version: u64) {
         if self.topology.wait(|topology| (topology.version != version).then_some(())).await.is_err() {
             std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits briefly for the halts and rollbacks that this store has missed, if it has versions. Its devices all connect at once,
+    /// and would take their waiting copies first.
+    pub(crate) async fn catch_up(&self) {
+        if self.core.query(Core::has_versions).await.unwrap_or(false) {
+            _ = tokio::time::timeout(CATCH_UP_MAX, self.caught_up.cancelled()).await;
         }
     }
 

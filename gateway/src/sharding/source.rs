@@ -9,6 +9,7 @@ use mq_wire::{Mqxqh, QMgrName};
 use mqe::DeviceMessage;
 use mqe::outbox::OutboxEntry;
 use mqe_exits::{Direction, Origin, StableId};
+use tokio_util::sync::CancellationToken;
 
 use super::client::CallError;
 use super::server::PULL_WAIT_MAX;
@@ -42,6 +43,7 @@ pub(crate) struct HubQueue {
     deleted: Vec<Refused>,
     /// The earliest time for the next pull.
     next_pull: Option<Instant>,
+    caught_up: CancellationToken,
 }
 
 impl From<CallError> for Interruption {
@@ -64,6 +66,7 @@ impl HubQueue {
             notes: Arc::default(),
             deleted: Vec::new(),
             next_pull: None,
+            caught_up: shard.caught_up.clone(),
         }
     }
 
@@ -78,7 +81,10 @@ impl HubQueue {
             pull.waits = waits;
             pull.wants_only_cancellations = wants_only_cancellations;
         });
-        let (pull, mut entries) = pulled.await.inspect_err(|_| self.core = None)?;
+        let (pull, mut entries) = pulled.await.inspect_err(|_| {
+            self.core = None;
+            self.caught_up.cancel();
+        })?;
         self.deleted = pull.applied;
         let originals: anyhow::Result<Vec<_>> =
             entries.iter_mut().map(|it| it.note.take_original(&mut it.entry)).collect();
@@ -160,7 +166,10 @@ impl TransmissionQueue for HubQueue {
             if let Some(at) = self.next_pull.take() {
                 tokio::time::sleep_until(at.into()).await;
             }
-            fetched = self.pull(chunk == ChunkKind::First, false).await?;
+            fetched = self.pull(chunk == ChunkKind::First && self.caught_up.is_cancelled(), false).await?;
+            if fetched.is_empty() {
+                self.caught_up.cancel();
+            }
             self.next_pull = STREAMING.contains(&fetched.len()).then(|| clock::instant() + STREAM_INTERVAL);
             if chunk == ChunkKind::FirstNoWait {
                 break;

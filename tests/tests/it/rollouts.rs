@@ -2,6 +2,7 @@
 
 mod letters;
 mod options;
+mod replaced;
 pub(crate) mod rollback;
 mod stopping;
 mod summaries;

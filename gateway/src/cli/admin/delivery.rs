@@ -187,33 +187,35 @@ pub(in crate::cli) fn cancel(CancelArgs { msg_id, confirm, output }: &CancelArgs
     let (operation, service) =
         (Operation::CancelMessage { message_id: msg_id.to_string() }, &output.result.service);
     let too_late = DeviceList { service, msg_id: *msg_id, state: Some("too_late"), limit: None };
-    if !output.dry_run && confirm.is_required_by(service)? {
-        let report: DeliveryReport = response::parse(&service.get_json(&too_late.report_path())?)?;
-        if report.copies > 1 || report.state == "copying" || report.is_current || report.rollout.is_some() {
-            confirm.confirm(service, &operation)?;
-        }
+    // A message that was waiting for its delivery delay leaves no record, and one that devices have missed needs none.
+    let find_report = || -> anyhow::Result<Option<DeliveryReport>> {
+        let reply = service.get(&too_late.report_path())?;
+        (reply.status != 404).then(|| response::parse(&reply.into_success_body()?)).transpose()
+    };
+    if !output.dry_run
+        && confirm.is_required_by(service)?
+        && let Some(report) = find_report()?
+        && (report.copies > 1 || report.state == "copying" || report.is_current || report.rollout.is_some())
+    {
+        confirm.confirm(service, &operation)?;
     }
-    // A message that was waiting for its delivery delay leaves no record.
-    let is_gone = || service.get(&too_late.report_path()).map(|reply| reply.status == 404);
     if output.result.json && !output.dry_run {
         service.post_operation(&operation)?;
-        if is_gone()? {
-            let mut report = serde_json::to_value(DeliveryReport {
-                message_id: msg_id.to_string(),
-                state: "finished".to_owned(),
-                is_cancelled: true,
-                ..DeliveryReport::default()
-            })?;
-            report["too_late"] = serde_json::json!([]);
-            return Ok(writeln!(io::stdout(), "{report:#}")?);
+        let report = find_report()?.unwrap_or_else(|| DeliveryReport {
+            message_id: msg_id.to_string(),
+            state: "finished".to_owned(),
+            is_cancelled: true,
+            ..DeliveryReport::default()
+        });
+        if report.copies > 0 {
+            return too_late.print_with_report("too_late");
         }
-        return too_late.print_with_report("too_late");
+        let mut report = serde_json::to_value(report)?;
+        report["too_late"] = serde_json::json!([]);
+        return Ok(writeln!(io::stdout(), "{report:#}")?);
     }
     output.operate(&operation)?;
-    if is_gone()? {
-        return Ok(());
-    }
-    let DeliveryReport { counts, state, .. } = response::parse(&service.get_json(&too_late.report_path())?)?;
+    let Some(DeliveryReport { counts, state, .. }) = find_report()? else { return Ok(()) };
     if output.dry_run
         || state == "cancelling"
         || counts.waiting + counts.in_doubt + counts.delivered + counts.moved == 0

@@ -31,6 +31,14 @@ impl Core {
         (reports.collect(), page.next)
     }
 
+    pub(crate) fn has_versions(&self) -> bool {
+        self.stores.area.has_versions()
+    }
+
+    pub(crate) fn is_missed_without_record(&self, msg_id: MsgId) -> bool {
+        self.stores.area.is_missed_without_record(msg_id)
+    }
+
     pub(crate) fn predict_rollback(&self, msg_id: MsgId) -> Result<RollbackReport, TrackingError> {
         self.stores.area.predict_rollback(msg_id).map(Into::into)
     }
@@ -60,7 +68,7 @@ impl Core {
         self.stores.area.stuck().into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck))
     }
 
-    fn describe_stuck(&self, Stuck { msg_id, difference, devices, .. }: &Stuck) -> String {
+    fn describe_stuck(&self, Stuck { msg_id, difference, devices, is_previous, .. }: &Stuck) -> String {
         let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
         let names = Vec::from_iter(devices.iter().take(NAMED_MAX).map(id_of)).join(", ");
         let others = if devices.len() > NAMED_MAX { " and others" } else { "" };
@@ -73,12 +81,14 @@ impl Core {
             }
             Difference::Withdrawn => {
                 format!(
-                    "message {msg_id} was cancelled, but stays at {devices} where it has failed; roll it back, or send a new one"
+                    "message {msg_id} has ended, but stays at {devices} where it has failed; roll it back, or send a new one"
                 )
             }
-            Difference::Uncovered => format!(
-                "message {msg_id} has not reached {devices}, and its successor has ended; roll that back, or send a new one"
-            ),
+            Difference::Uncovered => {
+                let remedy =
+                    if *is_previous { "roll that back, or send a new one" } else { "send a new one" };
+                format!("message {msg_id} has not reached {devices}, and its successor has ended; {remedy}")
+            }
             _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),
         };
         format!("{fact}; see `mqe-gateway deliveries behind`")

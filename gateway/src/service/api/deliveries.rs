@@ -59,6 +59,12 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
 pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<String>, Problem> {
     let (core, msg_id) =
         (&core.live_connection().await?, parse_msg_id(message_id).map_err(Problem::refused)?);
+    let cancellation = || StateMutation::new(move |core, turn| core.cancel_message(msg_id, turn));
+    if core.query(move |core| core.is_missed_without_record(msg_id)).await? {
+        operations::mutate(core, cancellation()).await?;
+        messages::wait_until_durable(core).await?;
+        return Ok(describe_without_record(msg_id, "is"));
+    }
     let found = find(core, msg_id).await.map_err(operations::as_refusal)?;
     if let Found::Delayed(report, ids) = found {
         operations::mutate(
@@ -73,8 +79,7 @@ pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<St
     } else if let Found::History(untracked) = found {
         untracked.cancel(core).await?;
     } else {
-        operations::mutate(core, StateMutation::new(move |core, turn| core.cancel_message(msg_id, turn)))
-            .await?;
+        operations::mutate(core, cancellation()).await?;
         wait_for_cancellation(core, msg_id).await?;
     }
     Ok(describe_cancellation(&report(core, msg_id).await?, false))
@@ -110,8 +115,16 @@ pub(super) async fn routed_msg_id(core: &CoreHandle, message_id: &str) -> Result
 
 pub(super) async fn predict_cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<String>, Problem> {
     let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
-    let report = report(&core.live_connection().await?, msg_id).await.map_err(operations::as_refusal)?;
+    let core = &core.live_connection().await?;
+    if core.query(move |core| core.is_missed_without_record(msg_id)).await? {
+        return Ok(describe_without_record(msg_id, "would be"));
+    }
+    let report = report(core, msg_id).await.map_err(operations::as_refusal)?;
     Ok(describe_cancellation(&report, true))
+}
+
+fn describe_without_record(msg_id: MsgId, verb: &str) -> Vec<String> {
+    vec![format!("message {msg_id} has no copies left, and {verb} cancelled so that no device lacks it")]
 }
 
 pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<String> {

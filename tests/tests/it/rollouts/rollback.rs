@@ -14,7 +14,7 @@ pub(crate) fn behind(hub: &Service) -> Value {
 }
 
 #[track_caller]
-fn wait_until_behind(hub: &Service, expected: &Value) {
+pub(super) fn wait_until_behind(hub: &Service, expected: &Value) {
     let deadline = SystemTime::now() + Duration::from_secs(20);
     wait::until("the list", TIMEOUT, || {
         (behind(hub) == *expected || SystemTime::now() > deadline).then_some(())
@@ -211,7 +211,7 @@ fn cancellation_names_the_shops_that_it_leaves_behind_until_the_rollback() {
         assert_eq!(received(owner, "SHOP1"), ["bad"]);
         assert_eq!(report_result(owner, "SHOP1", &bad, "failed"), 204);
         succeeds(hub, &format!("deliveries cancel {bad} --yes"), "");
-        hub.wait_until_problem(&format!("message {bad} was cancelled, but stays at 1 device (SHOP1)"));
+        hub.wait_until_problem(&format!("message {bad} has ended, but stays at 1 device (SHOP1)"));
         hub.wait_until_problem(&format!("message {good} has not reached 1 device (SHOP2)"));
 
         succeeds(hub, &format!("deliveries rollback {bad} --yes"), "to 2 devices");

@@ -304,13 +304,16 @@ pub(super) fn ticket_for(
     ticket
 }
 
-/// Returns this store's counts for each rollout that continues, or has ended with failures.
+/// Returns this store's counts for each rollout that continues, has ended with failures, or has ended early and left copies.
 pub(super) fn running_reports(stores: &Stores) -> Vec<(Version, DeliveryReport)> {
     let report = |(msg_id, version)| Some((version, version_report(msg_id, version, stores)?));
-    let has_failures = |(_, report): &(Version, DeliveryReport)| {
-        report.waves.iter().map(WaveReport::counts).any(|counts| counts.failed + counts.retrying > 0)
+    let is_needed = |(version, report): &(Version, DeliveryReport)| {
+        let mut waves = report.waves.iter().map(WaveReport::counts);
+        let is_abandoned = stores.area.is_abandoned(*version);
+        is_abandoned && report.is_copying
+            || waves.any(|it| it.failed + it.retrying > 0 || is_abandoned && it.waiting > 0)
     };
-    let ended = stores.area.ended_versions().filter_map(report).filter(has_failures);
+    let ended = stores.area.ended_versions().filter_map(report).filter(is_needed);
     stores.area.running_versions().filter_map(report).chain(ended).collect()
 }
 

@@ -149,9 +149,14 @@ impl Placement {
         })
     }
 
-    /// Returns whether a member, or a node of one, has version 0.1.14.
+    /// Returns whether a member, or a node of one, has version 0.1.14. Apart from the hub, a member knows that only while it gives
+    /// up slots.
     pub(in crate::core) fn has_older_member(&self) -> bool {
         self.sharding.as_ref().is_some_and(|sharding| {
+            if !sharding.is_hub {
+                let step = sharding.topology.step.as_ref();
+                return step.is_some_and(|step| step.from == sharding.name && !step.moves_letter_records);
+            }
             sharding.topology.members.iter().any(|member| match sharding.status_since(member.name, 0) {
                 Some(status) => status.program.is_none() || status.has_older_node,
                 None => sharding.old_members.contains(member.name),

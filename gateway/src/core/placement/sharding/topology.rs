@@ -81,7 +81,7 @@ pub(crate) struct Step {
     pub(super) is_vacated: bool,
     /// Whether the old owner's last presence events for the slots have reached the hub.
     pub(super) is_announced: bool,
-    /// Whether the hub and the new owner can take the records of dead letters.
+    /// Whether the hub and the new owner are newer than 0.1.14, and so can take the records of dead letters.
     #[serde(default)]
     pub(super) moves_letter_records: bool,
 }

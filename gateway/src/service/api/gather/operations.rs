@@ -212,6 +212,7 @@ impl Members {
     /// Cancels a message behind those that are on their way to each member, and also at once.
     async fn cancel(&self, message_id: &str, is_dry_run: bool) -> Result<Vec<String>, Problem> {
         let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
+        let operation = Operation::CancelMessage { message_id: msg_id.to_string() };
         if !is_dry_run {
             let core = self.shard.core.live_connection().await?;
             if deliveries::is_delayed(&core, msg_id).await? {
@@ -224,8 +225,7 @@ impl Members {
             };
             route().await?;
             wait_for_routed_cancellations(&core).await?;
-            let answers =
-                self.operate_everywhere(&Operation::CancelMessage { message_id: msg_id.to_string() }).await;
+            let answers = self.operate_everywhere(&operation).await;
             // A message that was routed after the cancellation may have reached only some members so far.
             let is_partial =
                 answers.iter().any(|(_, it)| it.is_ok()) && answers.iter().any(|(_, it)| it.is_err());
@@ -245,8 +245,15 @@ impl Members {
                 wait_for_routed_cancellations(&core).await?;
             }
         }
-        let mut lines =
-            describe_cancellation(&self.delivery(message_id).await.map_err(as_refusal)?, is_dry_run);
+        let mut lines = match self.delivery(message_id).await {
+            Ok(report) => describe_cancellation(&report, is_dry_run),
+            Err(problem) if problem.is_unavailable() => return Err(as_refusal(problem)),
+            // A member can remember a replaced message without its record.
+            Err(problem) => {
+                let mut answers = self.operate_everywhere(&operation).await.into_iter();
+                answers.find_map(|(_, it)| it.ok()).ok_or_else(|| as_refusal(problem))?.done
+            }
+        };
         if !is_dry_run
             && self.shard.core.query(|core| core.placement.has_routed_cancellations(&core.stores)).await?
         {

@@ -294,7 +294,7 @@ pub enum TrackingError {
     NoRollout(MsgId),
     /// The message with this MsgId is not known as a version.
     #[error(
-        "message {0} cannot be rolled back: it needs the property {REPLACE}, and {RETAIN} or {WAVES}, and must have been released by this gateway"
+        "message {0} cannot be rolled back: it needs the property {REPLACE}, and {RETAIN} or {WAVES}, and must have been released by this gateway; `deliveries cancel` withdraws any message, also a scheduled one"
     )]
     NoVersion(MsgId),
     /// A node or member could not follow a rollback.

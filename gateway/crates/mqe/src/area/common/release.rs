@@ -82,6 +82,7 @@ pub struct Deferral {
 }
 
 impl Version {
+    /// Returns the version for a message that has none: a rollout before its first wave, or an ordinary one that a device has missed.
     pub(crate) fn of_arrival(msg_id: MsgId) -> Self {
         Self(crate::digest(&msg_id.0))
     }

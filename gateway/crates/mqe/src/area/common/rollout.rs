@@ -93,7 +93,10 @@ struct Progress {
     is_halted: bool,
     /// Whether it was paused when it ended, so that its copies stay withdrawn.
     ends_halted: bool,
-    /// The size of each wave when the last one passed. After completion, only the members with failures report theirs.
+    /// Whether it was replaced while it was running, so that failures must still stop the copies that stay.
+    is_watched: bool,
+    /// The size of each wave in the last complete counts. A member that is down reports none, and after the end only those with
+    /// failures do.
     wave_sizes: Vec<u64>,
     /// For each wave: since when devices have not taken it or a rollout that it has replaced, and how many.
     absences: Vec<Option<(u64, u64)>>,
@@ -283,6 +286,16 @@ impl Rollout {
             || (is_retrying || self.progress.is_provisional || may_fail_late || is_paused_otherwise)
                 && !owes_retry
             || awaits_counts && is_halted
+            || self.progress.is_watched && !self.progress.ends_halted
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.progress.is_watched
+    }
+
+    /// Has the copies of a replaced rollout withdrawn, in its last step.
+    pub(crate) fn halt_watched(&mut self) {
+        self.progress.ends_halted = true;
     }
 
     pub(crate) fn is_completed(&self) -> bool {
@@ -295,7 +308,9 @@ impl Rollout {
 
     /// Returns whether the message may be needed again.
     pub(crate) fn needs_message(&self) -> bool {
-        !self.progress.has_ended || self.progress.ending == Some(Ending::Completed)
+        !self.progress.has_ended
+            || self.progress.ending == Some(Ending::Completed)
+            || self.progress.is_watched
     }
 
     /// Halts it if the counts that are known, which need not be complete, show too many failures.
@@ -303,7 +318,7 @@ impl Rollout {
         if !self.needs_review() || self.take_awaited_counts() || self.failed_wave().is_some() {
             return;
         }
-        self.progress.is_provisional = self.halt_on_failures(counts);
+        self.progress.is_provisional = self.halt_on_failures(counts, false) && !self.progress.is_watched;
     }
 
     fn take_awaited_counts(&mut self) -> bool {
@@ -318,15 +333,19 @@ impl Rollout {
     }
 
     /// Halts it if any wave has too many failures, and returns whether one has.
-    fn halt_on_failures(&mut self, counts: &[WaveCounts]) -> bool {
+    fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
         for wave in self.progress.accepted + 1..=self.progress.released {
             let WaveCounts { mut copies, retrying, .. } = counts_of(wave, counts);
-            if self.is_completed() {
+            if self.progress.has_ended || !is_complete {
                 copies =
                     copies.max(self.progress.wave_sizes.get(usize::from(wave) - 1).copied().unwrap_or(0));
             }
             let failed = self.failures_in(wave, counts);
             if failed * 100 > copies * u64::from(self.failure_percent) {
+                if self.progress.is_watched {
+                    self.halt_watched();
+                    return true;
+                }
                 if self.is_completed() {
                     self.reopen();
                 }
@@ -350,9 +369,13 @@ impl Rollout {
         }
         let wave = self.progress.released;
         self.progress.earlier_failures = (1..wave).map(|wave| counts_of(wave, counts).failed).sum();
-        if self.halt_on_failures(counts) {
+        if !self.progress.has_ended {
+            self.progress.wave_sizes = counts.iter().map(|counts| counts.copies).collect();
+        }
+        if self.halt_on_failures(counts, true) {
             return;
         }
+        self.progress.is_watched &= counts.iter().any(|counts| counts.waiting > 0);
         if self.progress.is_retrying || self.progress.is_provisional {
             let remaining = self.progress.was_paused_by_request.then_some(Pause::Requested);
             self.end_pause(now_ms);
@@ -380,7 +403,6 @@ impl Rollout {
         let has_waited = self.note_absent(waiting, now_ms) && unanswered == 0;
         if is_covered || is_needless || is_enough || ((is_over || has_waited) && is_enough_of_reached) {
             self.progress.passed = wave;
-            self.progress.wave_sizes = counts.iter().map(|counts| counts.copies).collect();
         } else if copies == 0 {
             self.set_pause(Pause::NoDevices { wave });
         } else if is_over {
@@ -506,6 +528,8 @@ impl Rollout {
             release.audience = Audience::Failed;
             release.wave = self.failed_wave().map(|wave| wave - 1).or(release.wave);
             release.is_running = !has_ended;
+        } else if self.progress.is_watched {
+            return release.is_halted.then_some(RolloutStep::Release(release));
         } else if has_ended || pause.is_some() || (ending.is_none() && passed < released) {
             return None;
         } else if ending.is_none() {
@@ -562,7 +586,10 @@ impl Rollout {
                 progress.wave_began_ms = now_ms;
             }
             RolloutStep::Release(_) => {
-                progress.ending.get_or_insert(Ending::Completed);
+                let ending = *progress.ending.get_or_insert(Ending::Completed);
+                progress.is_watched = ending == Ending::Replaced
+                    && progress.accepted < progress.released
+                    && !progress.ends_halted;
                 progress.has_ended = true;
             }
         }

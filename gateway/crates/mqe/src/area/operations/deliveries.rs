@@ -150,11 +150,19 @@ impl Area {
     /// Starts to withdraw all waiting copies of a message, including those that are yet to be made.
     #[doc(hidden)]
     pub fn cancel(&mut self, now: Now, msg_id: MsgId, batch: &mut Batch) -> Result<(), TrackingError> {
-        self.delivery(msg_id)?;
+        if !self.is_missed_without_record(msg_id) {
+            self.delivery(msg_id)?;
+        }
         let mut tx = Transaction::default();
         self.messages.begin_cancellation(now, &self.registry, (msg_id, MsgId::NONE), Bytes::new(), &mut tx);
         self.messages.commit(tx, batch);
         Ok(())
+    }
+
+    /// Returns whether a message has no record, but devices may count as lacking it until it is cancelled.
+    #[doc(hidden)]
+    pub fn is_missed_without_record(&self, msg_id: MsgId) -> bool {
+        self.messages.tracking().is_remembered_as_replaced(msg_id) && self.delivery(msg_id).is_err()
     }
 
     /// Like [`Self::cancel`], as a part of `commit`.

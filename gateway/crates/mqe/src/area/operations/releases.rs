@@ -272,6 +272,12 @@ impl Area {
         self.messages.tracking().ended_versions()
     }
 
+    /// Returns whether a version's rollout has ended without completing.
+    #[doc(hidden)]
+    pub fn is_abandoned(&self, version: Version) -> bool {
+        self.messages.tracking().is_abandoned(version)
+    }
+
     /// Describes the delivery of one version, if it has a record here.
     #[doc(hidden)]
     pub fn delivery_of_version(&self, msg_id: MsgId, version: Version) -> Option<DeliveryView> {

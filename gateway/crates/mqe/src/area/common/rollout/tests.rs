@@ -240,3 +240,28 @@ fn halt_by_incomplete_counts_lasts_only_if_the_complete_ones_confirm_it() {
         assert_eq!(next.is_none(), is_confirmed, "{next:?}");
     }
 }
+
+#[test]
+fn incomplete_counts_are_judged_against_the_whole_wave() {
+    let mut rollout = start("100%");
+    review(&mut rollout, &[WaveCounts::from_array([40, 0, 2, 0, 38])], 0);
+    rollout.review_failures(&[WaveCounts::from_array([10, 0, 4, 0, 6])]);
+    assert_eq!(rollout.pause(), None);
+    rollout.review_failures(&[WaveCounts::from_array([10, 0, 5, 0, 5])]);
+    assert_halts(&mut rollout);
+}
+
+#[test]
+fn replaced_rollout_is_halted_by_later_failures() {
+    let mut rollout = start("100%");
+    review(&mut rollout, &[WaveCounts::from_array([20, 0, 0, 0, 20])], 0);
+    rollout.end(Ending::Replaced);
+    assert_eq!(step(&mut rollout), Some(Audience::Nobody));
+
+    review(&mut rollout, &[WaveCounts::from_array([10, 0, 2, 0, 8])], 0);
+    assert_eq!(step(&mut rollout), None);
+    review(&mut rollout, &[WaveCounts::from_array([10, 0, 3, 0, 7])], 0);
+    assert_halts(&mut rollout);
+    assert_eq!((rollout.ending(), rollout.pause()), (Some(Ending::Replaced), None));
+    assert!(!rollout.needs_message());
+}

@@ -33,11 +33,14 @@ const RESULT: u8 = 1;
 /// A copy that does not count at the new gateway. That needs it to accept a repeat of its result, or if it has none, to withhold
 /// older versions.
 const UNCOUNTED_RESULT: u8 = 2;
+/// A superseded version that the device has missed, and that its new member may not know. Version 0.1.14 cannot read it.
+const MISSED: u8 = 3;
 
 /// A device's state in the delivery records of its previous gateway.
 #[derive(Default)]
 pub(crate) struct ImportedDeliveries {
     versions: Vec<(Version, Head, u8)>,
+    missed: Vec<(Version, Head)>,
     results: Vec<(NewRecord, DeviceCopy)>,
 }
 
@@ -48,6 +51,9 @@ impl ImportedDeliveries {
             if kind == MARK {
                 let version = Version(bytes.try_get_u64().ok()?);
                 imported.versions.push((version, Head::read(&mut bytes)?, bytes.try_get_u8().ok()?));
+            } else if kind == MISSED {
+                let version = Version(bytes.try_get_u64().ok()?);
+                imported.missed.push((version, Head::read_whole(&mut bytes)?));
             } else {
                 let result = StoredResult(bytes.try_get_u32().ok()?);
                 let copy = DeviceCopy {
@@ -154,18 +160,22 @@ impl Messages {
         while let Ok(version) = bytes.try_get_u64().map(Version)
             && let Some(theirs) = Head::read_whole(&mut bytes)
         {
-            self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
-                if head.subject.is_none() {
-                    *head = Head { is_current: false, is_previous: false, held_as: None, ..theirs };
-                }
-                head.is_cancelled |= theirs.is_cancelled;
-                head.is_recalled |= theirs.is_recalled;
-            });
+            self.import_head(version, theirs);
             // A previous message has arrived as a current one, and has stayed that if its successor was cancelled.
             if let Some(id) = self.tracking.current_of(version).filter(|_| theirs.is_previous) {
                 self.tracking.set_previous(id, true, self.now.wall_ms);
             }
         }
+    }
+
+    fn import_head(&mut self, version: Version, theirs: Head) {
+        self.tracking.versions.update(version, theirs.msg_id, self.now.wall_ms, |head| {
+            if head.subject.is_none() {
+                *head = Head { is_current: false, is_previous: false, held_as: None, ..theirs };
+            }
+            head.is_cancelled |= theirs.is_cancelled;
+            head.is_recalled |= theirs.is_recalled;
+        });
     }
 
     /// Encodes a device's state. The result is empty if it has none.
@@ -175,6 +185,11 @@ impl Messages {
         for (version, head) in tracking.versions.iter().filter(|_| tracking.is_sharded) {
             let mark = tracking.versions.mark(version, number);
             let receipt = tracking.versions.receipt(version, number);
+            if mark == Mark::Owed && head.is_superseded && !tracking.has_older_reader {
+                out.put_u8(MISSED);
+                out.put_u64(version.0);
+                head.write_whole(&mut out);
+            }
             if mark != Mark::Unserved || receipt != Receipt::None {
                 out.put_u8(MARK);
                 out.put_u64(version.0);
@@ -224,6 +239,9 @@ impl Messages {
         tx: &mut Transaction,
         batch: &mut Batch,
     ) {
+        for (version, theirs) in imported.missed {
+            self.import_head(version, theirs);
+        }
         for (version, theirs, bits) in &imported.versions {
             let version = *version;
             if self.tracking.versions.get(version).is_none() {
@@ -232,7 +250,9 @@ impl Messages {
                     head.is_running = theirs.is_running;
                 });
             }
-            let is_assumed = bits & HAS_RECEIPT == 0 && theirs.is_current;
+            let is_assumed = bits & HAS_RECEIPT == 0
+                && theirs.is_current
+                && !self.tracking.pending_records(to.number).any(|it| it.version() == Some(version));
             let receipt = if is_assumed { Receipt::Held } else { Receipt::from_bits(bits >> RECEIPT_SHIFT) };
             self.tracking.versions.set_mark(version, to.number, Mark::from_bits(*bits));
             self.tracking.versions.set_receipt(version, to.number, receipt);

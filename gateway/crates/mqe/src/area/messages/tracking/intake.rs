@@ -257,8 +257,10 @@ impl Tracking {
         let staged =
             self.staged_messages(unit).map(|(.., record)| record).filter(|record| record.msg_id == msg_id);
         let senders = stored.chain(staged).chain(staged_versions()).map(|record| record.user);
-        // A version can be rolled back where it has no record.
-        let versions = request.is_rollback().then(|| self.versions.with_msg_id(msg_id)).into_iter().flatten();
+        // A version can be rolled back where it has no record, and a replaced one can be cancelled.
+        let rolled_back =
+            request.is_rollback().then(|| self.versions.with_msg_id(msg_id)).into_iter().flatten();
+        let versions = rolled_back.chain(self.versions.replaced_with(msg_id));
         let senders = senders.chain(versions.filter_map(|(_, head)| head.sender.map(UserId::from_bytes)));
         let is_sender = senders.map(|sender| sender == user && !user.is_blank()).min();
         let is_sender = is_sender.ok_or_else(|| self.missing_record(msg_id))?;

@@ -273,6 +273,27 @@ impl Tracking {
         }
     }
 
+    fn is_watched(&self, id: Id) -> bool {
+        self.rollout(id).is_some_and(Rollout::is_watched)
+    }
+
+    /// Halts the replaced rollouts that exceed the limits, those with the fewest waves first. Their copies would otherwise spread
+    /// unjudged.
+    fn limit_watched(&mut self, bytes_max: u64) {
+        let mut watched =
+            Vec::from_iter(self.kept.rollouts.iter().copied().filter(|id| self.is_watched(*id)));
+        watched.sort_by_key(|id| self.rollout(*id).map(Rollout::released));
+        let mut excess_bytes = self.kept.limited_bytes.saturating_sub(bytes_max);
+        for (position, id) in watched.iter().enumerate() {
+            if excess_bytes == 0 && watched.len() - position <= ROLLOUTS_MAX {
+                return;
+            }
+            let bytes = self.records.get(*id).and_then(Record::kept).map_or(0, |kept| kept.bytes);
+            excess_bytes = excess_bytes.saturating_sub(bytes);
+            self.change_rollout(*id, Rollout::halt_watched);
+        }
+    }
+
     fn change_rollout(&mut self, id: Id, change: impl FnOnce(&mut Rollout)) {
         let Some(mut rollout) = self.rollout(id).cloned() else { return };
         change(&mut rollout);
@@ -338,7 +359,7 @@ impl Messages {
     pub(crate) fn review_rollout(&mut self, id: Id, counts: &[WaveCounts], is_complete: bool) {
         // It is judged again if it becomes current again.
         if self.tracking.head_with_id(id).is_some_and(|head| head.is_previous)
-            || self.tracking.has_older_reader && self.tracking.rollout(id).is_some_and(Rollout::is_completed)
+            || self.tracking.has_older_reader && self.tracking.rollout(id).is_some_and(Rollout::has_ended)
         {
             return;
         }
@@ -367,6 +388,16 @@ impl Messages {
 
     /// Stops keeping a message. A rollout first tells the stores, in its last step.
     pub(super) fn withdraw_kept(&mut self, id: Id, ending: Ending, tx: &mut Transaction) {
+        let is_replaced = |kept: &Kept| match ending {
+            Ending::Replaced => kept.is_current,
+            Ending::Cancelled => kept.is_previous,
+            _ => false,
+        };
+        if let Some(record) = self.tracking.records.get(id).filter(|it| it.kept().is_some_and(is_replaced))
+            && let Some(version) = record.version()
+        {
+            self.tracking.versions.supersede(version, record, self.now.wall_ms);
+        }
         self.tracking.change_rollout(id, |rollout| rollout.end(ending));
         if self.tracking.rollout(id).is_none_or(Rollout::has_ended) {
             self.stop_keeping(id, tx);
@@ -392,7 +423,7 @@ impl Messages {
         }
     }
 
-    /// Withdraws the current messages and rollouts that have expired, and the completed rollouts that are too old or too many.
+    /// Withdraws the current messages and rollouts that have expired, and the ended rollouts that are too old or too many.
     pub(super) fn expire_kept(&mut self, now_ms: u64, tx: &mut Transaction) {
         let Tracking { kept, records, rules, .. } = &self.tracking;
         let retention_ms = rules.as_ref().map_or(u64::MAX, |rules| rules.retention.as_millis() as u64);
@@ -403,9 +434,12 @@ impl Messages {
             else {
                 return false;
             };
-            let finished_ms = record.finished_ms.filter(|_| !is_current);
+            let is_watched = self.tracking.is_watched(*id);
+            let finished_ms = record.finished_ms.filter(|_| !is_current && !is_watched);
             completed += usize::from(finished_ms.is_some());
             expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms)
+                || is_watched && self.tracking.has_older_reader
+                || self.tracking.rollout(*id).is_some_and(|rollout| !rollout.needs_message())
                 || finished_ms.is_some_and(|at_ms| {
                     completed > ROLLOUTS_MAX || at_ms.saturating_add(retention_ms) <= now_ms
                 })
@@ -415,9 +449,10 @@ impl Messages {
             self.withdraw_kept(id, Ending::Expired, tx);
         }
 
-        // Previous messages only use the space that the limit leaves.
+        // Previous messages and replaced rollouts only use the space that the limit leaves.
         let bytes_max = BYTES_MAX.min(self.settings.total_bytes_max);
         self.limit_previous(bytes_max, tx);
+        self.tracking.limit_watched(bytes_max);
     }
 
     pub(super) fn stop_keeping(&mut self, id: Id, tx: &mut Transaction) {

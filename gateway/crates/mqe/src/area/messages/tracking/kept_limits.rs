@@ -83,8 +83,11 @@ impl Tracking {
         for old in kept() {
             let Some(extras) = old.extras.as_deref().filter(|extras| !extras.is_follower()) else { continue };
             let bytes = extras.limited_usage().bytes;
-            // A completed rollout shares its body with the current message, or with a previous one that makes way.
-            if !versions.insert(old.version()) || self.head_of(old).is_some_and(|head| head.is_previous) {
+            // A completed rollout shares its body with the current message, or with a previous one that makes way. A replaced one
+            // makes way too.
+            let makes_way = self.head_of(old).is_some_and(|head| head.is_previous)
+                || extras.rollout.as_ref().is_some_and(Rollout::is_watched);
+            if !versions.insert(old.version()) || makes_way {
                 usage.bytes -= bytes;
                 continue;
             }

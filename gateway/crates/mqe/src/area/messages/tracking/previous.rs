@@ -58,7 +58,7 @@ impl Messages {
         if let Some(rollout) = rollout.copied() {
             self.withdraw_kept(rollout, Ending::Replaced, tx);
         }
-        self.stop_keeping(id, tx);
+        self.withdraw_kept(id, Ending::Replaced, tx);
     }
 }
 

@@ -9,6 +9,9 @@ mod holdings;
 mod recount;
 mod standing;
 
+use std::ops::RangeInclusive;
+
+use mq_wire::MsgId;
 use store::Id;
 
 use super::Tracking;
@@ -73,6 +76,18 @@ impl Tracking {
             && self.records.get(at.record).is_some_and(|it| it.key.is_some() && it.version().is_none())
     }
 
+    /// Iterates over the records of a device's pending copies that can be replaced.
+    pub(super) fn pending_records(&self, number: DeviceNumber) -> impl Iterator<Item = &Record> {
+        self.pending_in(Slot::all_of(number))
+    }
+
+    fn pending_in(&self, range: RangeInclusive<(Slot, CopyRef)>) -> impl Iterator<Item = &Record> {
+        let copies = self.records.replaceable.range(range).map(|(_, at)| *at);
+        let pending =
+            copies.filter(|at| self.records.copy_at(*at).is_some_and(|copy| copy.state.is_pending()));
+        pending.filter_map(|at| self.records.get(at.record))
+    }
+
     /// Iterates over the records of a version's releases.
     fn releases_of(&self, version: Version) -> impl Iterator<Item = Id> {
         let heads = self.versions.get(version).into_iter();
@@ -88,6 +103,11 @@ impl Tracking {
 
     pub(crate) fn has_versions(&self) -> bool {
         !self.versions.is_empty()
+    }
+
+    /// Returns whether a message is remembered as one that has been replaced, which devices may lack.
+    pub(crate) fn is_remembered_as_replaced(&self, msg_id: MsgId) -> bool {
+        self.versions.replaced_with(msg_id).next().is_some()
     }
 
     pub(crate) fn is_owed_to_any(&self, version: Version) -> bool {

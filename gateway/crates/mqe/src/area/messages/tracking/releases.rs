@@ -12,7 +12,7 @@ use super::options::{Options, is_wave_option};
 use super::rank::was_put_after;
 use super::record::{CopyRef, LAST_ID, Origin, Record};
 use super::requests::reply_envelope;
-use super::versions::Subject;
+use super::versions::{Head, Subject};
 use crate::area::common::{
     Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
@@ -61,6 +61,10 @@ impl Tracking {
     pub(crate) fn ended_versions(&self) -> impl Iterator<Item = (MsgId, Version)> {
         let ended = self.versions.iter().filter(|(_, it)| it.is_rollout && !it.is_running && !it.is_halted);
         ended.map(|(version, head)| (head.msg_id, version))
+    }
+
+    pub(crate) fn is_abandoned(&self, version: Version) -> bool {
+        self.versions.get(version).is_some_and(Head::is_abandoned)
     }
 
     /// Gives the record of a rollout's wave, or of a scheduled message, the place at which its message arrived.

@@ -10,7 +10,7 @@ use store::{Commit, Id};
 
 use super::Tracking;
 use super::record::{CopyRef, CopyState, FIRST_ID, Record, read_id, read_msg_id};
-use crate::area::common::{Ending, ROLLBACK_QUEUE, keys};
+use crate::area::common::{Ending, ROLLBACK_QUEUE, Version, keys};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
@@ -239,6 +239,10 @@ impl Messages {
                 head.is_running = false;
                 head.is_cancelled = true;
             });
+        }
+        let ordinary = Version::of_arrival(msg_id);
+        if self.tracking.versions.get(ordinary).is_some() {
+            self.tracking.versions.update(ordinary, msg_id, now.wall_ms, |head| head.is_cancelled = true);
         }
         self.tracking.repeat_uncovered(msg_id);
         self.cancellation_step(now, registry, key, tx);

@@ -10,6 +10,7 @@ use store::Commit;
 use super::marks::{Bits, Doubt, Mark, Marks, Receipt, Reminders, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
+use super::records::set_member;
 use super::replace::{Key, Slot};
 use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Version};
@@ -18,6 +19,8 @@ use crate::area::common::{DeviceNumber, Version};
 const UNUSED_MAX: usize = 200;
 /// How long an unused version is kept if it has no devices to retry. A release of it may still be on its way.
 const GRACE_MS: u64 = 3_600_000;
+/// The number of superseded versions of a group and key that can count as missed. One put can end this many.
+const SUPERSEDED_MAX: usize = 3;
 
 /// The fields by which versions are compared.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -46,6 +49,10 @@ pub(super) struct Head {
     pub(super) was_current: bool,
     /// Whether it becomes current again if its successor is halted or rolled back.
     pub(super) is_previous: bool,
+    /// Whether a later message has ended it for good. Its marks still say which devices have had neither.
+    pub(super) is_superseded: bool,
+    /// When it expires, if it is superseded. No device misses it after that.
+    pub(super) expiry_ms: Option<u64>,
     pub(super) is_retained: bool,
     /// Whether its copies are no longer sent.
     pub(super) is_halted: bool,
@@ -70,6 +77,7 @@ pub(super) struct Versions {
     marks: Marks,
     running: BTreeSet<(MsgId, Version)>,
     in_use: BTreeSet<(Key, Version)>,
+    superseded: BTreeSet<(Key, Version)>,
     by_key: BTreeSet<(Key, PutTime, Version)>,
     /// The versions that any device has had in doubt.
     doubted: BTreeSet<(Key, Version)>,
@@ -89,6 +97,20 @@ impl Head {
     /// Returns whether further copies of it can be made.
     pub(super) fn is_in_use(self) -> bool {
         self.is_running || self.is_current || self.is_previous
+    }
+
+    /// Returns whether it has been replaced, so that a device which is owed it depends on its successor.
+    pub(super) fn can_be_missed(self) -> bool {
+        self.is_replaced() && !self.is_cancelled && !self.is_halted
+    }
+
+    pub(super) fn is_replaced(self) -> bool {
+        self.is_previous || self.is_superseded
+    }
+
+    /// Returns whether it is a rollout that has ended without completing.
+    pub(super) fn is_abandoned(self) -> bool {
+        self.is_rollout && !(self.is_running || self.has_completed || self.was_current)
     }
 
     pub(super) fn put_time(self) -> PutTime {
@@ -146,8 +168,11 @@ impl Versions {
         }
     }
 
-    pub(super) fn set_has_receipts(&mut self, version: Version) {
-        self.heads.entry(version).and_modify(|head| head.has_receipts = true);
+    pub(super) fn set_has_receipts(&mut self, version: Version, has_completed: bool) {
+        self.heads.entry(version).and_modify(|head| {
+            head.has_receipts = true;
+            head.has_completed = has_completed;
+        });
         self.changed_heads.insert(version);
     }
 
@@ -161,9 +186,46 @@ impl Versions {
 
     /// Iterates over the versions in use with a key, or with any key of its queue.
     pub(super) fn in_use_with(&self, key: Key, any_key: bool) -> impl Iterator<Item = (Version, Head)> {
+        self.in_index(&self.in_use, key, any_key)
+    }
+
+    /// Like [`Self::in_use_with`], followed by the superseded versions.
+    pub(super) fn owable_with(&self, key: Key, any_key: bool) -> impl Iterator<Item = (Version, Head)> {
+        let superseded = self.in_index(&self.superseded, key, any_key).filter(|(_, head)| !head.is_in_use());
+        self.in_use_with(key, any_key).chain(superseded)
+    }
+
+    fn in_index(
+        &self,
+        index: &BTreeSet<(Key, Version)>,
+        key: Key,
+        any_key: bool,
+    ) -> impl Iterator<Item = (Version, Head)> {
         let (first, last) = key.range(any_key);
-        let versions = self.in_use.range((first, Version(0))..=(last, Version(u64::MAX)));
+        let versions = index.range((first, Version(0))..=(last, Version(u64::MAX)));
         versions.filter_map(|(_, version)| Some((*version, self.get(*version)?)))
+    }
+
+    /// Records that a later message has ended a group's message for good.
+    pub(super) fn supersede(&mut self, version: Version, record: &Record, now_ms: u64) {
+        let Some(subject) = Subject::of(record) else { return };
+        if self.get(version).is_some_and(|head| head.is_superseded) {
+            return;
+        }
+        let is_own =
+            |(_, head): &(Version, Head)| head.subject.is_some_and(|it| it.address == subject.address);
+        let mut own = Vec::from_iter(self.in_index(&self.superseded, subject.key, false).filter(is_own));
+        own.sort_by_key(|(_, head)| (head.changed_ms, head.put_time()));
+        for (older, head) in own.into_iter().rev().skip(SUPERSEDED_MAX - 1) {
+            self.update(older, head.msg_id, head.changed_ms, |head| head.is_superseded = false);
+        }
+
+        self.update(version, record.msg_id, now_ms, |head| {
+            head.is_superseded = true;
+            head.subject = Some(subject);
+            head.sender = Some(*record.user.as_bytes());
+            head.expiry_ms = record.extras.as_ref().and_then(|extras| extras.expiry_ms);
+        });
     }
 
     /// Iterates over the keys that have versions.
@@ -229,6 +291,10 @@ impl Versions {
     pub(super) fn with_msg_id(&self, msg_id: MsgId) -> impl Iterator<Item = (Version, Head)> {
         self.iter()
             .filter(move |(version, head)| head.msg_id == msg_id && *version != Version::of_arrival(msg_id))
+    }
+
+    pub(super) fn replaced_with(&self, msg_id: MsgId) -> impl Iterator<Item = (Version, Head)> {
+        self.iter().filter(move |(_, head)| head.msg_id == msg_id && head.is_replaced())
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = (MsgId, Version)> {
@@ -351,6 +417,12 @@ impl Versions {
 
     /// Forgets one unused version, if any is old or there are too many. Returns whether more may be due.
     pub(super) fn prune(&mut self, now_ms: u64, retention_ms: u64, commit: &mut Commit) -> bool {
+        let superseded = self.superseded.iter().map(|(_, version)| (*version, self.heads[version]));
+        let expired = superseded.filter(|(_, head)| head.expiry_ms.is_some_and(|at_ms| at_ms <= now_ms));
+        for (version, head) in Vec::from_iter(expired) {
+            self.update(version, head.msg_id, head.changed_ms, |head| head.is_superseded = false);
+        }
+
         let due_ms = |head: &Head| {
             head.changed_ms + if head.is_rollout { retention_ms.max(GRACE_MS) } else { GRACE_MS }
         };
@@ -364,7 +436,7 @@ impl Versions {
             version = unused.iter().map(|(_, it)| *it).find(|it| !can_be_retried(*it)).unwrap_or(version);
         } else if oldest_ms > now_ms {
             return false;
-        } else if self.is_still_held(version) {
+        } else if self.is_still_needed(version) {
             self.heads.entry(version).and_modify(|head| head.changed_ms = now_ms);
             return true;
         }
@@ -372,6 +444,7 @@ impl Versions {
         if let Some(subject) = self.heads.remove(&version).and_then(|head| head.subject) {
             self.by_key.remove(&(subject.key, subject.put_time, version));
             self.doubted.remove(&(subject.key, version));
+            self.superseded.remove(&(subject.key, version));
         }
         self.changed_heads.remove(&version);
         self.marks.remove(version, commit);
@@ -379,27 +452,21 @@ impl Versions {
         true
     }
 
-    /// Returns whether a device holds a version in place of one that it should have.
-    fn is_still_held(&self, version: Version) -> bool {
+    /// Returns whether a device holds a version in place of one that it should have, or has missed it.
+    fn is_still_needed(&self, version: Version) -> bool {
         let head = self.heads[&version];
         let has_successor = |subject: Subject| self.in_use_with(subject.key, false).next().is_some();
         (head.is_recalled || head.subject.is_some_and(has_successor))
             && self.marks.with(version, Receipt::Held).next().is_some()
+            || head.can_be_missed() && self.marks.with(version, Mark::Owed).next().is_some()
     }
 
     fn insert(&mut self, version: Version, head: Head) {
-        if head.is_running {
-            self.running.insert((head.msg_id, version));
-        } else {
-            self.running.remove(&(head.msg_id, version));
-        }
+        set_member(&mut self.running, (head.msg_id, version), head.is_running);
         if let Some(Subject { key, put_time, .. }) = head.subject {
             self.by_key.insert((key, put_time, version));
-            if head.is_in_use() {
-                self.in_use.insert((key, version));
-            } else {
-                self.in_use.remove(&(key, version));
-            }
+            set_member(&mut self.in_use, (key, version), head.is_in_use());
+            set_member(&mut self.superseded, (key, version), head.is_superseded);
         }
         self.heads.insert(version, head);
     }

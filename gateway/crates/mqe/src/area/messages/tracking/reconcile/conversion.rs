@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::area::common::Ending;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
 use crate::area::messages::tracking::rank::PutTime;
@@ -16,7 +17,11 @@ impl Tracking {
         let mut old = Vec::from_iter(self.versions.iter().filter(|(_, head)| !head.has_receipts));
         old.sort_by_key(|(_, head)| head.put_time());
         for (version, head) in old {
-            self.versions.set_has_receipts(version);
+            // Only the rollout's own record says how it has ended. Without that, no device is blamed for having it.
+            let ending = self.releases_of(version).find_map(|id| self.rollout(id)?.ending());
+            let has_completed =
+                head.is_rollout && !head.is_running && ending.is_none_or(|it| it == Ending::Completed);
+            self.versions.set_has_receipts(version, has_completed);
             let Some(subject) = head.subject else { continue };
             let states =
                 BTreeMap::from_iter(self.copies_of(version).map(|(_, copy)| (copy.number, copy.state)));

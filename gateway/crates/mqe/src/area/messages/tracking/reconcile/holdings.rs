@@ -13,7 +13,7 @@ use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
 use crate::area::messages::tracking::rank::is_newer;
-use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Origin};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::transaction::Transaction;
@@ -27,7 +27,7 @@ impl Tracking {
         let slot = Slot::new(number, record);
         let key = slot.key();
         let is_superseded = |at: &CopyRef| {
-            self.stands_for_receipt(*at)
+            self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
                 && self.records.get(at.record).is_some_and(|it| is_newer((id, record), (at.record, it)))
         };
         let earlier = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
@@ -57,10 +57,32 @@ impl Tracking {
         if is_withheld && !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
             self.records.change_extras(id, |extras| extras.was_halted = true);
         }
-        if head.is_in_use()
-            && (is_withheld || is_lost && head.is_retained)
-            && self.versions.mark(version, number) != Mark::Failed
-        {
+        let is_owed = head.is_in_use() && (is_withheld || is_lost && head.is_retained);
+        if is_owed && self.versions.mark(version, number) != Mark::Failed {
+            self.versions.set_mark(version, number, Mark::Owed);
+        }
+    }
+
+    /// Remembers a replaced copy of a group's message that is not made again, in case its successor never arrives. That is left
+    /// out for a key without versions.
+    fn note_missed(&mut self, id: Id, number: DeviceNumber, now_ms: u64) {
+        let is_for_group = |it: &&Record| it.address.is_class() && it.key.is_some() && !it.is_retry();
+        let Some(record) = self.records.get(id).filter(is_for_group) else { return };
+        let slot = Slot::new(number, record);
+        // A later message to its group ends a rollout, but the store learns that after the first copies.
+        let is_ending = || {
+            let mut pending = self.pending_in(slot.copies(false));
+            pending.any(|other| other.address == record.address && other.version() != record.version())
+        };
+        let is_missed = match self.head_of(record) {
+            Some(head) => !head.is_halted && (!head.is_in_use() || head.is_running && is_ending()),
+            None => {
+                record.version().is_some() || self.versions.in_use_with(slot.key(), false).next().is_some()
+            }
+        };
+        let version = record.version().unwrap_or_else(|| Version::of_arrival(record.msg_id));
+        if is_missed && self.mark(version, number) != Mark::Failed {
+            self.versions.supersede(version, record, now_ms);
             self.versions.set_mark(version, number, Mark::Owed);
         }
     }
@@ -80,13 +102,13 @@ impl Tracking {
                 && head.subject.is_some_and(|subject| record.put_time().compare(subject.put_time).is_gt())
                 && match self.versions.mark(version, number) {
                     Mark::Owed => true,
-                    Mark::Unserved => !head.is_current || record.version().is_none(),
+                    Mark::Unserved => head.is_in_use() && (!head.is_current || record.version().is_none()),
                     Mark::Served | Mark::Failed => false,
                 }
         };
-        let in_use = self.versions.in_use_with(Slot::new(number, record).key(), any_key);
+        let owable = self.versions.owable_with(Slot::new(number, record).key(), any_key);
         let receipt = if state == CopyState::Delivered { Receipt::None } else { Receipt::Stopped };
-        for (version, _) in Vec::from_iter(in_use.filter(is_covered)) {
+        for (version, _) in Vec::from_iter(owable.filter(is_covered)) {
             if !self.is_counted(version, number) {
                 self.versions.change_reminders(version, number, |it| it.is_uncounted = true);
             }
@@ -102,7 +124,7 @@ impl Tracking {
         };
         let any_key = record.key.is_none();
         let key = Slot::new(DeviceNumber::NONE, record).key();
-        if self.versions.in_use_with(key, any_key).next().is_none() {
+        if self.versions.owable_with(key, any_key).next().is_none() {
             return;
         }
         let latest = self.records.copies(CopyRef::all_in(id)).filter(|(.., copy)| copy.is_replaceable);
@@ -159,6 +181,9 @@ impl Messages {
             _ => {}
         }
 
+        if outcome == Outcome::Replaced && is_waiting {
+            tracking.note_missed(at.record, number, self.now.wall_ms);
+        }
         let Some(version) = version else { return };
         match outcome {
             Outcome::Replaced | Outcome::Cancelled if is_waiting => {

@@ -36,7 +36,7 @@ pub enum Difference {
     Skipped,
     /// It has come from a peer, where it may have got another version.
     Moved,
-    /// Its version is halted or cancelled.
+    /// Its version is halted or cancelled, or is a rollout that has ended early.
     Withdrawn,
     /// The version that had replaced its copy was cancelled or has expired, and none is current.
     Uncovered,
@@ -59,6 +59,8 @@ pub struct VersionStanding {
     pub difference: Option<Difference>,
     /// Whether it has certainly missed a version during a move.
     has_missed: bool,
+    /// The version that it lacks, if it is uncovered.
+    missed: Option<Version>,
 }
 
 /// The devices that do not reach the right version without an operator.
@@ -72,6 +74,8 @@ pub struct Stuck {
     pub difference: Difference,
     /// Up to 1,000 of the devices.
     pub devices: Vec<DeviceName>,
+    /// Whether the version becomes current again if its successor is rolled back.
+    pub is_previous: bool,
 }
 
 /// The effect of a rollback on the devices of one store.
@@ -99,39 +103,74 @@ impl Tracking {
     }
 
     pub(crate) fn stuck(&self, registry: &Registry, is_member: IsMember<'_>) -> Vec<Stuck> {
-        let stuck_with = |(version, head): (Version, Head)| {
+        let stuck_with = |version: Version, head: Head, difference: Difference| {
             let key = head.subject?.key;
-            let (difference, mark, receipts): (_, _, &[Receipt]) = match head {
-                Head { is_current: true, .. } => {
-                    (Difference::Stopped, Some(Mark::Failed), &[Receipt::Stopped, Receipt::Again])
-                }
-                Head { is_recalled: true, .. } => (Difference::Stranded, None, &[Receipt::Held]),
-                Head { is_cancelled: true, .. } => (Difference::Withdrawn, Some(Mark::Failed), &[]),
-                Head { is_previous: true, .. } => (Difference::Uncovered, Some(Mark::Owed), &[]),
-                _ => return None,
+            let (mark, receipts): (_, &[Receipt]) = match difference {
+                Difference::Stopped => (Some(Mark::Failed), &[Receipt::Stopped, Receipt::Again]),
+                Difference::Stranded => (None, &[Receipt::Held]),
+                Difference::Uncovered => (Some(Mark::Owed), &[]),
+                _ => (Some(Mark::Failed), &[]),
             };
             let marked = mark.into_iter().flat_map(|mark| self.versions.devices_with(version, mark));
             let suspects =
                 marked.chain(receipts.iter().flat_map(|it| self.versions.devices_with(version, *it)));
             let is_stuck = |device: &&Recipient| {
-                self.standing(device, key, is_member).is_some_and(|it| match it.difference {
-                    Some(Difference::Stopped | Difference::Failed) => {
-                        head.is_current && it.wanted == Some(head.msg_id)
+                self.standing(device, key, is_member).is_some_and(|it| match (difference, it.difference) {
+                    (Difference::Stopped, Some(Difference::Stopped | Difference::Failed)) => {
+                        it.wanted == Some(head.msg_id)
                     }
-                    Some(Difference::Moved) => it.has_missed && it.wanted == Some(head.msg_id),
-                    Some(Difference::Withdrawn) => {
-                        difference == Difference::Withdrawn && it.has == Some(head.msg_id)
+                    (Difference::Stopped, Some(Difference::Moved)) => {
+                        it.has_missed && it.wanted == Some(head.msg_id)
                     }
-                    found => found == Some(difference),
+                    (Difference::Withdrawn, found) => {
+                        matches!(found, Some(Difference::Withdrawn | Difference::Failed))
+                            && it.has == Some(head.msg_id)
+                    }
+                    (Difference::Uncovered, _) => it.missed == Some(version),
+                    (_, found) => found == Some(difference),
                 })
             };
             let present = suspects.filter_map(|number| registry.get(number)).take(EXAMINED_MAX);
             let mut devices = Vec::from_iter(present.filter(is_stuck).map(|device| device.name));
             devices.sort_unstable();
             devices.dedup();
-            (!devices.is_empty()).then_some(Stuck { msg_id: head.msg_id, difference, devices })
+            let Head { msg_id, is_previous, .. } = head;
+            (!devices.is_empty()).then_some(Stuck { msg_id, difference, devices, is_previous })
         };
-        self.versions.iter().filter_map(stuck_with).collect()
+        let all = self.versions.iter().flat_map(|(version, head)| {
+            self.possible_problems(head).filter_map(move |difference| stuck_with(version, head, difference))
+        });
+        all.collect()
+    }
+
+    /// Iterates over the ways in which devices can be stuck with a version.
+    fn possible_problems(&self, head: Head) -> impl Iterator<Item = Difference> {
+        let has_ended = head.can_be_missed() && !self.has_successor(head, |it| it.is_current);
+        let is_given_up = self.is_left_over(head) || head.is_abandoned() && head.is_halted;
+        let problems = [
+            (Difference::Stopped, head.is_current),
+            (Difference::Stranded, head.is_recalled),
+            (
+                Difference::Withdrawn,
+                !head.is_recalled && (head.is_cancelled || has_ended && head.was_current || is_given_up),
+            ),
+            (Difference::Uncovered, has_ended),
+        ];
+        problems.into_iter().filter_map(|(difference, is_possible)| is_possible.then_some(difference))
+    }
+
+    /// Returns whether a rollout has ended early, and no later one is on its way to its group.
+    fn is_left_over(&self, head: Head) -> bool {
+        head.is_abandoned() && !self.has_successor(head, |it| it.is_running)
+    }
+
+    /// Returns whether a condition holds for a later version in use with the same group and key.
+    fn has_successor(&self, head: Head, condition: fn(Head) -> bool) -> bool {
+        head.subject.is_some_and(|own| {
+            let is_later = |other: Subject| other.address == own.address && other.put_time >= own.put_time;
+            let mut in_use = self.versions.in_use_with(own.key, false);
+            in_use.any(|(_, other)| condition(other) && other.subject.is_some_and(is_later))
+        })
     }
 
     /// Counts the devices that get another version, or keep this one, if a message is rolled back. Those whose copy is in doubt
@@ -204,7 +243,7 @@ impl Tracking {
         let wanted = latest_for(offered, device, is_member);
         let held = self.versions.held(key, number);
         let previous = || {
-            let previous = self.versions.in_use_with(key, false).filter(|(_, head)| head.is_previous);
+            let previous = self.versions.owable_with(key, false).filter(|(_, head)| head.can_be_missed());
             latest_for(
                 previous.filter(|(it, _)| self.versions.mark(*it, number) == Mark::Owed),
                 device,
@@ -240,6 +279,7 @@ impl Tracking {
             has: held.map(|(_, head)| head.msg_id).or(confirmed.map(|record| record.msg_id)),
             wanted: wanted.map(|(_, head)| head.msg_id),
             difference: None,
+            missed: None,
             has_missed: held.is_some()
                 || confirmed.and_then(|it| it.extras.as_ref()).is_some_and(|it| it.was_behind) && !is_running,
         };
@@ -252,7 +292,7 @@ impl Tracking {
             standing.difference = Some(Difference::Waiting);
         } else if let Some((version, head)) = counted {
             let has_failed = self.versions.mark(version, number) == Mark::Failed;
-            if head.is_halted || head.is_cancelled {
+            if head.is_halted || head.is_cancelled || self.is_left_over(head) {
                 standing.difference = Some(Difference::Withdrawn);
             } else {
                 standing.wanted = standing.has;
@@ -278,6 +318,7 @@ impl Tracking {
                     ),
                 };
         } else {
+            standing.missed = missed.map(|(version, _)| version);
             standing.difference =
                 missed.map(|_| Difference::Uncovered).or(head.is_recalled.then_some(Difference::Stranded));
         }

@@ -1,0 +1,234 @@
+//! A shop is not forgotten on a version that was replaced, or without one, when the replacement ends too.
+
+use super::rollback::{behind, wait_until_behind};
+use super::stopping::with_and_without_member;
+use super::versions::{CURRENT, WAVES, put_version, received};
+use super::*;
+
+/// Waves whose first passes with one of the two pilots.
+const LENIENT_WAVES: &str = "--property mqe_retain=true --property mqe_waves=pilot,100% \
+                             --property mqe_result=true --property mqe_wave_success=50";
+
+fn end(hub: &Service, command: &str, id: &str) {
+    succeeds(hub, &format!("deliveries {command} {id} --yes"), "");
+}
+
+#[track_caller]
+fn wait_for_clean_status(hub: &Service) {
+    wait::until("a clean status", TIMEOUT, || hub.problems().is_empty().then_some(()));
+}
+
+#[track_caller]
+fn wait_until_deleted(gateway: &Service, id: &str) {
+    wait::until("the deletion", TIMEOUT, || {
+        let (status, body) = gateway.get(&format!("/deliveries/{id}"));
+        (status != 200 || body.contains("\"from_history\":true")).then_some(())
+    });
+}
+
+/// Adds four shops with the list `good`, and replaces a rollout of `text` that waits for SHOP3 and SHOP4. Returns its MsgId.
+fn replace_in_last_wave(hub: &Service, owner: &Service, text: &str) -> String {
+    add_shops(hub, 4);
+    put_version(hub, "/all", "good", CURRENT, 4);
+    let id = put_version(hub, "/all", text, LENIENT_WAVES, 2);
+    http::receive(owner, "SHOP1");
+    assert_eq!(report_result(owner, "SHOP1", &id, "applied"), 204);
+    wait_for_report(hub, &id, "/waves/1/waiting", 2);
+    put_version(hub, "/all", text, LENIENT_WAVES, 2);
+    wait_for_report(hub, &id, "/rollout/state", "replaced");
+    id
+}
+
+#[test]
+fn shop_that_is_left_without_a_list_is_named() {
+    // Each history has the options of its lists. All but the first are then cancelled, latest first.
+    let one_wave = "--property mqe_waves=100%";
+    let histories: [&[&str]; 6] = [
+        &[CURRENT, ""],
+        &[CURRENT, CURRENT, ""],
+        &[CURRENT, CURRENT, CURRENT, CURRENT],
+        &["", CURRENT],
+        &[one_wave, one_wave],
+        &[&format!("{one_wave} --property mqe_wave_success=50"), ""],
+    ];
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 2);
+        for history in histories {
+            let first = put_version(hub, "/all", "first", history[0], 2);
+            assert_eq!(received(owner, "SHOP1"), ["first"]);
+            let later =
+                Vec::from_iter(history[1..].iter().map(|it| put_version(hub, "/all", "later", it, 2)));
+            assert_eq!(hub.problems(), "");
+
+            later.iter().rev().for_each(|id| end(hub, "cancel", id));
+            hub.wait_until_problem(&format!("message {first} has not reached 1 device (SHOP2)"));
+            assert_eq!(received(owner, "SHOP2"), [""; 0]);
+            assert_eq!(behind(hub).as_array().unwrap().last().unwrap()[3], "uncovered");
+
+            put_version(hub, "/all", "new", "", 2);
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["new"], ["new"]]);
+            wait_until_behind(hub, &json!([]));
+            wait_for_clean_status(hub);
+        }
+    });
+}
+
+#[test]
+fn shop_that_has_had_the_replacement_is_not_named_when_its_record_is_gone() {
+    let mut gateway = start(&[LISTED, "delivery_record_seconds = 1\n"]);
+    add_shops(&gateway, 2);
+    put_version(&gateway, "/all", "first", CURRENT, 2);
+    let plain = put_version(&gateway, "/all", "plain", "", 2);
+    assert_eq!(received(&gateway, "SHOP1"), ["plain"]);
+    end(&gateway, "cancel", &plain);
+    assert_eq!(received(&gateway, "SHOP2"), [""; 0]);
+    wait::until("the deletion", TIMEOUT, || (gateway.metric("mqe_delivery_records") == 0.0).then_some(()));
+    gateway.kill();
+    gateway.restart();
+    assert_eq!(behind(&gateway), json!([["SHOP2", null, null, "uncovered"]]));
+}
+
+#[test]
+fn cancelling_the_missed_list_ends_its_problem() {
+    with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
+        add_shops(hub, 2);
+        let miss = |options: [&str; 2]| {
+            let [first, second] = options.map(|it| put_version(hub, "/all", "list", it, 2));
+            end(hub, "cancel", &second);
+            // A record stays until the queues that had its copies have been read.
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop).len()), [0, 0]);
+            wait_until_deleted(hub, &first);
+            hub.wait_until_problem("has not reached 2 devices");
+            first
+        };
+        put(hub, "SYSTEM.MQE.CANCEL", &miss(["", CURRENT]), "");
+        wait_for_clean_status(hub);
+
+        for options in [["", CURRENT], [CURRENT, ""], [CURRENT, CURRENT]] {
+            let first = miss(options);
+            succeeds(hub, &format!("deliveries cancel {first} --dry-run"), "would be cancelled");
+            succeeds(hub, &format!("deliveries cancel {first}"), " cancelled");
+            wait_for_clean_status(hub);
+        }
+    });
+}
+
+#[test]
+fn no_shop_lacks_a_list_that_has_expired() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 2);
+    for options in [["", CURRENT], [CURRENT, ""]] {
+        let send = format!("send /all PRICES --empty --expiry 2s --property mqe_replace=list {}", options[0]);
+        succeeds(&gateway, &send, "");
+        let second = put_version(&gateway, "/all", "second", options[1], 2);
+        end(&gateway, "cancel", &second);
+        wait_until_behind(&gateway, &json!([]));
+    }
+}
+
+#[test]
+fn shop_without_a_list_is_still_named_at_its_next_member() {
+    let shards = Shards::start(GATEWAY, Layout { members: 2, config: LISTED, ..Layout::default() });
+    let hub = &shards[0];
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    add_shops(hub, 2);
+    let first = put_version(hub, "/all", "first", "", 2);
+    let second = put_version(hub, "/all", "second", CURRENT, 2);
+    end(hub, "cancel", &second);
+
+    shards.add(2);
+    shards.members("drain M1").assert_success();
+    hub.wait_until_problem(&format!("M2: message {first} has not reached 2 devices"));
+}
+
+#[test]
+fn pilots_that_stay_on_a_replaced_rollout_are_named() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let good = put_version(hub, "/all", "good", CURRENT, 3);
+        let options = format!("{WAVES} {RESULT} --property mqe_wave_failures=50");
+        let trial = put_version(hub, "/all", "trial", &options, 2);
+        assert_eq!(
+            ["SHOP1", "SHOP2", "SHOP3"].map(|it| received(owner, it)),
+            [["trial"], ["trial"], ["good"]]
+        );
+        assert_eq!(report_result(owner, "SHOP2", &trial, "failed"), 204);
+        let next = put_version(hub, "/all", "next", WAVES, 2);
+        end(hub, "rollback", &next);
+        succeeds(hub, "groups add south SHOP3", "");
+        put_version(hub, "/south", "regional", "--property mqe_waves=100%", 1);
+
+        let expected = ["SHOP1", "SHOP2"].map(|shop| json!([shop, trial, good, "withdrawn"]));
+        wait::until("the list", TIMEOUT, || behind(hub).as_array()?.starts_with(&expected).then_some(()));
+        hub.wait_until_problem(&format!("message {trial} has ended, but stays at 1 device (SHOP2)"));
+        end(hub, "rollback", &trial);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+    });
+}
+
+#[test]
+fn failures_stop_a_rollout_that_has_been_replaced() {
+    with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
+        let bad = replace_in_last_wave(hub, owner, "bad");
+        let later = put(hub, "NEWS%SHOP1", "later", "--property mqe_track=true");
+        wait_for_report(hub, &later, "/copies", 1);
+        assert_eq!(received(owner, "SHOP1"), ["bad", "later"]);
+        wait_until_deleted(hub, &later);
+
+        assert_eq!(received(owner, "SHOP3"), ["bad"]);
+        assert_eq!(report_result(owner, "SHOP3", &bad, "failed"), 204);
+        hub.wait_until_problem(&format!("message {bad} has ended, but stays at 1 device (SHOP3)"));
+        assert_eq!(received(owner, "SHOP4"), ["good"]);
+    });
+}
+
+#[test]
+fn replaced_rollout_that_no_longer_fits_is_withdrawn() {
+    let gateway = start(&[LISTED, "total_bytes_max = 100000\n"]);
+    let id = replace_in_last_wave(&gateway, &gateway, &"x".repeat(30_000));
+    put(&gateway, "PRICES%/all", &"y".repeat(75_000), &format!("{RETAIN} --property mqe_waves=pilot,100%"));
+    wait_for_report(&gateway, &id, "/counts/cancelled", 2);
+}
+
+#[test]
+fn frequent_rollouts_leave_offline_shops_the_last_one_that_was_released_to_them() {
+    with_and_without_member("total_bytes_max = 200000\n", |hub, owner| {
+        let text = "x".repeat(30_000);
+        replace_in_last_wave(hub, owner, &text);
+        for _ in 0..8 {
+            put_version(hub, "/all", &text, LENIENT_WAVES, 2);
+        }
+        assert_eq!(received(owner, "SHOP4"), [text]);
+    });
+}
+
+#[test]
+fn shop_that_has_missed_an_old_rollout_is_named_although_pilots_have_missed_later_ones() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 3);
+    let first = put_version(&gateway, "/all", "first", "--property mqe_waves=100%", 3);
+    for _ in 0..4 {
+        put_version(&gateway, "/all", "trial", WAVES, 2);
+    }
+    let last = put_version(&gateway, "/all", "last", "--property mqe_waves=100%", 3);
+    end(&gateway, "cancel", &last);
+    gateway.wait_until_problem(&format!("message {first} has not reached 1 device (SHOP3)"));
+}
+
+#[test]
+fn returning_member_applies_a_rollback_before_it_serves_its_shops() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    add_shops(&shards[0], 3);
+    put_version(&shards[0], "/all", "good", CURRENT, 3);
+    let bad = put_version(&shards[0], "/all", "bad", CURRENT, 3);
+    shards[1].kill();
+    crate::inputs::assert_shell(&shards[0], "seq 3000 | gw amqsput NEWS%SHOP3 GATE1", true, "");
+    put(&shards[0], "SYSTEM.MQE.ROLLBACK", &bad, "");
+    shards[0].wait_until_transferred();
+
+    shards.restart(1);
+    assert_eq!(http::receive(&shards[1], "SHOP1"), "good");
+}
