@@ -86,14 +86,12 @@ pub struct Trail {
     /// Whether it is a segment that may belong to either of two messages, and so must never be joined.
     #[serde(skip_serializing_if = "is_default")]
     pub is_stray_segment: bool,
-    /// Its device, if it is a replaced version that is put again after a move. An exit may refuse it before any has named that.
-    #[serde(skip_serializing_if = "is_default")]
-    pub spare_of: Option<String>,
     /// If it is for a group, and has taken the key of messages that may have reached some devices: the earliest
     /// [`Claim::until_s`] among those.
     #[serde(skip_serializing_if = "is_default")]
     pub repeats_until_s: Option<u64>,
-    /// The reason and the explanation of a letter without a destination, while it is parked.
+    /// The reason and the explanation of a letter without a destination, while it is parked, or the reason for which the exits have
+    /// refused a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub refusal: Option<(i32, Option<String>)>,
     /// The keys that it owns.

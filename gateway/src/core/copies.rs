@@ -156,14 +156,14 @@ impl Copies {
             let Some(Page { outcomes, is_exhausted }) = &mut page else { return CopyDecision::Store };
             match outcomes.get(member) {
                 Some(ChainOutcome::Passed { message: Some(passed), .. }) => apply_copy_changes(passed, copy)
-                    .map_or_else(CopyDecision::Refuse, |()| CopyDecision::Store),
+                    .map_or_else(|reason| refuse(copy, reason), |()| CopyDecision::Store),
                 Some(ChainOutcome::Passed { message: None, .. }) => CopyDecision::Skip,
                 Some(ChainOutcome::Refused { reason, why }) => {
                     let explanation: (_, PropertyValue) =
                         (EXPLANATION_PROPERTY.to_owned(), explanation_value(why));
                     // With too many properties, the dead letter has no explanation.
                     _ = copy.set_flat_properties(&[copy.flat_properties(), vec![explanation]].concat());
-                    CopyDecision::Refuse(*reason)
+                    refuse(copy, *reason)
                 }
                 Some(ChainOutcome::Held { retry_after, why, .. }) => {
                     let id = copy.descriptor.msg_id;
@@ -297,6 +297,14 @@ pub(crate) fn apply_copy_changes(passed: &ExitMessage, copy: &mut DeviceMessage)
         mark_as_copy(copy, &trail.copy_changed_by);
     }
     Ok(())
+}
+
+/// Refuses a copy. It stores the reason, because an outranked copy becomes a dead letter only if it returns as a spare.
+fn refuse(copy: &mut DeviceMessage, reason: Reason) -> CopyDecision {
+    let mut trail = trail_of(copy, None);
+    trail.refusal = Some((reason.0, None));
+    set_trail(copy, Some(&trail));
+    CopyDecision::Refuse(reason)
 }
 
 /// Records that only the exits for copies apply to a message. An unchanged one can run through the whole chain again.

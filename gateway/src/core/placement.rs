@@ -18,6 +18,7 @@ pub(super) mod redirect;
 pub(super) mod resends;
 pub(crate) mod sharding;
 pub(super) mod sources;
+mod spares;
 mod transit;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -184,7 +184,13 @@ impl PendingReports {
         if pending == PendingReport::Delivered {
             unit.note_delivered_part(device, &message);
         }
-        if let Err(reason) = put_pending_report(&device, id, message, pending, placement, &mut unit) {
+        let is_spare = pending == PendingReport::Again && unit.stores.area.is_returning_spare(id);
+        let sent = if is_spare {
+            placement.return_spare(device, id, &message, &mut unit)
+        } else {
+            put_pending_report(&device, message, pending, placement, &mut unit)
+        };
+        if let Err(reason) = sent {
             tracing::warn!(%device, %id, owed = ?pending, %reason, "cannot put a pending report or dead letter yet");
             unit.back_out(placement);
             self.refusal = Some((id, reason));
@@ -195,14 +201,15 @@ impl PendingReports {
         if pending == PendingReport::Again && !placement.has_whole_fleet() {
             unit.stores.watched.forget(id, &mut unit.record);
         }
-        let is_pending = unit.stores.area.report_sent(id, &mut unit.record);
+        // A spare that cannot return stays for its dead letter or report.
+        let stays = is_spare && unit.stores.area.pending_report(id) != Some(pending);
+        let is_pending = stays || unit.stores.area.report_sent(id, &mut unit.record);
         unit.commit_or_back_out(is_pending, placement);
     }
 }
 
 fn put_pending_report(
     device: &DeviceName,
-    id: Id,
     message: DeviceMessage,
     pending: PendingReport,
     placement: &Placement,
@@ -223,7 +230,7 @@ fn put_pending_report(
             return placement.dead_letter_to_origin(Some(device), message.origin_qmgr, letter, unit);
         }
 
-        PendingReport::Again => return placement.retry_put(device, id, message, unit),
+        PendingReport::Again => return placement.retry_put(device, message, unit),
         _ => {}
     }
 

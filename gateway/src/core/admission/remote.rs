@@ -22,6 +22,7 @@ use super::deliver;
 use crate::core::messages::{Delivery, Disposition, MessageKey, Transfer, TransferResult};
 use crate::core::placement::Placement;
 use crate::core::turn::Turn;
+use crate::core::undelivered::letter::dead_letter;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
 
@@ -192,8 +193,8 @@ impl RemoteStates {
             match transfer.delivery {
                 Delivery::DiscardedByExit => unit.stores.trace_undelivered(transfer, Disposition::Discarded),
                 Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
-                    let is_discarded = matches!(transfer.delivery, Delivery::Discard(_));
-                    unit.stores.note_refused_transfer(transfer, reason, is_discarded);
+                    let letter = dead_letter(&transfer.original, None, reason);
+                    unit.stores.note_refused_part(letter.recipient(transfer.reporter), &letter.md, reason);
                 }
                 _ => {}
             }

@@ -7,7 +7,6 @@ use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::Stage;
 use qmgr::{ReportKind, Rights, RouteOutcome, TransactionalPut, report_message};
-use store::Id;
 
 use super::Placement;
 use super::claims::Stay;
@@ -221,7 +220,6 @@ impl Placement {
     pub(in crate::core) fn retry_put(
         &self,
         device: &DeviceName,
-        id: Id,
         mut message: DeviceMessage,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
@@ -239,11 +237,7 @@ impl Placement {
 
         let (queue, q_mgr) = message.address(device);
         let wall_ms = unit.turn.now.wall_ms;
-        let mut letter = if unit.stores.area.is_returning_spare(id) {
-            DeadLetter::of_spare(&message, device, wall_ms)
-        } else {
-            DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms)
-        };
+        let mut letter = DeadLetter::of_message(&message, queue, q_mgr, Reason::NONE, wall_ms);
         if message.via_queue.is_blank() && trail.sender().is_some() {
             // The put has no destination, so an operator must give it one.
             letter.queue = QName::BLANK;

@@ -492,7 +492,7 @@ impl Placement {
     }
 }
 
-fn has_expired(message: &DeviceMessage, unit: &Unit<'_>) -> bool {
+pub(super) fn has_expired(message: &DeviceMessage, unit: &Unit<'_>) -> bool {
     message.expiry_ms.is_some_and(|at_ms| at_ms <= unit.turn.now.wall_ms)
 }
 

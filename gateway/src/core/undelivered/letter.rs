@@ -83,17 +83,10 @@ impl DeadLetter {
         wall_ms: u64,
     ) -> Self {
         let (queue, q_mgr) = message.address(device);
-        Self {
-            trail: Some(trail_of(message, Some(device))),
-            ..Self::of_message(message, queue, q_mgr, reason, wall_ms)
-        }
-    }
-
-    /// Like [`Self::for_device`], for a spare that is put again. It has been in its device's queue, so it has passed the exits that name that device.
-    pub(in crate::core) fn of_spare(message: &DeviceMessage, device: &DeviceName, wall_ms: u64) -> Self {
-        let mut letter = Self::for_device(message, device, Reason::NONE, wall_ms);
-        letter.trail.get_or_insert_default().spare_of = Some(device.to_string());
-        letter
+        let mut trail = trail_of(message, Some(device));
+        // The exits decide on a retry again.
+        trail.refusal = None;
+        Self { trail: Some(trail), ..Self::of_message(message, queue, q_mgr, reason, wall_ms) }
     }
 
     /// Like [`Self::of_message`], for an outbox entry.

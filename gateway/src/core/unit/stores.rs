@@ -146,39 +146,19 @@ impl Stores {
         let reason = match transfer.delivery {
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => reason,
             Delivery::DiscardedByExit => {
-                self.note_refused_spare(transfer, true);
                 let why = transfer.state.as_deref().map_or("", StateUse::why_discarded);
                 return self.area.note_discarded_by_exit(None, &transfer.msg_id(), why);
             }
             _ => return,
         };
-        let is_discarded = !matches!(disposition, Disposition::DeadLettered);
-        let event = refusal_event(reason, is_discarded);
+        let event = refusal_event(reason, !matches!(disposition, Disposition::DeadLettered));
 
-        let msg_id = self.note_refused_transfer(transfer, reason, is_discarded);
+        let letter = dead_letter(&transfer.original, None, reason);
+        let msg_id = letter.md.msg_id;
+        self.note_refused_part(letter.recipient(transfer.reporter), &letter.md, reason);
         match transfer.reporter.and_then(|device| DeviceName::try_from(device).ok()) {
             Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),
             None => self.area.note_undelivered(&msg_id, event),
-        }
-    }
-
-    /// Records the refusal of a message from a source where its device depends on it. Returns its MsgId.
-    pub(in crate::core) fn note_refused_transfer(
-        &mut self,
-        transfer: &Transfer,
-        reason: Reason,
-        is_discarded: bool,
-    ) -> MsgId {
-        let letter = dead_letter(&transfer.original, None, reason);
-        self.note_refused_part(letter.recipient(transfer.reporter), &letter.md, reason);
-        self.note_refused_spare(transfer, is_discarded);
-        letter.md.msg_id
-    }
-
-    fn note_refused_spare(&mut self, transfer: &Transfer, is_discarded: bool) {
-        let name = transfer.original.trail().and_then(|trail| trail.spare_of.as_deref());
-        if let Some(device) = name.and_then(|name| DeviceName::new(name).ok()) {
-            self.area.note_refused_spare(&device, transfer.msg_id(), is_discarded);
         }
     }
 

@@ -1,11 +1,14 @@
 //! A resend that is put ahead of its device does not cost the device the newer version that was put there too.
 
+use integration_tests::fault_proxy::FaultProxy;
 use integration_tests::peers::Peers;
+use mq_wire::{Feedback, ReportOptions};
 
-use super::gateways::{has_order, is_end_of_move, pull_after_abandonment, put_at};
+use super::gateways::{add_source, has_order, is_end_of_move, pull_after_abandonment, put_at};
 use super::moved_members::{put_text, put_with, start_peers, start_with_member_at_both, wait_until_deleted};
 use super::*;
 use crate::delivery::replies;
+use crate::ibm_mq::receive;
 use crate::rollouts::wait_for_report;
 
 const LIST: &str = "--property mqe_replace=list";
@@ -370,8 +373,8 @@ fn group_with_a_connected_member_keeps_no_spares() {
     wait_for_no_spares(new);
 }
 
-#[test]
-fn refused_spare_pauses_no_rollout_and_is_refused_again_when_it_returns() {
+/// Completes a rollout whose copy for DEV1 is outranked by a resend, and refused by an exit. Returns its MsgId.
+fn start_with_refused_spare(options: &str) -> (Peers, String) {
     let peers = start_peers(&format!("{DEDUPLICATE}{BY_FILE}"));
     let [old, new] = &peers.gateways;
     put_with(old, "GATE1", "DEV1", "old", LIST);
@@ -379,20 +382,38 @@ fn refused_spare_pauses_no_rollout_and_is_refused_again_when_it_returns() {
     succeeds(new, "devices add DEV1", "");
     succeeds(new, "groups add north DEV1", "");
     succeeds(new, "groups add pilot DEV3", "");
-    let latest =
-        put_with(new, "GATE2", "/north", "latest", &format!("{LIST} --property mqe_waves=pilot,100%"));
+    let waves = format!("{LIST} {options} --property mqe_waves=pilot,100%");
+    let latest = put_with(new, "GATE2", "/north", "latest", &waves);
     put_with(new, "GATE2", "DEV1", "old", LIST);
     instruct(new, "DEV1", "refuse");
     pull(new, "DEV3", 1);
     wait_for_report(new, &latest, "/rollout/state", "completed");
-    assert_eq!(new.depth(DEAD_LETTERS), 0);
+    (peers, latest)
+}
 
+#[test]
+fn refused_spare_pauses_its_rollout_only_when_it_returns() {
+    let (peers, latest) = start_with_refused_spare("");
+    let new = &peers.gateways[1];
+    assert_eq!(new.depth(DEAD_LETTERS), 0);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    wait_for_report(new, &latest, "/counts/dead_lettered", 1);
+    wait_for_report(new, &latest, "/rollout/state", "paused");
+}
+
+#[test]
+fn refused_spare_and_its_retry_each_have_a_further_summary() {
+    let (peers, _) = start_with_refused_spare(&format!("{SUMMARY} --property mqe_wave_failures=100"));
+    let new = &peers.gateways[1];
+    assert_eq!(replies(new, 1)[0]["counts"]["replaced"], 1);
     peers.move_device(0, "DEV1 --to GATE2").assert_success();
     wait_for_depth(new, DEAD_LETTERS, 2);
-    wait_for_report(new, &latest, "/counts/dead_lettered", 1);
+    assert_eq!(replies(new, 1)[0]["counts"]["dead_lettered"], 1);
+
     instruct(new, "DEV1", "");
     fails(new, "dead-letters retry --all --yes", "1 dead letter queued");
     assert_eq!(pull(new, "DEV1", 1), ["latest"]);
+    assert_eq!(replies(new, 1)[0]["counts"]["delivered"], 2);
 }
 
 #[test]
@@ -405,6 +426,7 @@ fn spare_that_returns_to_a_full_queue_is_missing_until_its_retry() {
     put_at(old, "GATE1", "DEV1", &["a", "b"]);
     peers.move_device(0, "DEV1 --to GATE2").assert_success();
     wait_for_depth(new, DEAD_LETTERS, 2);
+    assert_eq!(replies(new, 1)[0]["counts"]["dead_lettered"], 1);
     peers.gateways[1].kill();
     peers.gateways[1].restart();
 
@@ -420,8 +442,71 @@ fn spare_that_returns_to_a_full_queue_is_missing_until_its_retry() {
     });
 }
 
+/// Puts the order `latest` for DEV1 with report options and a summary. Its reports and summaries share a queue.
+fn put_latest_with_reports(gateway: &Service, report: ReportOptions) {
+    let mut properties = Properties::default();
+    for (name, value) in [("order", "latest"), ("mqe_replace", "list"), ("mqe_summary", "true")] {
+        properties.set(name, value.to_owned().into()).unwrap();
+    }
+    let mut md = Mqmd { report, reply_to_q: "DEV.QUEUE.1".parse().unwrap(), ..mq::persistent() };
+    let (description, data) =
+        prepend_properties(&properties, DataDescription::from_md(&md), &"latest".into());
+    description.apply_to(&mut md);
+    app(gateway).put_md("ORDERS%DEV1", "GATE2", md, data).unwrap();
+}
+
 #[test]
-fn returning_version_skips_the_exits_that_saw_it_before_its_change() {
+fn discarded_spare_has_a_further_summary_and_no_dead_letter() {
+    let peers = start_after_first_version("messages_max = 1");
+    let [old, new] = &peers.gateways;
+    put_latest_with_reports(new, ReportOptions::DISCARD_MSG);
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    assert_eq!(replies(new, 1)[0]["counts"]["replaced"], 1);
+    put_at(old, "GATE1", "DEV1", &["fills"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    assert_eq!(replies(new, 1)[0]["counts"]["discarded"], 1);
+    wait_for_spares(new);
+    assert_eq!(new.depth(DEAD_LETTERS), 1, "only the resend is a dead letter");
+}
+
+#[test]
+fn version_returns_past_a_closed_transmission_queue_and_reports_one_arrival() {
+    let peers = start_after_first_version("");
+    let new = &peers.gateways[1];
+    put_latest_with_reports(new, ReportOptions::COA);
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    new.mqsc("ALTER QLOCAL(GATE2) PUT(DISABLED)");
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+
+    assert_eq!(pull(new, "DEV1", 1), ["latest"]);
+    let reports = receive(&mut app(new), "DEV.QUEUE.1", 3);
+    let feedback = Vec::from_iter(reports.iter().map(|report| report.md.feedback));
+    assert_eq!(feedback, [Feedback::COA, Feedback(70_001), Feedback(70_001)]);
+}
+
+#[test]
+fn version_returns_while_its_remote_source_is_down() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let link = FaultProxy::start(hq.mq()).unwrap();
+    let mut peers = start_peers(DEDUPLICATE);
+    add_source(&mut peers.gateways[0], &link);
+    let [new, old] = &peers.gateways;
+    put_with(old, "GATE2", "DEV3", "old", LIST);
+    assert_eq!(pull(old, "DEV3", 1), ["old"]);
+    succeeds(new, "devices add DEV3", "");
+    let latest = put(&hq, "ORDERS%DEV3", "latest", &format!("{LIST} --property order=latest"));
+    put(&hq, "ORDERS%DEV3", "old", &format!("{LIST} --property order=old"));
+    wait_for_report(new, &latest, "/counts/replaced", 1);
+    hq.kill();
+
+    peers.move_device(1, "DEV3 --to GATE1").assert_success();
+    assert_eq!(pull(new, "DEV3", 1), ["latest"]);
+}
+
+#[test]
+fn returning_version_does_not_pass_the_exits_again() {
     let exits = "[[exit]]\nkind = 'size-limit'\ndata = 'max=500'\n[[exit]]\nkind = 'decompress'\n";
     let peers = start_peers(&format!("{DEDUPLICATE}{exits}"));
     let [old, new] = &peers.gateways;

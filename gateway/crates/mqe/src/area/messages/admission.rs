@@ -282,10 +282,7 @@ impl Messages {
         if let Some(reason) = plan.refusal
             && let Some(refused) = self.take_uncommitted(to, entry.id, unit)
         {
-            let is_discarded = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
-            let outcome =
-                if is_discarded { Outcome::Discarded(reason) } else { Outcome::DeadLettered(reason) };
-            self.finish(refused, outcome, tx);
+            self.finish(refused, Outcome::of_refused(message, reason), tx);
         }
         Some(entry)
     }

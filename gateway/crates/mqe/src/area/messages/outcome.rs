@@ -1,11 +1,12 @@
 //! The ways in which a message can end, and what each of them means for the counters, the history, the delivery
 //! record and the sender.
 
-use mq_wire::Reason;
+use mq_wire::{Reason, ReportOptions};
 
 use super::counters::Counter;
 use super::history::TraceEventKind;
 use super::tracking::CopyState;
+use crate::DeviceMessage;
 use crate::area::common::PendingReport;
 
 /// How a message ends.
@@ -54,6 +55,11 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    pub(super) fn of_refused(message: &DeviceMessage, reason: Reason) -> Self {
+        let is_discarded = message.descriptor.report.contains(ReportOptions::DISCARD_MSG);
+        if is_discarded { Self::Discarded(reason) } else { Self::DeadLettered(reason) }
+    }
+
     pub(super) fn counter(self) -> Option<Counter> {
         Some(match self {
             Self::Delivered | Self::SentUnconfirmed => Counter::Delivered,

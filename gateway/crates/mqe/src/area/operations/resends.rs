@@ -1,7 +1,7 @@
 //! Withdraws the messages that were put for an arriving device here, and that repeat one from its previous gateway.
 
-use mq_wire::{MsgId, Reason};
-use store::{Batch, Id};
+use mq_wire::Reason;
+use store::{Batch, Commit, Id};
 
 use crate::area::Area;
 use crate::area::messages::{CopyRef, Transaction};
@@ -55,12 +55,18 @@ impl Area {
         self.messages.is_returning_spare(id)
     }
 
-    /// Records that a message for a device was refused, if it is such a version.
+    /// Ends such a version instead: with a refusal as a dead letter, and otherwise as expired. Its pending action changes.
     #[doc(hidden)]
-    pub fn note_refused_spare(&mut self, device: &DeviceName, msg_id: MsgId, is_discarded: bool) {
-        if let Some(owner) = self.registry.find(device) {
-            self.messages.note_refused_spare(owner.number, msg_id, is_discarded);
-        }
+    pub fn end_spare(
+        &mut self,
+        id: Id,
+        message: &DeviceMessage,
+        refusal: Option<Reason>,
+        commit: &mut Commit,
+    ) {
+        let mut tx = Transaction::continuing(commit);
+        self.messages.end_spare(id, message, refusal, &mut tx);
+        *commit = self.messages.save(tx, None);
     }
 
     /// Keeps the resends that have left the queue from replacing any version. `is_resend` gets the annotation of each candidate.

@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use mq_wire::MsgId;
+use mq_wire::Reason;
 use store::Id;
 
 use super::Tracking;
 use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::{Slot, are_versions};
+use super::requests::reply_envelope;
+use crate::DeviceMessage;
 use crate::area::common::{DeviceNumber, PendingReport};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -254,7 +256,7 @@ impl Messages {
         }
     }
 
-    /// Has a device's needed spares put again at the end of its arrival, unless they are still outranked, and deletes the others.
+    /// Has a device's needed spares returned at the end of its arrival, unless they are still outranked, and deletes the others.
     pub(crate) fn settle_spares(&mut self, to: &Recipient, tx: &mut Transaction) {
         for at in self.spares_of(to).into_iter().rev() {
             let records = &self.tracking.records;
@@ -288,19 +290,37 @@ impl Messages {
         records.find(id).and_then(|at| records.copy_at(at)).is_some_and(|copy| copy.is_needed_spare)
     }
 
-    /// Counts a spare that was put again as refused, if the device has one with this MsgId.
-    pub(crate) fn note_refused_spare(&mut self, number: DeviceNumber, msg_id: MsgId, is_discarded: bool) {
+    /// Gives a needed spare its outcome, if it is refused or has expired. Its dead letter or expiry report is then pending.
+    pub(crate) fn end_spare(
+        &mut self,
+        id: Id,
+        message: &DeviceMessage,
+        refusal: Option<Reason>,
+        tx: &mut Transaction,
+    ) {
         let records = &self.tracking.records;
-        let is_on_its_way = |at: &CopyRef| {
-            records.copy(*at).is_some_and(|(id, copy)| copy.is_needed_spare && !self.reports.contains(id))
+        let Some((at, copy)) = records.find(id).and_then(|at| Some((at, records.copy_at(at)?))) else {
+            return;
         };
-        let found = records.departed(msg_id, number..=number).map(|(_, at, _)| at).find(is_on_its_way);
-        let Some(at) = found else { return };
+        let outcome = refusal.map_or(Outcome::Expired, |reason| Outcome::of_refused(message, reason));
         self.tracking.records.update(at, |copy| {
-            copy.state = CopyState::DeadLettered;
+            copy.state = outcome.copy_state().unwrap_or(copy.state);
             copy.is_needed_spare = false;
-            copy.is_letter_discarded = is_discarded;
         });
+        if let Some(event) = outcome.event() {
+            self.history.record(copy.number, id, event);
+        }
+        if let Some(report) = outcome.follow_up(true) {
+            self.renew_report(id, report, self.now.instant, tx);
+        }
+        if self.wants_summary(message) == Ok(true) {
+            self.tracking.requests.add_summary(
+                message.descriptor.msg_id,
+                FIRST_ID,
+                reply_envelope(message),
+                tx,
+            );
+        }
     }
 
     fn may_need_spares(&self, to: &Recipient) -> bool {
