@@ -68,7 +68,10 @@ impl Core {
         self.stores.area.stuck().into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck))
     }
 
-    fn describe_stuck(&self, Stuck { msg_id, difference, devices, is_previous, .. }: &Stuck) -> String {
+    fn describe_stuck(
+        &self,
+        Stuck { msg_id, difference, devices, is_previous, awaits_successor, .. }: &Stuck,
+    ) -> String {
         let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
         let names = Vec::from_iter(devices.iter().take(NAMED_MAX).map(id_of)).join(", ");
         let others = if devices.len() > NAMED_MAX { " and others" } else { "" };
@@ -84,6 +87,9 @@ impl Core {
                     "message {msg_id} has ended, but stays at {devices} where it has failed; roll it back, or send a new one"
                 )
             }
+            Difference::Uncovered if *awaits_successor => format!(
+                "message {msg_id} was withdrawn from {devices} for lack of space; release its successor to them, or send a new one"
+            ),
             Difference::Uncovered => {
                 let remedy =
                     if *is_previous { "roll that back, or send a new one" } else { "send a new one" };

@@ -192,6 +192,22 @@ fn replaced_rollout_that_no_longer_fits_is_withdrawn() {
 }
 
 #[test]
+fn shop_whose_only_list_is_withdrawn_for_space_is_named() {
+    with_and_without_member("total_bytes_max = 100000\n", |hub, owner| {
+        add_shops(hub, 3);
+        let first = put_version(hub, "/all", &"x".repeat(30_000), "--property mqe_waves=100%", 3);
+        let next = put_version(hub, "/all", &"y".repeat(75_000), "--property mqe_waves=10%,100%", 1);
+        hub.wait_until_problem(&format!("message {first} was withdrawn from 2 devices"));
+        end(hub, "cancel", &next);
+        hub.wait_until_problem(&format!("message {first} has not reached 3 devices"));
+        assert_eq!(received(owner, "SHOP3"), [""; 0]);
+
+        put_version(hub, "/all", "new", "", 3);
+        wait_for_clean_status(hub);
+    });
+}
+
+#[test]
 fn frequent_rollouts_leave_offline_shops_the_last_one_that_was_released_to_them() {
     with_and_without_member("total_bytes_max = 200000\n", |hub, owner| {
         let text = "x".repeat(30_000);

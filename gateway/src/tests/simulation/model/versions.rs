@@ -23,6 +23,7 @@ impl<'a> Model<'a> {
             }
             self.check_standing(device);
             self.check_never_goes_back(device);
+            self.check_not_forgotten(device);
         }
         for version in self.scenario.versions() {
             self.check_counted_once(version);
@@ -83,6 +84,31 @@ impl<'a> Model<'a> {
                 wanted,
                 is_settled,
                 format!("device {device} lacks it, and is not named: {standing:?}"),
+            );
+        }
+    }
+
+    /// Checks that a till is named if its copy of a version was replaced, and it has got no later message either.
+    fn check_not_forgotten(&mut self, device: usize) {
+        let is_named = |event: &Event| matches!(event, Event::Standing { device: own, difference: Some(_), .. } if *own == device);
+        let may_leave = |event: &Event| *event == Event::LeaveRequested { device };
+        if self.global.iter().any(|entry| is_named(&entry.event) || may_leave(&entry.event)) {
+            return;
+        }
+        let read = self.read_versions(device);
+        for version in self.scenario.versions().filter(|it| it.is_retained || it.has_waves) {
+            let is_wanted =
+                !self.may_be_cancelled(version) && !self.may_expire(version) && !self.may_be_halted(version);
+            let mut successors =
+                self.versions_for(device).filter(|it| !self.is_certainly_before(it, version));
+            let is_forgotten = is_wanted
+                && self.is_recorded(version, device, "replaced")
+                && read.iter().all(|it| self.is_certainly_before(it, version))
+                && !successors.any(|it| self.may_be_stopped(it, device));
+            self.require(
+                version,
+                !is_forgotten,
+                format!("device {device} has neither it nor a later one, and is not named"),
             );
         }
     }

@@ -95,6 +95,8 @@ struct Progress {
     ends_halted: bool,
     /// Whether it was replaced while it was running, so that failures must still stop the copies that stay.
     is_watched: bool,
+    /// Whether those copies are withdrawn for lack of space instead.
+    is_evicted: bool,
     /// The size of each wave in the last complete counts. A member that is down reports none, and after the end only those with
     /// failures do.
     wave_sizes: Vec<u64>,
@@ -293,8 +295,9 @@ impl Rollout {
         self.progress.is_watched
     }
 
-    /// Has the copies of a replaced rollout withdrawn, in its last step.
-    pub(crate) fn halt_watched(&mut self) {
+    /// Has the copies of a replaced rollout withdrawn for lack of space, in its last step.
+    pub(crate) fn evict(&mut self) {
+        self.progress.is_evicted |= !self.progress.ends_halted;
         self.progress.ends_halted = true;
     }
 
@@ -343,7 +346,7 @@ impl Rollout {
             let failed = self.failures_in(wave, counts);
             if failed * 100 > copies * u64::from(self.failure_percent) {
                 if self.progress.is_watched {
-                    self.halt_watched();
+                    self.progress.ends_halted = true;
                     return true;
                 }
                 if self.is_completed() {
@@ -511,6 +514,7 @@ impl Rollout {
             is_running: false,
             is_halted: (self.failed_wave().is_some() || self.progress.ends_halted)
                 && (may_halt || self.progress.is_halted),
+            is_evicted: self.progress.is_evicted,
             keeps_previous: false,
             replaces_current: false,
             is_retained: false,

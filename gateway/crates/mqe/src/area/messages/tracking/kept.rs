@@ -290,7 +290,7 @@ impl Tracking {
             }
             let bytes = self.records.get(*id).and_then(Record::kept).map_or(0, |kept| kept.bytes);
             excess_bytes = excess_bytes.saturating_sub(bytes);
-            self.change_rollout(*id, Rollout::halt_watched);
+            self.change_rollout(*id, Rollout::evict);
         }
     }
 

@@ -56,6 +56,8 @@ pub(super) struct Head {
     pub(super) is_retained: bool,
     /// Whether its copies are no longer sent.
     pub(super) is_halted: bool,
+    /// Whether the reason for that is a lack of space.
+    pub(super) is_evicted: bool,
     pub(super) is_cancelled: bool,
     /// Whether it has been rolled back.
     pub(super) is_recalled: bool,
@@ -101,7 +103,11 @@ impl Head {
 
     /// Returns whether it has been replaced, so that a device which is owed it depends on its successor.
     pub(super) fn can_be_missed(self) -> bool {
-        self.is_replaced() && !self.is_cancelled && !self.is_halted
+        self.is_replaced() && !self.is_cancelled && !self.is_stopped_as_bad()
+    }
+
+    pub(super) fn is_stopped_as_bad(self) -> bool {
+        self.is_halted && !self.is_evicted
     }
 
     pub(super) fn is_replaced(self) -> bool {

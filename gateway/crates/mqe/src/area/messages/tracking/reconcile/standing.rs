@@ -38,7 +38,7 @@ pub enum Difference {
     Moved,
     /// Its version is halted or cancelled, or is a rollout that has ended early.
     Withdrawn,
-    /// The version that had replaced its copy was cancelled or has expired, and none is current.
+    /// Its copy was withdrawn for lack of space, or replaced by a version that has ended, and none is current.
     Uncovered,
     /// Its version was rolled back, and it gets no other.
     Stranded,
@@ -76,6 +76,8 @@ pub struct Stuck {
     pub devices: Vec<DeviceName>,
     /// Whether the version becomes current again if its successor is rolled back.
     pub is_previous: bool,
+    /// Whether its copies were withdrawn for lack of space, and its successor has yet to be released to these devices.
+    pub awaits_successor: bool,
 }
 
 /// The effect of a rollback on the devices of one store.
@@ -135,7 +137,14 @@ impl Tracking {
             devices.sort_unstable();
             devices.dedup();
             let Head { msg_id, is_previous, .. } = head;
-            (!devices.is_empty()).then_some(Stuck { msg_id, difference, devices, is_previous })
+            let awaits_successor = head.is_evicted && self.has_successor(head, |it| it.is_running);
+            (!devices.is_empty()).then_some(Stuck {
+                msg_id,
+                difference,
+                devices,
+                is_previous,
+                awaits_successor,
+            })
         };
         let all = self.versions.iter().flat_map(|(version, head)| {
             self.possible_problems(head).filter_map(move |difference| stuck_with(version, head, difference))
