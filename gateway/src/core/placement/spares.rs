@@ -24,7 +24,8 @@ impl Placement {
         let refusal = match trail_of(message, None).refusal {
             _ if has_expired(message, unit) => None,
             Some((reason, _)) => Some(Reason(reason)),
-            None => match self.store_here(device, message, Intake::Retry, unit) {
+            None if !unit.stores.area.has_device(&device) => Some(Reason::Q_DELETED),
+            None => match self.store_here(device, message, Intake::Redirect, unit) {
                 Ok(_) => return Ok(()),
                 Err(error) if error.is_temporary() => return Err(error.reason()),
                 Err(error) => Some(error.reason()),

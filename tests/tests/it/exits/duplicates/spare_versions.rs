@@ -45,6 +45,12 @@ fn outlast_records(gateway: &Service) {
     wait_until_deleted(gateway, &id);
 }
 
+fn wait_for_no_records(gateway: &Service) {
+    wait::until("the end of the records", TIMEOUT, || {
+        (gateway.metric("mqe_delivery_records") == 0.0).then_some(())
+    });
+}
+
 /// Has the second gateway's own member of the group connect.
 fn connect_resident(gateway: &Service) {
     put_at(gateway, "GATE2", "DEV3", &["hello"]);
@@ -437,9 +443,7 @@ fn spare_that_returns_to_a_full_queue_is_missing_until_its_retry() {
     assert_eq!(pull(new, "DEV1", 1), ["latest"]);
     assert_eq!(replies(new, 1)[0]["counts"]["delivered"], 1);
     succeeds(new, "dead-letters discard --all --yes", "");
-    wait::until("the end of the records", TIMEOUT, || {
-        (new.metric("mqe_delivery_records") == 0.0).then_some(())
-    });
+    wait_for_no_records(new);
 }
 
 /// Puts the order `latest` for DEV1 with report options and a summary. Its reports and summaries share a queue.
@@ -553,4 +557,57 @@ fn version_returns_with_its_device_although_a_resend_was_forwarded_after_it() {
     peers.move_device(1, "DEV1 --to GATE1").assert_success();
     put_text(first, "GATE1", "end", "amqsput OTHER%DEV1 GATE1 --json");
     assert_eq!(pull(first, "DEV1", 2), ["latest", "end"]);
+}
+
+#[test]
+fn forwarded_version_outranks_a_dead_letter_unless_it_was_a_resend() {
+    for (forwarded, expected) in [("new", &["end"][..]), ("old", &["refused", "end"])] {
+        let peers = start_peers(&format!("{DEDUPLICATE}{BY_FILE}[devices]\ndelivery_record_seconds = 1\n"));
+        let [first, second] = &peers.gateways;
+        peers.move_device(0, "DEV1 --to GATE2").assert_success();
+        put_with(second, "GATE2", "DEV1", "old", LIST);
+        pull(second, "DEV1", 1);
+        instruct(first, "DEV1", "refuse");
+        put_with(first, "GATE1", "DEV1", "refused", LIST);
+        instruct(first, "DEV1", "");
+        let id = put_with(first, "GATE1", "DEV1", forwarded, LIST);
+        wait_for_report(first, &id, "/counts/moved", 1);
+        if forwarded == "new" {
+            assert_eq!(pull(second, "DEV1", 1), ["new"]);
+        }
+        wait_for_no_records(second);
+
+        peers.move_device(1, "DEV1 --to GATE1").assert_success();
+        succeeds(first, "dead-letters retry --all --yes", "");
+        put_text(first, "GATE1", "end", "amqsput OTHER%DEV1 GATE1 --json");
+        assert_eq!(pull(first, "DEV1", expected.len()), expected);
+    }
+}
+
+#[test]
+fn version_returns_to_a_full_gateway() {
+    let peers = start_after_first_version("total_messages_max = 2");
+    let [old, new] = &peers.gateways;
+    put_at(new, "GATE2", "DEV3", &["fills"]);
+    for order in ["latest", "old"] {
+        put_with(new, "GATE2", "DEV1", order, LIST);
+    }
+    put_at(old, "GATE1", "DEV1", &["waits"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    wait_for_spares(new);
+    assert_eq!(pull(new, "DEV1", 2), ["waits", "latest"]);
+}
+
+#[test]
+fn device_whose_current_version_is_refused_on_its_return_is_named() {
+    let peers = start_after_first_version("messages_max = 1");
+    let [old, new] = &peers.gateways;
+    succeeds(new, "groups add south DEV1", "");
+    let latest = put_with(new, "GATE2", "/south", "latest", &format!("{LIST} --property mqe_retain=true"));
+    put_with(new, "GATE2", "DEV1", "old", LIST);
+    put_at(old, "GATE1", "DEV1", &["fills"]);
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    new.wait_until_problem(&format!("message {latest} has failed at, or will not reach, 1 device (DEV1)"));
+    wait_for_depth(new, DEAD_LETTERS, 2);
+    assert_eq!(new.metric("mqe_device_messages_counted_total{kind=\"dead_lettered\"}"), 2.0);
 }

@@ -182,10 +182,8 @@ impl Tracking {
                 copy.is_uncollected = is_uncollected;
             });
             self.restore_retried(at, number, state);
-            match state {
-                CopyState::Delivered => self.on_delivered(at.record, number),
-                CopyState::Moved => self.forget_possible_resend(number, at),
-                _ => {}
+            if state == CopyState::Delivered {
+                self.on_delivered(at.record, number);
             }
         } else if self.records.get(id).is_some_and(|record| record.is_copying) {
             self.end_deferral(id);

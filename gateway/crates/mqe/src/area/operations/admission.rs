@@ -30,7 +30,7 @@ pub enum Intake {
     Deliver,
     /// The same, for a dead letter. It is known to be old, so it never follows a version that was put later.
     Retry,
-    /// Like `Retry`, for a parked message that the same unit deletes. The gateway's totals have it already.
+    /// Like `Retry`, for a parked message or a spare that the same unit deletes. The gateway has it already, so its totals do not apply.
     Redirect,
     /// See [`Area::park`].
     Park,

@@ -65,7 +65,7 @@ impl Area {
         commit: &mut Commit,
     ) {
         let mut tx = Transaction::continuing(commit);
-        self.messages.end_spare(id, message, refusal, &mut tx);
+        self.messages.end_spare(&self.registry, id, message, refusal, &mut tx);
         *commit = self.messages.save(tx, None);
     }
 

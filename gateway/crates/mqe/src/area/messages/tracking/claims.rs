@@ -11,6 +11,7 @@ use super::record::{CopyRef, CopyState, FIRST_ID, Origin, Record};
 use super::replace::Slot;
 use crate::area::common::DeviceNumber;
 use crate::area::messages::Messages;
+use crate::area::registry::Recipient;
 use crate::{DeviceMessage, digest};
 
 /// Returns the time until which a message has keys that a peer's message could have too, if it has any.
@@ -108,15 +109,6 @@ impl Tracking {
         &by_put.into_values().reduce(|one, other| &one & &other).unwrap_or_default() | &of_unknown_put
     }
 
-    /// Keeps a copy that has gone to a peer from outranking any version, if the peer may have found it to be a resend. If its
-    /// device has had it there, the device brings that confirmation back.
-    pub(super) fn forget_possible_resend(&mut self, number: DeviceNumber, at: CopyRef) {
-        let record = self.records.get(at.record).filter(|it| it.claims().is_some() && !self.is_sharded);
-        if let Some(slot) = record.map(|record| Slot::new(number, record)) {
-            self.records.forget_replaceable(slot, at);
-        }
-    }
-
     pub(super) fn recipient_list(&self, id: Id) -> Option<RecipientList> {
         let record = self.records.get(id)?;
         let until_ms = record.claims()?.until_ms;
@@ -143,6 +135,19 @@ impl Tracking {
 impl Messages {
     pub(crate) fn set_claim_reader(&mut self, reader: ClaimReader) {
         self.tracking.claim_reader = Some(reader);
+    }
+
+    /// Keeps the versions with keys that have gone to a peer from outranking one that comes back with their device. The peer would
+    /// have replaced that, had it not found them to be resends.
+    pub(super) fn forget_forwarded(&mut self, to: &Recipient, returned: &Record) {
+        let records = &self.tracking.records;
+        let may_be_resend = |(at, record): &(CopyRef, &Record)| {
+            record.claims().is_some() && records.copy_at(*at).is_some_and(|it| it.state == CopyState::Moved)
+        };
+        let forwarded = self.indexed_versions(to, returned).filter(may_be_resend);
+        for (slot, at) in Vec::from_iter(forwarded.map(|(at, record)| (Slot::new(to.number, record), at))) {
+            self.tracking.records.forget_replaceable(slot, at);
+        }
     }
 
     /// Gives a record the keys of its message, if that is for a group, or is a version at a gateway with peers.

@@ -24,7 +24,7 @@ use crate::area::messages::counters::Counter;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::queue::Entry;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::{Recipient, Registry};
+use crate::area::registry::{Recipient, Registry, Role};
 use crate::result::DeviceResult;
 use crate::{DeviceMessage, Now};
 
@@ -428,7 +428,7 @@ impl Messages {
                 record.extras.get_or_insert_default().is_overtaken = true;
             }
             self.tracking.set_held_as(&mut record);
-            self.note_claims(&mut record, message, to.may_arrive());
+            self.note_claims(&mut record, message, to.may_arrive() || to.role() == Role::Away);
             let source = (origin == Origin::Local && !is_retry && !is_returning && !was_held)
                 .then_some(message.origin_qmgr);
             let is_outdated = is_retry
@@ -490,6 +490,9 @@ impl Messages {
                         new.is_outdated = true;
                         new.reply.clear();
                         new.record.extras.get_or_insert_default().is_summarized = true;
+                    }
+                    if new.record.origin == Origin::Imported && to.is_held() && self.has_peers() {
+                        self.forget_forwarded(to, &new.record);
                     }
                     let early_result = new.early_result.take();
                     let stored = self.uncommitted(unit);

@@ -10,6 +10,7 @@ use mq_wire::Reason;
 use store::Id;
 
 use super::Tracking;
+use super::marks::Receipt;
 use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::{Slot, are_versions};
@@ -224,6 +225,11 @@ impl Messages {
         for at in self.spares_of(to) {
             self.delete_spare(at, tx);
         }
+        let returning = self.reports.ids_for(&to.name).filter_map(|id| Some((id, self.needed_spare(id)?.0)));
+        for (id, at) in Vec::from_iter(returning) {
+            self.tracking.records.update(at, |copy| copy.set_needed_spare(false));
+            self.report_sent(id, tx);
+        }
     }
 
     /// Iterates over a device's versions that have left its queue but may be resends, with their annotations. Its spares are first.
@@ -286,27 +292,36 @@ impl Messages {
     }
 
     pub(crate) fn is_returning_spare(&self, id: Id) -> bool {
-        let records = &self.tracking.records;
-        records.find(id).and_then(|at| records.copy_at(at)).is_some_and(|copy| copy.is_needed_spare)
+        self.needed_spare(id).is_some()
+    }
+
+    fn needed_spare(&self, id: Id) -> Option<(CopyRef, DeviceCopy)> {
+        let at = self.tracking.records.find(id)?;
+        Some((at, self.tracking.records.copy_at(at).filter(|copy| copy.is_needed_spare)?))
     }
 
     /// Gives a needed spare its outcome, if it is refused or has expired. Its dead letter or expiry report is then pending.
     pub(crate) fn end_spare(
         &mut self,
+        registry: &Registry,
         id: Id,
         message: &DeviceMessage,
         refusal: Option<Reason>,
         tx: &mut Transaction,
     ) {
-        let records = &self.tracking.records;
-        let Some((at, copy)) = records.find(id).and_then(|at| Some((at, records.copy_at(at)?))) else {
-            return;
-        };
+        let Some((at, copy)) = self.needed_spare(id) else { return };
         let outcome = refusal.map_or(Outcome::Expired, |reason| Outcome::of_refused(message, reason));
         self.tracking.records.update(at, |copy| {
             copy.state = outcome.copy_state().unwrap_or(copy.state);
             copy.is_needed_spare = false;
         });
+        let version = self.tracking.records.get(at.record).and_then(Record::version);
+        if let Some(version) = version.filter(|_| refusal.is_some()) {
+            self.tracking.versions.set_receipt_unless_held(version, copy.number, Receipt::Stopped);
+        }
+        if let Some(counter) = outcome.counter().filter(|_| registry.get(copy.number).is_some()) {
+            self.count(copy.number, counter, 1, tx);
+        }
         if let Some(event) = outcome.event() {
             self.history.record(copy.number, id, event);
         }
