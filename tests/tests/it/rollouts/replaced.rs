@@ -183,6 +183,57 @@ fn failures_stop_a_rollout_that_has_been_replaced() {
     });
 }
 
+/// Has SHOP3 fail with a replaced rollout, and checks that SHOP4 then gets the list before it.
+fn assert_failure_stops(gateway: &Service, bad: &str) {
+    assert_eq!(pull(gateway, "SHOP3", 1), ["bad"]);
+    assert_eq!(report_result(gateway, "SHOP3", bad, "failed"), 204);
+    gateway.wait_until_problem(&format!("message {bad} has ended, but stays at 1 device (SHOP3)"));
+    Client::connect_and_subscribe(gateway, "SHOP4", QoS::AtLeastOnce).expect_message("good");
+}
+
+#[test]
+fn replaced_rollout_is_still_judged_after_a_restore() {
+    let mut gateway = start(&[LISTED]);
+    let bad = replace_in_last_wave(&gateway, &gateway, "bad");
+    succeeds(&gateway, "backup copy", "");
+    gateway.kill();
+    std::fs::remove_dir_all(gateway.data()).unwrap();
+    succeeds(&gateway, "restore copy", "");
+    gateway.restart();
+    assert_failure_stops(&gateway, &bad);
+}
+
+#[suite::postgres]
+#[test]
+fn replaced_rollout_is_still_judged_after_a_takeover() {
+    let cluster = Cluster::start(0);
+    let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, LISTED);
+    let mut nodes = Nodes::start_all(["a", "b"].map(node));
+    let first = nodes.active();
+    let bad = replace_in_last_wave(&nodes[first], &nodes[first], "bad");
+    nodes[first].destroy();
+    nodes[1 - first].wait_until(Role::Active);
+    assert_failure_stops(&nodes[1 - first], &bad);
+}
+
+#[test]
+fn shop_is_named_after_a_cancellation_that_has_waited_at_a_remote_source() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", LISTED).with_protocols();
+    gateway.restart();
+    add_shops(&gateway, 2);
+    let first = put(&hq, "PRICES%/all", "first", RETAIN);
+    wait_for_report(&gateway, &first, "/copies", 2);
+    assert_eq!(pull(&gateway, "SHOP1", 1), ["first"]);
+    let second = put(&hq, "PRICES%/all", "second", "--property mqe_replace=list");
+    wait_for_report(&gateway, &second, "/copies", 2);
+    gateway.kill();
+    put(&hq, "SYSTEM.MQE.CANCEL", &second, "");
+    gateway.restart();
+    gateway.wait_until_problem(&format!("message {first} has not reached 1 device (SHOP2)"));
+}
+
 #[test]
 fn replaced_rollout_that_no_longer_fits_is_withdrawn() {
     let gateway = start(&[LISTED, "total_bytes_max = 100000\n"]);

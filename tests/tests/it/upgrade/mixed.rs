@@ -122,3 +122,26 @@ fn hub_and_member_can_be_upgraded_in_either_order() {
         assert_rollback_works(&shards[0], &shards[1], &mixed);
     }
 }
+
+#[suite::released]
+#[test]
+fn waiting_and_missed_lists_move_between_members_of_both_versions() {
+    let mut shards = Shards::start(&released(), Layout { members: 2, config: LISTED, ..Layout::default() });
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    add_shops(&shards[0], 2);
+    let waiting = deliver(&shards[0], &shards[1], "first");
+    upgrade(&mut shards.gateways[0], Role::Active);
+    upgrade(&mut shards.gateways[2], Role::Active);
+    shards.add(2);
+    shards.members("drain M1").assert_success();
+    assert_eq!(behind(&shards[0]), json!([["SHOP2", null, waiting, "waiting"]]));
+
+    let ended = put_version(&shards[0], "/all", "second", "", 2);
+    succeeds(&shards[0], &format!("deliveries cancel {ended} --yes"), "");
+    shards[0].wait_until_problem(&format!("message {waiting} has not reached 1 device (SHOP2)"));
+    shards.add(1);
+    shards.members("drain M2").assert_success();
+    put_version(&shards[0], "/all", "third", CURRENT, 2);
+    assert_eq!(received(&shards[1], "SHOP2"), ["third"]);
+}
