@@ -107,10 +107,10 @@ impl Shard {
         }
     }
 
-    /// Waits briefly for the halts and rollbacks that this store has missed, if it has versions. Its devices all connect at once,
+    /// Waits briefly for the cancellations, halts and rollbacks that this store has missed. Its devices all connect at once,
     /// and would take their waiting copies first.
     pub(crate) async fn catch_up(&self) {
-        if self.core.query(Core::has_versions).await.unwrap_or(false) {
+        if self.core.query(Core::has_tracked_messages).await.unwrap_or(false) {
             _ = tokio::time::timeout(CATCH_UP_MAX, self.caught_up.cancelled()).await;
         }
     }

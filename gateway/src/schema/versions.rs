@@ -128,9 +128,10 @@ fn describe(difference: Difference) -> (&'static str, &'static str) {
             "moved",
             "it has come from a peer, where it may have got another; `deliveries resend` sends this one",
         ),
-        Difference::Withdrawn => {
-            ("withdrawn", "its version is halted or cancelled; `deliveries rollback` takes that back")
-        }
+        Difference::Withdrawn => (
+            "withdrawn",
+            "its version is halted, cancelled or unfinished; `deliveries rollback` takes that back",
+        ),
         Difference::Stranded => ("stranded", "its version was rolled back, and there is none to return to"),
         Difference::Uncovered => {
             ("uncovered", "the version that had replaced its copy has ended, and none is current")

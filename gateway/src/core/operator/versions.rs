@@ -31,8 +31,9 @@ impl Core {
         (reports.collect(), page.next)
     }
 
-    pub(crate) fn has_versions(&self) -> bool {
-        self.stores.area.has_versions()
+    /// Returns whether a cancellation, halt or rollback could concern what this store sends.
+    pub(crate) fn has_tracked_messages(&self) -> bool {
+        self.stores.area.has_versions() || self.stores.area.tracking_stats().open > 0
     }
 
     pub(crate) fn is_missed_without_record(&self, msg_id: MsgId) -> bool {
@@ -68,10 +69,7 @@ impl Core {
         self.stores.area.stuck().into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck))
     }
 
-    fn describe_stuck(
-        &self,
-        Stuck { msg_id, difference, devices, is_previous, awaits_successor, .. }: &Stuck,
-    ) -> String {
+    fn describe_stuck(&self, Stuck { msg_id, difference, devices, is_previous, .. }: &Stuck) -> String {
         let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
         let names = Vec::from_iter(devices.iter().take(NAMED_MAX).map(id_of)).join(", ");
         let others = if devices.len() > NAMED_MAX { " and others" } else { "" };
@@ -87,12 +85,12 @@ impl Core {
                     "message {msg_id} has ended, but stays at {devices} where it has failed; roll it back, or send a new one"
                 )
             }
-            Difference::Uncovered if *awaits_successor => format!(
-                "message {msg_id} was withdrawn from {devices} for lack of space; release its successor to them, or send a new one"
-            ),
             Difference::Uncovered => {
-                let remedy =
-                    if *is_previous { "roll that back, or send a new one" } else { "send a new one" };
+                let remedy = if *is_previous {
+                    "roll that back, or send a new one"
+                } else {
+                    "send a new one, or cancel it"
+                };
                 format!("message {msg_id} has not reached {devices}, and its successor has ended; {remedy}")
             }
             _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),

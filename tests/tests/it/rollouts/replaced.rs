@@ -5,6 +5,7 @@ use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
 
+const ONE_WAVE: &str = "--property mqe_waves=100%";
 /// Waves whose first passes with one of the two pilots.
 const LENIENT_WAVES: &str = "--property mqe_retain=true --property mqe_waves=pilot,100% \
                              --property mqe_result=true --property mqe_wave_success=50";
@@ -42,14 +43,13 @@ fn replace_in_last_wave(hub: &Service, owner: &Service, text: &str) -> String {
 #[test]
 fn shop_that_is_left_without_a_list_is_named() {
     // Each history has the options of its lists. All but the first are then cancelled, latest first.
-    let one_wave = "--property mqe_waves=100%";
     let histories: [&[&str]; 6] = [
         &[CURRENT, ""],
         &[CURRENT, CURRENT, ""],
         &[CURRENT, CURRENT, CURRENT, CURRENT],
         &["", CURRENT],
-        &[one_wave, one_wave],
-        &[&format!("{one_wave} --property mqe_wave_success=50"), ""],
+        &[ONE_WAVE, ONE_WAVE],
+        &[&format!("{ONE_WAVE} --property mqe_wave_success=50"), ""],
     ];
     with_and_without_member("", |hub, owner| {
         add_shops(hub, 2);
@@ -128,18 +128,78 @@ fn no_shop_lacks_a_list_that_has_expired() {
 
 #[test]
 fn shop_without_a_list_is_still_named_at_its_next_member() {
-    let shards = Shards::start(GATEWAY, Layout { members: 2, config: LISTED, ..Layout::default() });
-    let hub = &shards[0];
-    shards.add(1);
-    shards.members("drain GATE1").assert_success();
-    add_shops(hub, 2);
-    let first = put_version(hub, "/all", "first", "", 2);
-    let second = put_version(hub, "/all", "second", CURRENT, 2);
-    end(hub, "cancel", &second);
+    for [first, second] in [["", CURRENT], [ONE_WAVE, ONE_WAVE]] {
+        let shards = Shards::start(GATEWAY, Layout { members: 2, config: LISTED, ..Layout::default() });
+        let hub = &shards[0];
+        shards.add(1);
+        shards.members("drain GATE1").assert_success();
+        add_shops(hub, 2);
+        let first = put_version(hub, "/all", "first", first, 2);
+        let second = put_version(hub, "/all", "second", second, 2);
+        end(hub, "cancel", &second);
 
-    shards.add(2);
-    shards.members("drain M1").assert_success();
-    hub.wait_until_problem(&format!("M2: message {first} has not reached 2 devices"));
+        shards.add(2);
+        shards.members("drain M1").assert_success();
+        hub.wait_until_problem(&format!("M2: message {first} has not reached 2 devices"));
+    }
+}
+
+#[test]
+fn older_current_list_does_not_hide_one_that_a_shop_has_missed() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        put_version(hub, "/all", "national", CURRENT, 3);
+        assert_eq!(received(owner, "SHOP1"), ["national"]);
+        let regional = put_version(hub, "/pilot", "regional", CURRENT, 2);
+        let cancelled = put_version(hub, "/pilot", "cancelled", CURRENT, 2);
+        end(hub, "cancel", &cancelled);
+        assert_eq!(received(owner, "SHOP2"), ["national"]);
+        hub.wait_until_problem(&format!("message {regional} has not reached 2 devices (SHOP1, SHOP2)"));
+
+        end(hub, "rollback", &cancelled);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["regional"], ["regional"]]);
+        wait_for_clean_status(hub);
+    });
+}
+
+#[test]
+fn shop_is_named_if_its_copy_of_a_paused_rollout_is_withdrawn_in_vain() {
+    with_and_without_member("", |hub, _| {
+        add_shops(hub, 3);
+        let first = put_version(hub, "/all", "first", &format!("{ONE_WAVE} {RESULT}"), 3);
+        succeeds(hub, &format!("deliveries pause {first}"), "");
+        let next = put_version(hub, "/all", "next", "--property mqe_waves=pilot,100%", 2);
+        wait_for_report(hub, &first, "/counts/waiting", 0);
+        wait_for_clean_status(hub);
+
+        end(hub, "cancel", &next);
+        hub.wait_until_problem(&format!("message {first} has not reached 3 devices"));
+    });
+}
+
+#[test]
+fn shop_whose_copy_another_groups_list_has_replaced_in_vain_gets_the_rollout_or_is_named() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        let replace = || {
+            let national = put_version(hub, "/all", "national", ONE_WAVE, 3);
+            (national, put_version(hub, "/pilot", "regional", ONE_WAVE, 2))
+        };
+        let (national, regional) = replace();
+        end(hub, "cancel", &regional);
+        for shop in ["SHOP1", "SHOP2", "SHOP3"] {
+            assert_eq!(http::receive(owner, shop), "national");
+        }
+        wait_for_report(hub, &national, "/rollout/state", "completed");
+        wait_for_report(hub, &national, "/copies", 3);
+        assert_eq!(hub.problems(), "");
+
+        let (national, regional) = replace();
+        assert_eq!(received(owner, "SHOP3"), ["national"]);
+        wait_for_report(hub, &national, "/rollout/state", "completed");
+        end(hub, "cancel", &regional);
+        hub.wait_until_problem(&format!("message {national} has not reached 2 devices (SHOP1, SHOP2)"));
+    });
 }
 
 #[test]
@@ -157,7 +217,7 @@ fn pilots_that_stay_on_a_replaced_rollout_are_named() {
         let next = put_version(hub, "/all", "next", WAVES, 2);
         end(hub, "rollback", &next);
         succeeds(hub, "groups add south SHOP3", "");
-        put_version(hub, "/south", "regional", "--property mqe_waves=100%", 1);
+        put_version(hub, "/south", "regional", ONE_WAVE, 1);
 
         let expected = ["SHOP1", "SHOP2"].map(|shop| json!([shop, trial, good, "withdrawn"]));
         wait::until("the list", TIMEOUT, || behind(hub).as_array()?.starts_with(&expected).then_some(()));
@@ -246,9 +306,10 @@ fn replaced_rollout_that_no_longer_fits_is_withdrawn() {
 fn shop_whose_only_list_is_withdrawn_for_space_is_named() {
     with_and_without_member("total_bytes_max = 100000\n", |hub, owner| {
         add_shops(hub, 3);
-        let first = put_version(hub, "/all", &"x".repeat(30_000), "--property mqe_waves=100%", 3);
+        let first = put_version(hub, "/all", &"x".repeat(30_000), ONE_WAVE, 3);
         let next = put_version(hub, "/all", &"y".repeat(75_000), "--property mqe_waves=10%,100%", 1);
-        hub.wait_until_problem(&format!("message {first} was withdrawn from 2 devices"));
+        wait_for_report(hub, &first, "/counts/cancelled", 2);
+        assert_eq!(hub.problems(), "");
         end(hub, "cancel", &next);
         hub.wait_until_problem(&format!("message {first} has not reached 3 devices"));
         assert_eq!(received(owner, "SHOP3"), [""; 0]);
@@ -274,28 +335,33 @@ fn frequent_rollouts_leave_offline_shops_the_last_one_that_was_released_to_them(
 fn shop_that_has_missed_an_old_rollout_is_named_although_pilots_have_missed_later_ones() {
     let gateway = start(&[LISTED]);
     add_shops(&gateway, 3);
-    let first = put_version(&gateway, "/all", "first", "--property mqe_waves=100%", 3);
+    let first = put_version(&gateway, "/all", "first", ONE_WAVE, 3);
     for _ in 0..4 {
         put_version(&gateway, "/all", "trial", WAVES, 2);
     }
-    let last = put_version(&gateway, "/all", "last", "--property mqe_waves=100%", 3);
+    let last = put_version(&gateway, "/all", "last", ONE_WAVE, 3);
     end(&gateway, "cancel", &last);
     gateway.wait_until_problem(&format!("message {first} has not reached 1 device (SHOP3)"));
 }
 
 #[test]
-fn returning_member_applies_a_rollback_before_it_serves_its_shops() {
-    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
-    shards.add(1);
-    shards.members("drain GATE1").assert_success();
-    add_shops(&shards[0], 3);
-    put_version(&shards[0], "/all", "good", CURRENT, 3);
-    let bad = put_version(&shards[0], "/all", "bad", CURRENT, 3);
-    shards[1].kill();
-    crate::inputs::assert_shell(&shards[0], "seq 3000 | gw amqsput NEWS%SHOP3 GATE1", true, "");
-    put(&shards[0], "SYSTEM.MQE.ROLLBACK", &bad, "");
-    shards[0].wait_until_transferred();
+fn returning_member_applies_a_rollback_or_cancellation_before_it_serves_its_shops() {
+    for (options, request, expected) in [(CURRENT, "ROLLBACK", "good"), ("", "CANCEL", "news")] {
+        let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+        shards.add(1);
+        shards.members("drain GATE1").assert_success();
+        add_shops(&shards[0], 3);
+        put_version(&shards[0], "/all", "good", options, 3);
+        let bad = put_version(&shards[0], "/all", "bad", options, 3);
+        shards[1].kill();
+        crate::inputs::assert_shell(&shards[0], "seq 3000 | gw amqsput NEWS%SHOP3 GATE1", true, "");
+        put(&shards[0], &format!("SYSTEM.MQE.{request}"), &bad, "");
+        if expected == "news" {
+            put(&shards[0], "NEWS%SHOP1", "news", "");
+        }
+        shards[0].wait_until_transferred();
 
-    shards.restart(1);
-    assert_eq!(http::receive(&shards[1], "SHOP1"), "good");
+        shards.restart(1);
+        assert_eq!(http::receive(&shards[1], "SHOP1"), expected);
+    }
 }

@@ -34,9 +34,9 @@ pub struct Release {
     /// Whether the waiting copies are withdrawn, and the version stops being current.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_halted: bool,
-    /// Whether that halt is for lack of space, so that devices should still have had the version.
+    /// Whether that halt has another cause than failures, so that the devices which lose their copies miss the version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_evicted: bool,
+    pub is_blameless: bool,
     /// Whether a current message that it replaces is kept, in case this one is halted or rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_previous: bool,
@@ -100,7 +100,7 @@ impl Release {
             wave: None,
             is_running: false,
             is_halted: false,
-            is_evicted: false,
+            is_blameless: false,
             keeps_previous: true,
             replaces_current: true,
             is_retained: true,

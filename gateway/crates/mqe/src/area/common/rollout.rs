@@ -95,8 +95,8 @@ struct Progress {
     ends_halted: bool,
     /// Whether it was replaced while it was running, so that failures must still stop the copies that stay.
     is_watched: bool,
-    /// Whether those copies are withdrawn for lack of space instead.
-    is_evicted: bool,
+    /// Whether its copies are withdrawn at its end for another reason than failures: a pause, or a lack of space.
+    is_blameless: bool,
     /// The size of each wave in the last complete counts. A member that is down reports none, and after the end only those with
     /// failures do.
     wave_sizes: Vec<u64>,
@@ -297,7 +297,7 @@ impl Rollout {
 
     /// Has the copies of a replaced rollout withdrawn for lack of space, in its last step.
     pub(crate) fn evict(&mut self) {
-        self.progress.is_evicted |= !self.progress.ends_halted;
+        self.progress.is_blameless |= !self.progress.ends_halted;
         self.progress.ends_halted = true;
     }
 
@@ -483,6 +483,8 @@ impl Rollout {
     pub(crate) fn end(&mut self, ending: Ending) {
         if !self.progress.has_ended {
             self.progress.ending = self.progress.ending.or(Some(ending));
+            self.progress.is_blameless |=
+                ending == Ending::Replaced && self.progress.pause.is_some() && self.failed_wave().is_none();
             // The copies of an expired message expire too.
             self.progress.ends_halted |=
                 self.progress.is_halted || self.progress.pause.is_some() && ending != Ending::Expired;
@@ -514,7 +516,7 @@ impl Rollout {
             is_running: false,
             is_halted: (self.failed_wave().is_some() || self.progress.ends_halted)
                 && (may_halt || self.progress.is_halted),
-            is_evicted: self.progress.is_evicted,
+            is_blameless: self.progress.is_blameless,
             keeps_previous: false,
             replaces_current: false,
             is_retained: false,

@@ -175,6 +175,9 @@ impl Messages {
             }
             head.is_cancelled |= theirs.is_cancelled;
             head.is_recalled |= theirs.is_recalled;
+            head.is_blameless |= theirs.is_blameless;
+            head.is_superseded |= theirs.is_superseded;
+            head.expiry_ms = head.expiry_ms.or(theirs.expiry_ms);
         });
     }
 

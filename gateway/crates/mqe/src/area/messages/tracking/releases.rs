@@ -239,8 +239,9 @@ impl Messages {
 
     /// Applies what a release or an ordinary group message does besides making copies.
     pub(super) fn apply_release(&mut self, record: &Record, release: Option<&Release>, tx: &mut Transaction) {
-        if let Some(&Release { version, wave, is_running, is_halted, is_evicted, replaces_current, .. }) =
-            release
+        if let Some(&Release {
+            version, wave, is_running, is_halted, is_blameless, replaces_current, ..
+        }) = release
         {
             let held_as = if version == Version::of_arrival(record.msg_id) {
                 Some(self.tracking.records.last_id().as_u64())
@@ -253,7 +254,7 @@ impl Messages {
                 head.is_rollout |= wave.is_some();
                 head.is_running = is_running;
                 head.is_halted = is_halted;
-                head.is_evicted |= is_evicted;
+                head.is_blameless |= is_blameless;
                 head.is_retained |= record.extras.as_ref().is_some_and(|extras| extras.is_retained);
                 head.sender = Some(*record.user.as_bytes());
                 head.subject = head.subject.or(Subject::of(record));

@@ -56,8 +56,8 @@ pub(super) struct Head {
     pub(super) is_retained: bool,
     /// Whether its copies are no longer sent.
     pub(super) is_halted: bool,
-    /// Whether the reason for that is a lack of space.
-    pub(super) is_evicted: bool,
+    /// Whether that has another cause than failures.
+    pub(super) is_blameless: bool,
     pub(super) is_cancelled: bool,
     /// Whether it has been rolled back.
     pub(super) is_recalled: bool,
@@ -107,7 +107,7 @@ impl Head {
     }
 
     pub(super) fn is_stopped_as_bad(self) -> bool {
-        self.is_halted && !self.is_evicted
+        self.is_halted && !self.is_blameless
     }
 
     pub(super) fn is_replaced(self) -> bool {

@@ -63,7 +63,7 @@ impl Tracking {
         }
     }
 
-    /// Remembers a replaced or evicted copy of a group's message that is not made again, in case its successor never arrives. That is left
+    /// Remembers a withdrawn copy of a group's message that may not be made again, in case its successor never arrives. That is left
     /// out for a key without versions.
     fn note_missed(&mut self, id: Id, number: DeviceNumber, now_ms: u64) {
         let is_for_group = |it: &&Record| it.address.is_class() && it.key.is_some() && !it.is_retry();
@@ -75,7 +75,10 @@ impl Tracking {
             pending.any(|other| other.address == record.address && other.version() != record.version())
         };
         let is_missed = match self.head_of(record) {
-            Some(head) => !head.is_stopped_as_bad() && (!head.is_in_use() || head.is_running && is_ending()),
+            Some(head) => {
+                !head.is_stopped_as_bad()
+                    && (!head.is_in_use() || head.is_running && (!head.is_retained || is_ending()))
+            }
             None => {
                 record.version().is_some() || self.versions.in_use_with(slot.key(), false).next().is_some()
             }
@@ -171,8 +174,8 @@ impl Messages {
         let version = record.version();
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
         let is_withheld = tracking.is_halted(record);
-        let is_evicted =
-            outcome == Outcome::Cancelled && tracking.head_of(record).is_some_and(|it| it.is_evicted);
+        let is_blameless =
+            outcome == Outcome::Cancelled && tracking.head_of(record).is_some_and(|it| it.is_blameless);
         let is_displaced = outcome == Outcome::Displaced && is_waiting && entry.deliveries() == 0;
         let is_at_peer = outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded;
         let slot = (is_displaced || is_at_peer).then(|| Slot::new(number, record));
@@ -183,7 +186,7 @@ impl Messages {
             _ => {}
         }
 
-        if (outcome == Outcome::Replaced || is_evicted) && is_waiting {
+        if (outcome == Outcome::Replaced || is_blameless) && is_waiting {
             tracking.note_missed(at.record, number, self.now.wall_ms);
         }
         let Some(version) = version else { return };

@@ -38,7 +38,7 @@ pub enum Difference {
     Moved,
     /// Its version is halted or cancelled, or is a rollout that has ended early.
     Withdrawn,
-    /// Its copy was withdrawn for lack of space, or replaced by a version that has ended, and none is current.
+    /// Its copy has made way for a version that has ended, and no later one is current or on its way.
     Uncovered,
     /// Its version was rolled back, and it gets no other.
     Stranded,
@@ -76,8 +76,6 @@ pub struct Stuck {
     pub devices: Vec<DeviceName>,
     /// Whether the version becomes current again if its successor is rolled back.
     pub is_previous: bool,
-    /// Whether its copies were withdrawn for lack of space, and its successor has yet to be released to these devices.
-    pub awaits_successor: bool,
 }
 
 /// The effect of a rollback on the devices of one store.
@@ -137,14 +135,7 @@ impl Tracking {
             devices.sort_unstable();
             devices.dedup();
             let Head { msg_id, is_previous, .. } = head;
-            let awaits_successor = head.is_evicted && self.has_successor(head, |it| it.is_running);
-            (!devices.is_empty()).then_some(Stuck {
-                msg_id,
-                difference,
-                devices,
-                is_previous,
-                awaits_successor,
-            })
+            (!devices.is_empty()).then_some(Stuck { msg_id, difference, devices, is_previous })
         };
         let all = self.versions.iter().flat_map(|(version, head)| {
             self.possible_problems(head).filter_map(move |difference| stuck_with(version, head, difference))
@@ -163,9 +154,14 @@ impl Tracking {
                 Difference::Withdrawn,
                 !head.is_recalled && (head.is_cancelled || has_ended && head.was_current || is_given_up),
             ),
-            (Difference::Uncovered, has_ended),
+            (Difference::Uncovered, self.is_missed(head)),
         ];
         problems.into_iter().filter_map(|(difference, is_possible)| is_possible.then_some(difference))
+    }
+
+    /// Returns whether the devices that are owed a replaced version get no later one from its group.
+    fn is_missed(&self, head: Head) -> bool {
+        head.can_be_missed() && !self.has_successor(head, |it| it.is_current || it.is_running)
     }
 
     /// Returns whether a rollout has ended early, and no later one is on its way to its group.
@@ -249,17 +245,15 @@ impl Tracking {
         let number = device.number;
         let offered =
             self.versions.in_use_with(key, false).filter(|(it, head)| self.is_for(*it, head, device));
-        let wanted = latest_for(offered, device, is_member);
-        let held = self.versions.held(key, number);
-        let previous = || {
-            let previous = self.versions.owable_with(key, false).filter(|(_, head)| head.can_be_missed());
-            latest_for(
-                previous.filter(|(it, _)| self.versions.mark(*it, number) == Mark::Owed),
-                device,
-                is_member,
-            )
+        let offered = latest_for(offered, device, is_member);
+        let is_missed = |(version, head): &(Version, Head)| {
+            self.versions.mark(*version, number) == Mark::Owed
+                && self.is_missed(*head)
+                && offered.is_none_or(|(_, offered)| offered.put_time() < head.put_time())
         };
-        let missed = if wanted.is_none() { previous() } else { None };
+        let missed = latest_for(self.versions.owable_with(key, false).filter(is_missed), device, is_member);
+        let wanted = offered.filter(|_| missed.is_none());
+        let held = self.versions.held(key, number);
         let (_, head) = wanted.or(held).or(missed)?;
 
         // These copies include the messages that are neither retained nor released in waves.
