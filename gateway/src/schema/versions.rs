@@ -134,7 +134,7 @@ fn describe(difference: Difference) -> (&'static str, &'static str) {
         ),
         Difference::Stranded => ("stranded", "its version was rolled back, and there is none to return to"),
         Difference::Uncovered => {
-            ("uncovered", "the version that had replaced its copy has ended, and none is current")
+            ("uncovered", "its copy has made way for a version that has ended")
         }
         _ => ("waiting", "its copy is waiting"),
     }

@@ -203,6 +203,24 @@ fn shop_whose_copy_another_groups_list_has_replaced_in_vain_gets_the_rollout_or_
 }
 
 #[test]
+fn shop_that_a_wave_skips_for_a_later_list_is_named_only_if_that_never_arrives() {
+    with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
+        add_shops(hub, 4);
+        succeeds(hub, "groups add south SHOP3 SHOP4", "");
+        let national = put_version(hub, "/all", "national", "--property mqe_waves=pilot,100%", 2);
+        let regional = put_version(hub, "/south", "regional", "", 2);
+        assert_eq!(["SHOP4", "SHOP1", "SHOP2"].map(|shop| received(owner, shop).len()), [1; 3]);
+        wait_for_report(hub, &national, "/rollout/state", "completed");
+        assert_eq!(hub.problems(), "");
+
+        end(hub, "cancel", &regional);
+        assert_eq!(received(owner, "SHOP3"), [""; 0]);
+        wait_until_deleted(hub, &regional);
+        hub.wait_until_problem(&format!("message {national} has not reached 1 device (SHOP3)"));
+    });
+}
+
+#[test]
 fn pilots_that_stay_on_a_replaced_rollout_are_named() {
     with_and_without_member("", |hub, owner| {
         add_shops(hub, 3);

@@ -63,11 +63,16 @@ impl Tracking {
         }
     }
 
-    /// Remembers a withdrawn copy of a group's message that may not be made again, in case its successor never arrives. That is left
+    /// Remembers a withdrawn or skipped copy of a group's message that may not be made again, in case its successor never arrives. That is left
     /// out for a key without versions.
-    fn note_missed(&mut self, id: Id, number: DeviceNumber, now_ms: u64) {
+    fn note_missed(&mut self, id: Id, number: DeviceNumber, outcome: Outcome, now_ms: u64) {
         let is_for_group = |it: &&Record| it.address.is_class() && it.key.is_some() && !it.is_retry();
         let Some(record) = self.records.get(id).filter(is_for_group) else { return };
+        let has_made_way = outcome == Outcome::Replaced
+            || outcome == Outcome::Cancelled && self.head_of(record).is_some_and(|head| head.is_blameless);
+        if !has_made_way || record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some()) {
+            return;
+        }
         let slot = Slot::new(number, record);
         // A later message to its group ends a rollout, but the store learns that after the first copies.
         let is_ending = || {
@@ -174,8 +179,6 @@ impl Messages {
         let version = record.version();
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
         let is_withheld = tracking.is_halted(record);
-        let is_blameless =
-            outcome == Outcome::Cancelled && tracking.head_of(record).is_some_and(|it| it.is_blameless);
         let is_displaced = outcome == Outcome::Displaced && is_waiting && entry.deliveries() == 0;
         let is_at_peer = outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded;
         let slot = (is_displaced || is_at_peer).then(|| Slot::new(number, record));
@@ -186,8 +189,8 @@ impl Messages {
             _ => {}
         }
 
-        if (outcome == Outcome::Replaced || is_blameless) && is_waiting {
-            tracking.note_missed(at.record, number, self.now.wall_ms);
+        if is_waiting {
+            tracking.note_missed(at.record, number, outcome, self.now.wall_ms);
         }
         let Some(version) = version else { return };
         match outcome {
@@ -236,6 +239,7 @@ impl Messages {
     pub(crate) fn mark_served_as_spare(&mut self, original: Id, number: DeviceNumber) {
         self.mark_served(original, number, None);
         if self.tracking.records.last_state(original, number) == Some(CopyState::Replaced) {
+            self.tracking.note_missed(original, number, Outcome::Replaced, self.now.wall_ms);
             self.tracking.on_copy_dropped(original, number, Outcome::Replaced);
         }
     }
@@ -274,6 +278,7 @@ impl Messages {
             self.tracking.versions.set_mark(version, number, Mark::Served);
         }
         self.skip_copy(number, original, outcome, tx);
+        self.tracking.note_missed(original, number, outcome, self.now.wall_ms);
         self.tracking.on_copy_dropped(original, number, outcome);
     }
 
