@@ -2,7 +2,7 @@
 
 use super::history::{Case, case};
 use super::*;
-use crate::tests::simulation::scenario::{OUTBOX_BYTES_MAX, REMOVED_DEVICE, ROAMING_DEVICE};
+use crate::tests::simulation::scenario::{OUTBOX_BYTES_MAX, REMOVED_DEVICE, ROAMING_DEVICE, TILLS_KEY};
 use Event::*;
 use Feature::*;
 
@@ -165,6 +165,22 @@ fn version_is_owed_without_a_record_and_resent_to_one_device() {
     };
     repeated(2).accepts();
     repeated(1).rejects("2 times");
+}
+
+#[test]
+fn till_without_a_version_or_its_successor_must_be_named() {
+    let version =
+        Message { route: Route::ToTills, key: Some(TILLS_KEY), is_retained: true, ..Message::default() };
+    let replaced = || {
+        case(&[], [version.clone(), version.clone()])
+            .event(0, 2, Recorded { device: Some(2), state: "replaced".to_owned() })
+            .event(1, 3, CancelRequested)
+    };
+    let violation = "neither it nor a later one";
+    replaced().rejects(violation);
+    replaced().event(1, 4, Read { device: 2 }).passes(violation);
+    let named = Standing { device: 2, has: None, difference: Some("uncovered".to_owned()) };
+    replaced().global(4, named).passes(violation);
 }
 
 #[test]
