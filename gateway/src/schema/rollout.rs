@@ -67,6 +67,9 @@ pub(crate) struct WaveReport {
     /// Whether it was for all devices of a store, and `deduplicate` has left out some that have had the message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_omitted: bool,
+    /// Whether a device whose copy was dropped has asked for a message since, and is about to get another copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_requested: bool,
 }
 
 impl ResultsReport {
@@ -142,10 +145,29 @@ impl WaveReport {
     pub(super) fn all(rollout: Option<&Rollout>, counts: &[WaveCounts]) -> Vec<Self> {
         let waves = rollout.map_or(&[][..], Rollout::waves);
         let report = |index: usize| {
-            let WaveCounts { copies, succeeded, failed, unanswered, waiting, retrying, has_omitted, .. } =
-                counts.get(index).copied().unwrap_or_default();
+            let WaveCounts {
+                copies,
+                succeeded,
+                failed,
+                unanswered,
+                waiting,
+                retrying,
+                has_omitted,
+                is_requested,
+                ..
+            } = counts.get(index).copied().unwrap_or_default();
             let name = waves.get(index).map(ToString::to_string).unwrap_or_default();
-            Self { name, copies, succeeded, failed, awaited: unanswered, waiting, retrying, has_omitted }
+            Self {
+                name,
+                copies,
+                succeeded,
+                failed,
+                awaited: unanswered,
+                waiting,
+                retrying,
+                has_omitted,
+                is_requested,
+            }
         };
         (0..waves.len().max(counts.len())).map(report).collect()
     }
@@ -155,6 +177,7 @@ impl WaveReport {
             WaveCounts::from_array([self.copies, self.succeeded, self.failed, self.awaited, self.waiting]);
         counts.retrying = self.retrying;
         counts.has_omitted = self.has_omitted;
+        counts.is_requested = self.is_requested;
         counts
     }
 
@@ -169,5 +192,6 @@ impl WaveReport {
         self.waiting += other.waiting;
         self.retrying += other.retrying;
         self.has_omitted |= other.has_omitted;
+        self.is_requested |= other.is_requested;
     }
 }

@@ -1,6 +1,7 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
 mod letters;
+mod missed;
 mod options;
 mod replaced;
 pub(crate) mod rollback;

@@ -66,10 +66,15 @@ impl Core {
     }
 
     pub(super) fn version_problems(&self) -> impl Iterator<Item = String> {
-        self.stores.area.stuck().into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck))
+        let stuck = self.stores.area.stuck();
+        let others = stuck.len().checked_sub(PROBLEMS_MAX).filter(|count| *count > 0).map(|count| {
+            let messages = human::count(count as u64, "more message");
+            format!("devices are stuck with or without {messages}; see `mqe-gateway deliveries behind`")
+        });
+        stuck.into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck)).chain(others)
     }
 
-    fn describe_stuck(&self, Stuck { msg_id, difference, devices, is_previous, .. }: &Stuck) -> String {
+    fn describe_stuck(&self, Stuck { msg_id, difference, devices, successor, .. }: &Stuck) -> String {
         let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
         let names = Vec::from_iter(devices.iter().take(NAMED_MAX).map(id_of)).join(", ");
         let others = if devices.len() > NAMED_MAX { " and others" } else { "" };
@@ -86,11 +91,10 @@ impl Core {
                 )
             }
             Difference::Uncovered => {
-                let remedy = if *is_previous {
-                    "roll that back, or send a new one"
-                } else {
-                    "send a new one, or cancel it"
-                };
+                let remedy = successor.map_or_else(
+                    || "send a new one, or cancel it".to_owned(),
+                    |id| format!("run `mqe-gateway deliveries rollback {id}`, or send a new one"),
+                );
                 format!("message {msg_id} has not reached {devices}, and its successor has ended; {remedy}")
             }
             _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),

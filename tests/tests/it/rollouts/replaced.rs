@@ -1,16 +1,17 @@
 //! A shop is not forgotten on a version that was replaced, or without one, when the replacement ends too.
 
+use super::missed::wait_for_list;
 use super::rollback::{behind, wait_until_behind};
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
 
-const ONE_WAVE: &str = "--property mqe_waves=100%";
+pub(super) const ONE_WAVE: &str = "--property mqe_waves=100%";
 /// Waves whose first passes with one of the two pilots.
 const LENIENT_WAVES: &str = "--property mqe_retain=true --property mqe_waves=pilot,100% \
                              --property mqe_result=true --property mqe_wave_success=50";
 
-fn end(hub: &Service, command: &str, id: &str) {
+pub(super) fn end(hub: &Service, command: &str, id: &str) {
     succeeds(hub, &format!("deliveries {command} {id} --yes"), "");
 }
 
@@ -188,7 +189,7 @@ fn shop_whose_copy_another_groups_list_has_replaced_in_vain_gets_the_rollout_or_
         let (national, regional) = replace();
         end(hub, "cancel", &regional);
         for shop in ["SHOP1", "SHOP2", "SHOP3"] {
-            assert_eq!(http::receive(owner, shop), "national");
+            assert_eq!(wait_for_list(owner, shop), ["national"]);
         }
         wait_for_report(hub, &national, "/rollout/state", "completed");
         wait_for_report(hub, &national, "/copies", 3);

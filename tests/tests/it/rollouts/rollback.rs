@@ -76,6 +76,26 @@ fn rollback_returns_only_the_shops_that_have_the_version() {
 }
 
 #[test]
+fn shop_that_confirms_after_the_rollback_is_never_told_that_nothing_waits() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 20);
+    let shops = Vec::from_iter((1..=20).map(|number| format!("SHOP{number}")));
+    put_version(&gateway, "/all", "good", CURRENT, 20);
+    let bad = put_version(&gateway, "/all", "bad", CURRENT, 20);
+    for shop in &shops {
+        assert_eq!(
+            http::call(&gateway, &format!("GET /v1/devices/{shop}/messages/next"), &[], "").body,
+            "bad"
+        );
+    }
+
+    succeeds(&gateway, &format!("deliveries rollback {bad} --yes"), "is rolled back");
+    for shop in &shops {
+        assert_eq!(received(&gateway, shop), ["bad", "good"], "{shop}");
+    }
+}
+
+#[test]
 fn application_rolls_back_after_the_records_are_gone() {
     with_and_without_member("delivery_record_seconds = 1\n", |hub, owner| {
         add_shops(hub, 3);

@@ -45,6 +45,8 @@ pub struct WaveCounts {
     pub retrying: u64,
     /// Whether a store has offered it to all its members, and left out any that have had the message.
     pub has_omitted: bool,
+    /// Whether a device whose copy was dropped has asked for a message since.
+    pub is_requested: bool,
 }
 
 /// The state of a rollout.
@@ -385,6 +387,9 @@ impl Rollout {
             self.progress.pause = remaining;
         }
 
+        if counts.iter().any(|wave| wave.is_requested) {
+            return self.repeat_owed();
+        }
         let Some(deadline_ms) = self.deadline_ms() else { return };
         let WaveCounts { copies, succeeded, unanswered, waiting, .. } = counts_of(wave, counts);
         let is_last = usize::from(wave) == self.waves().len();

@@ -81,6 +81,10 @@ impl EarlyCopies {
             .copied()
     }
 
+    pub(super) fn is_requested_for(&self, number: DeviceNumber) -> bool {
+        self.wanted.values().any(|wanted| wanted.devices.contains(&number))
+    }
+
     pub(super) fn is_blocked(&self, original: Id, number: DeviceNumber) -> bool {
         self.wanted.get(&original).is_some_and(|wanted| wanted.blocked.contains(&number))
     }

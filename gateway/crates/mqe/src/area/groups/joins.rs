@@ -131,17 +131,23 @@ impl Groups {
         messages.need(id, device, registry).filter(|_| self.has_now(&address, device))
     }
 
-    /// Returns a current message that a device lacks, if the device's queue is empty.
+    /// Returns a current message that a device lacks, and requests the rollouts that it is owed, if its queue is empty.
     pub(crate) fn next_owed(
         &self,
         device: &Recipient,
         registry: &Registry,
         messages: &mut Messages,
     ) -> Option<Id> {
+        let may_have_joined = |messages: &Messages| {
+            self.has_unchecked_joins(registry, messages) || self.early.is_requested_for(device.number)
+        };
         if messages.mailbox(device.number).message_count() > 0
-            || !messages.has_owed_versions(device) && !self.has_unchecked_joins(registry, messages)
+            || !messages.has_owed_versions(device) && !may_have_joined(messages)
         {
             return None;
+        }
+        if !device.is_retiring() {
+            messages.request_rollouts(device, |address| self.has_now(address, device));
         }
         let is_lacking = |current @ &(id, _): &(Id, DeviceName)| {
             self.need(*current, device, registry, messages)

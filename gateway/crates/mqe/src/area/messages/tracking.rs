@@ -120,6 +120,8 @@ pub(crate) struct Tracking {
     repeated_elsewhere: Vec<RepeatsElsewhere<DeviceNumber>>,
     /// The owed versions whose last copies matched no subscription of their devices' connections.
     unmatched: BTreeSet<(DeviceNumber, Version)>,
+    /// For each running rollout, a device that is owed it and has found its queue empty since the last release.
+    requested: BTreeMap<Version, DeviceNumber>,
     /// The last put that was older than a version which had arrived before it, and that version.
     outranked: Option<(MsgId, MsgId)>,
     is_outranked_reported: bool,

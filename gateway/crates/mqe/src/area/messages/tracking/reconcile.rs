@@ -20,6 +20,7 @@ use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::Slot;
 use super::versions::{Head, Subject};
+use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Ending, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -114,6 +115,11 @@ impl Tracking {
         self.versions.devices_with(version, Mark::Owed).next().is_some()
     }
 
+    /// Returns whether a device waits for another release of a rollout.
+    pub(super) fn is_requested(&self, version: Version) -> bool {
+        self.requested.get(&version).is_some_and(|number| self.mark(version, *number) == Mark::Owed)
+    }
+
     /// Returns whether a device holds a later version than a message whose id says nothing about its age.
     fn holds_later(&self, number: DeviceNumber, record: &Record) -> bool {
         Subject::of(record).is_some_and(|Subject { key, put_time, .. }| {
@@ -141,13 +147,34 @@ impl Messages {
         }
     }
 
-    /// Returns whether a device may lack a current message whose copy was dropped, after updating its marks. A refusal is
+    /// Returns whether a device may lack a current message or a rollout whose copy was dropped, after updating its marks. A refusal is
     /// left out of them, because a rollback can still undo it.
     pub(crate) fn has_owed_versions(&mut self, device: &Recipient) -> bool {
         self.tracking.versions.may_owe(device.number) && {
             self.update_marks(device, |state| state == CopyState::Delivered);
             self.tracking.versions.check_owes(device.number)
         }
+    }
+
+    /// Asks for another release of the running rollouts that a device with an empty queue is owed. With sharding, only the hub has
+    /// their messages, so the request travels with the counts.
+    pub(crate) fn request_rollouts(&mut self, device: &Recipient, is_member: impl Fn(&DeviceName) -> bool) {
+        let tracking = &self.tracking;
+        let is_wanted = |version: &Version| {
+            tracking.mark(*version, device.number) == Mark::Owed
+                && !tracking.unmatched.contains(&(device.number, *version))
+                && tracking
+                    .versions
+                    .get(*version)
+                    .and_then(|it| it.subject)
+                    .is_some_and(|it| is_member(&it.address))
+                && tracking
+                    .releases_of(*version)
+                    .last()
+                    .is_some_and(|id| self.obsolete_outcome(device, id).is_none())
+        };
+        let wanted = Vec::from_iter(tracking.running_versions().map(|(_, it)| it).filter(is_wanted));
+        self.tracking.requested.extend(wanted.into_iter().map(|version| (version, device.number)));
     }
 
     /// Returns the next to copy of the current messages that a device lacks: the latest with its key that would be delivered.
@@ -205,16 +232,18 @@ impl Messages {
         }
     }
 
-    /// Returns whether a device has a newer version, or will get one. Unless the message is still in use, it is enough that it was
-    /// meant to.
+    /// Returns whether a device has a newer version, or will get one. It is enough that it was meant to, unless the message is a
+    /// version that is still in use or in the device's queue.
     pub(super) fn is_outranked(&self, to: &Recipient, (id, record): Ranked<'_>) -> bool {
-        let is_uncovered =
-            |at, other| {
-                self.tracking.head_of(record).is_some_and(Head::is_in_use)
-                    && self.tracking.records.copy_at(at).is_some_and(|copy| {
-                        !copy.state.is_pending() && !self.tracking.covers(other, copy.state)
-                    })
-            };
+        let state_at = |at| self.tracking.records.copy_at(at).map(|copy| copy.state);
+        let is_queued = || {
+            let mut copies = self.versions(to, record);
+            copies.any(|(at, _)| at.record == id && state_at(at).is_some_and(CopyState::is_pending))
+        };
+        let is_uncovered = |at, other| {
+            state_at(at).is_some_and(|state| !state.is_pending() && !self.tracking.covers(other, state))
+                && self.tracking.head_of(record).is_some_and(|head| head.is_in_use() || is_queued())
+        };
         let mut versions = self.versions(to, record).rev();
         versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at, other))
             || record.has_late_id() && !to.is_held() && self.tracking.holds_later(to.number, record)

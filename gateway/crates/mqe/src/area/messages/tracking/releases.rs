@@ -259,6 +259,11 @@ impl Messages {
                 head.sender = Some(*record.user.as_bytes());
                 head.subject = head.subject.or(Subject::of(record));
             });
+            let has_ended_early = self.tracking.is_abandoned(version);
+            if has_ended_early && self.tracking.is_owed_to_any(version) {
+                self.tracking.versions.supersede(version, record, self.now.wall_ms);
+            }
+            self.tracking.requested.remove(&version);
             if is_halted {
                 self.tracking.halting.insert(version, CopyRef::MIN);
                 self.restore_previous(version, tx);

@@ -17,10 +17,13 @@ use crate::area::common::{DeviceNumber, Version};
 
 /// The number of unused versions above which the oldest are forgotten.
 const UNUSED_MAX: usize = 200;
+/// The same, for those that explain why a device is behind. They do not count towards the first limit.
+const UNSETTLED_MAX: usize = 2_000;
 /// How long an unused version is kept if it has no devices to retry. A release of it may still be on its way.
 const GRACE_MS: u64 = 3_600_000;
-/// The number of superseded versions of a group and key that can count as missed. One put can end this many.
-const SUPERSEDED_MAX: usize = 3;
+/// The number of superseded versions of a group and key that can always count as missed. One put can end this many. An older one
+/// counts while it is the last that some device has missed.
+const SUPERSEDED_MIN: usize = 3;
 
 /// The fields by which versions are compared.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -83,7 +86,7 @@ pub(super) struct Versions {
     by_key: BTreeSet<(Key, PutTime, Version)>,
     /// The versions that any device has had in doubt.
     doubted: BTreeSet<(Key, Version)>,
-    /// The devices that may be owed a current version.
+    /// The devices that may be owed a version that is offered.
     owing: BTreeSet<DeviceNumber>,
     changed_heads: BTreeSet<Version>,
 }
@@ -99,6 +102,11 @@ impl Head {
     /// Returns whether further copies of it can be made.
     pub(super) fn is_in_use(self) -> bool {
         self.is_running || self.is_current || self.is_previous
+    }
+
+    /// Returns whether a device that is owed it gets a copy when it asks.
+    pub(super) fn is_offered(self) -> bool {
+        self.is_current || self.is_running && !self.is_halted
     }
 
     /// Returns whether it has been replaced, so that a device which is owed it depends on its successor.
@@ -183,8 +191,8 @@ impl Versions {
     }
 
     pub(super) fn finish_recovery(&mut self) {
-        let current = self.heads.iter().filter(|(_, head)| head.is_current);
-        self.owing.extend(current.flat_map(|(version, _)| self.marks.with(*version, Mark::Owed)));
+        let offered = self.heads.iter().filter(|(_, head)| head.is_offered());
+        self.owing.extend(offered.flat_map(|(version, _)| self.marks.with(*version, Mark::Owed)));
         let doubted =
             self.by_key.iter().filter(|(.., it)| self.marks.with(*it, Doubt(true)).next().is_some());
         self.doubted.extend(doubted.map(|(key, _, version)| (*key, *version)));
@@ -221,9 +229,17 @@ impl Versions {
         let is_own =
             |(_, head): &(Version, Head)| head.subject.is_some_and(|it| it.address == subject.address);
         let mut own = Vec::from_iter(self.in_index(&self.superseded, subject.key, false).filter(is_own));
-        own.sort_by_key(|(_, head)| (head.changed_ms, head.put_time()));
-        for (older, head) in own.into_iter().rev().skip(SUPERSEDED_MAX - 1) {
-            self.update(older, head.msg_id, head.changed_ms, |head| head.is_superseded = false);
+        own.sort_by_key(|(_, head)| head.put_time());
+        let mut later = Vec::new();
+        for (older, head) in own.into_iter().rev() {
+            let lacks_no_later = |number| later.iter().all(|it| self.mark(*it, number) != Mark::Owed);
+            if later.len() + 1 < SUPERSEDED_MIN
+                || head.can_be_missed() && self.devices_with(older, Mark::Owed).any(lacks_no_later)
+            {
+                later.extend(head.can_be_missed().then_some(older));
+            } else {
+                self.update(older, head.msg_id, head.changed_ms, |head| head.is_superseded = false);
+            }
         }
 
         self.update(version, record.msg_id, now_ms, |head| {
@@ -271,9 +287,9 @@ impl Versions {
         self.owing.contains(&number)
     }
 
-    /// Returns whether a device is owed a current version, and remembers it if not.
+    /// Returns whether a device is owed a version that is offered, and remembers it if not.
     pub(super) fn check_owes(&mut self, number: DeviceNumber) -> bool {
-        let is_owed = |version| self.mark(version, number) == Mark::Owed && self.heads[&version].is_current;
+        let is_owed = |version| self.mark(version, number) == Mark::Owed && self.heads[&version].is_offered();
         let owes = self.in_use.iter().any(|(_, version)| is_owed(*version));
         if !owes {
             self.owing.remove(&number);
@@ -322,7 +338,7 @@ impl Versions {
         let old = self.get(version).unwrap_or(Head { has_receipts: true, ..Head::default() });
         let mut head = Head { msg_id, changed_ms: now_ms, ..old };
         change(&mut head);
-        if head.is_current && !old.is_current {
+        if head.is_offered() && !old.is_offered() {
             self.owing.extend(self.marks.with(version, Mark::Owed));
         }
         self.insert(version, head);
@@ -435,6 +451,9 @@ impl Versions {
         let unused = self.heads.iter().filter(|(_, head)| !head.is_in_use());
         let mut unused = Vec::from_iter(unused.map(|(version, head)| (due_ms(head), *version)));
         unused.sort_unstable();
+        if (UNUSED_MAX + 1..=UNUSED_MAX + UNSETTLED_MAX).contains(&unused.len()) {
+            unused.retain(|(_, version)| !self.is_unsettled(*version));
+        }
         let Some(&(oldest_ms, mut version)) = unused.first() else { return false };
         if unused.len() > UNUSED_MAX {
             let can_be_retried =
@@ -464,7 +483,35 @@ impl Versions {
         let has_successor = |subject: Subject| self.in_use_with(subject.key, false).next().is_some();
         (head.is_recalled || head.subject.is_some_and(has_successor))
             && self.marks.with(version, Receipt::Held).next().is_some()
-            || head.can_be_missed() && self.marks.with(version, Mark::Owed).next().is_some()
+            || self.is_unsettled(version)
+    }
+
+    /// Returns whether `status` needs an unused version to name a device, or its rollback is the remedy.
+    fn is_unsettled(&self, version: Version) -> bool {
+        let head = self.heads[&version];
+        let is_stopped = head.is_cancelled || head.is_halted || head.is_abandoned();
+        let is_way_back = |subject: Subject| {
+            let mut in_use = self.in_use_with(subject.key, false);
+            in_use.any(|(_, previous)| self.way_back_to(previous) == Some(version))
+        };
+        head.can_be_missed() && self.marks.with(version, Mark::Owed).next().is_some()
+            || head.is_recalled && self.marks.with(version, Receipt::Held).next().is_some()
+            || is_stopped && self.is_held_with_failure(version)
+            || head.was_current && head.subject.is_some_and(is_way_back)
+    }
+
+    fn is_held_with_failure(&self, version: Version) -> bool {
+        self.marks.with(version, Mark::Failed).any(|number| self.receipt(version, number) == Receipt::Held)
+    }
+
+    /// Returns the ended version whose rollback makes a previous one current again, if nothing is current for its group and key.
+    pub(super) fn way_back_to(&self, previous: Head) -> Option<Version> {
+        let Subject { address, key, put_time } = previous.subject.filter(|_| previous.is_previous)?;
+        let later = self.by_key.range((key, put_time, Version(0))..=(key, PutTime::MAX, Version(u64::MAX)));
+        let (version, last) = later.rev().map(|(.., it)| (*it, self.heads[it])).find(|(_, head)| {
+            head.was_current && !head.is_recalled && head.subject.is_some_and(|it| it.address == address)
+        })?;
+        (!last.is_in_use()).then_some(version)
     }
 
     fn insert(&mut self, version: Version, head: Head) {

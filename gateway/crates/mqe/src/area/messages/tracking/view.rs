@@ -11,7 +11,7 @@ use super::requests::DueSummary;
 use super::results::ResultState;
 use super::schedule::Scheduled;
 use crate::DeviceName;
-use crate::area::common::{DeviceNumber, Rollout, TrackingError, Version, WaveCounts};
+use crate::area::common::{DeviceNumber, Ending, Rollout, TrackingError, Version, WaveCounts};
 use crate::area::messages::Messages;
 use crate::area::messages::order::UNKNOWN_PRIORITY;
 use crate::area::messages::queue::RankOf;
@@ -165,11 +165,12 @@ impl Tracking {
     }
 
     pub(crate) fn delivery_of_version(&self, msg_id: MsgId, version: Version) -> Option<DeliveryView> {
-        self.view(
-            self.records
-                .with_msg_id(msg_id, FIRST_ID)
-                .filter(|(_, record)| record.version() == Some(version)),
-        )
+        let records = self.records.with_msg_id(msg_id, FIRST_ID);
+        let mut view = self.view(records.filter(|(_, record)| record.version() == Some(version)))?;
+        if let Some(wave) = view.waves.last_mut() {
+            wave.is_requested = self.is_requested(version);
+        }
+        Some(view)
     }
 
     pub(crate) fn group_deliveries(&self, before: Option<Id>) -> impl Iterator<Item = (Id, DeliveryView)> {
@@ -259,7 +260,8 @@ impl DeliveryView {
         }
         self.finished_ms = self.finished_ms.zip(record.finished_ms).map(|(one, other)| one.max(other));
         self.is_copying |= record.is_copying;
-        self.is_cancelled &= record.is_cancelled;
+        let unreleased = record.extras.as_ref().and_then(|extras| extras.unreleased);
+        self.is_cancelled &= record.is_cancelled || unreleased == Some(Ending::Cancelled);
         CopyState::ALL.iter().for_each(|(state, _)| self.counts[*state] += counts[*state]);
         self.counts[CopyState::DeadLettered] -= discarded_letters;
         self.counts[CopyState::Discarded] += discarded_letters;

@@ -74,15 +74,9 @@ impl Tracking {
             return;
         }
         let slot = Slot::new(number, record);
-        // A later message to its group ends a rollout, but the store learns that after the first copies.
-        let is_ending = || {
-            let mut pending = self.pending_in(slot.copies(false));
-            pending.any(|other| other.address == record.address && other.version() != record.version())
-        };
         let is_missed = match self.head_of(record) {
             Some(head) => {
-                !head.is_stopped_as_bad()
-                    && (!head.is_in_use() || head.is_running && (!head.is_retained || is_ending()))
+                !head.is_stopped_as_bad() && (!head.is_in_use() || head.is_running && !head.is_retained)
             }
             None => {
                 record.version().is_some() || self.versions.in_use_with(slot.key(), false).next().is_some()

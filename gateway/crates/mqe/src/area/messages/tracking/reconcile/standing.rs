@@ -74,8 +74,8 @@ pub struct Stuck {
     pub difference: Difference,
     /// Up to 1,000 of the devices.
     pub devices: Vec<DeviceName>,
-    /// Whether the version becomes current again if its successor is rolled back.
-    pub is_previous: bool,
+    /// The message whose rollback makes the version current again.
+    pub successor: Option<MsgId>,
 }
 
 /// The effect of a rollback on the devices of one store.
@@ -134,8 +134,10 @@ impl Tracking {
             let mut devices = Vec::from_iter(present.filter(is_stuck).map(|device| device.name));
             devices.sort_unstable();
             devices.dedup();
-            let Head { msg_id, is_previous, .. } = head;
-            (!devices.is_empty()).then_some(Stuck { msg_id, difference, devices, is_previous })
+            (!devices.is_empty()).then(|| {
+                let successor = self.versions.way_back_to(head).and_then(|it| self.versions.get(it));
+                Stuck { msg_id: head.msg_id, difference, devices, successor: successor.map(|it| it.msg_id) }
+            })
         };
         let all = self.versions.iter().flat_map(|(version, head)| {
             self.possible_problems(head).filter_map(move |difference| stuck_with(version, head, difference))
@@ -232,10 +234,7 @@ impl Tracking {
 
     /// Returns whether a version is current, or has been released to a device and continues.
     fn is_for(&self, version: Version, head: &Head, device: &Recipient) -> bool {
-        head.is_current
-            || head.is_running
-                && !head.is_halted
-                && self.versions.mark(version, device.number) != Mark::Unserved
+        head.is_current || head.is_offered() && self.versions.mark(version, device.number) != Mark::Unserved
     }
 
     fn standing(&self, device: &Recipient, key: Key, is_member: IsMember<'_>) -> Option<VersionStanding> {

@@ -1,0 +1,149 @@
+//! A shop that has missed a list gets it while that is possible, and stays named whatever else is sent.
+
+use super::replaced::{ONE_WAVE, end};
+use super::stopping::with_and_without_member;
+use super::versions::{CURRENT, WAVES, put_version, received};
+use super::*;
+
+/// Makes a shop's copy give way to a list for it alone. Returns the MsgId of that list.
+fn replace_directly(hub: &Service, shop: &str) -> String {
+    put_version(hub, shop, "direct", "", 1)
+}
+
+/// Returns what a shop receives, once that is something.
+pub(super) fn wait_for_list(owner: &Service, shop: &str) -> Vec<String> {
+    wait::until("a list", TIMEOUT, || Some(received(owner, shop)).filter(|texts| !texts.is_empty()))
+}
+
+#[test]
+fn shop_is_named_if_its_copy_and_its_rollout_are_each_replaced_in_vain() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 4);
+        let first = put_version(hub, "/all", "first", &format!("{CURRENT} {ONE_WAVE}"), 4);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(owner, shop)), [["first"], ["first"]]);
+        let direct = replace_directly(hub, "SHOP3");
+        let next = put_version(hub, "/all", "next", WAVES, 2);
+        wait_for_report(hub, &first, "/rollout/state", "replaced");
+        end(hub, "cancel", &next);
+        end(hub, "cancel", &direct);
+        hub.wait_until_problem(&format!("message {first} has not reached 1 device (SHOP3)"));
+    });
+}
+
+#[test]
+fn shop_stays_named_however_many_lists_with_another_key_follow() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 2);
+    let miss = |queue: &str, options: &str| {
+        let first = put(&gateway, &format!("{queue}%/all"), queue, RETAIN);
+        wait_for_report(&gateway, &first, "/copies", 2);
+        let second = put(&gateway, &format!("{queue}%/all"), "second", options);
+        wait_for_report(&gateway, &second, "/copies", 2);
+        end(&gateway, "cancel", &second);
+        [first, second]
+    };
+    let [forgotten, _] = miss("OFFERS", "--property mqe_replace=list");
+    let [_, cancelled] = miss("PRICES", RETAIN);
+    let stock = format!("seq 230 | gw amqsput --persistent STOCK%/pilot GATE1 {RETAIN}");
+    crate::inputs::assert_shell(&gateway, &stock, true, "");
+    gateway.wait_until_transferred();
+    // Results time out in the pass that forgets versions, so each of these shows that a pass has run.
+    for _ in 0..2 {
+        let probe =
+            put(&gateway, "NEWS%SHOP1", "probe", &format!("{RESULT} --property mqe_result_timeout=1"));
+        wait_for_report(&gateway, &probe, "/copies", 1);
+        received(&gateway, "SHOP1");
+        wait_for_report(&gateway, &probe, "/results/no_result", 1);
+    }
+
+    gateway.wait_until_problem(&format!("message {forgotten} has not reached 2 devices"));
+    end(&gateway, "rollback", &cancelled);
+    let has_list = || received(&gateway, "SHOP2").iter().any(|text| text == "PRICES");
+    wait::until("the list", TIMEOUT, || has_list().then_some(()));
+}
+
+#[test]
+fn shop_stays_named_however_many_rollouts_reach_only_the_pilots() {
+    with_and_without_member("", |hub, _| {
+        add_shops(hub, 3);
+        let first = put_version(hub, "/all", "first", ONE_WAVE, 3);
+        succeeds(hub, &format!("deliveries pause {first}"), "");
+        let trials = [(); 6].map(|()| put_version(hub, "/all", "trial", WAVES, 2));
+        end(hub, "cancel", &trials[5]);
+        hub.wait_until_problem(&format!("message {first} has not reached 1 device (SHOP3)"));
+    });
+}
+
+#[test]
+fn copy_outlasts_its_rollout_although_a_later_list_was_cancelled_before_it() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 4);
+        let options = "--property mqe_waves=pilot,100% --property mqe_wave_success=50";
+        let list = put_version(hub, "/all", "list", options, 2);
+        end(hub, "cancel", &replace_directly(hub, "SHOP3"));
+        for shop in ["SHOP1", "SHOP4"] {
+            assert_eq!(wait_for_list(owner, shop), ["list"]);
+        }
+        wait_for_report(hub, &list, "/rollout/state", "completed");
+        assert_eq!(received(owner, "SHOP3"), ["list"]);
+    });
+}
+
+#[test]
+fn shop_that_asks_gets_a_running_rollout_whose_replacement_has_gone() {
+    with_and_without_member("", |hub, owner| {
+        add_shops(hub, 3);
+        for options in [ONE_WAVE, &format!("{CURRENT} {ONE_WAVE}")] {
+            let list = put_version(hub, "/all", "list", options, 3);
+            end(hub, "cancel", &replace_directly(hub, "SHOP1"));
+            assert_eq!(wait_for_list(owner, "SHOP1"), ["list"]);
+
+            let send = "gw send SHOP2 PRICES --empty --expiry 1s --property mqe_replace=list --json";
+            let sent: Value =
+                serde_json::from_str(&crate::inputs::assert_shell(hub, send, true, "")).unwrap();
+            wait_for_report(hub, sent["message_id"].as_str().unwrap(), "/copies", 1);
+            // Only the shop's poll notices the expiry, and an earlier poll would receive the message.
+            let expiry = SystemTime::now() + Duration::from_millis(1_200);
+            wait::until("the expiry", TIMEOUT, || (SystemTime::now() > expiry).then_some(()));
+            assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
+
+            assert_eq!(received(owner, "SHOP3"), ["list"]);
+            wait_for_report(hub, &list, "/rollout/state", "completed");
+            wait_for_report(hub, &list, "/copies", 3);
+            wait_for_report(hub, &list, "/counts/delivered", 3);
+        }
+    });
+}
+
+#[test]
+fn advice_names_the_message_to_roll_back() {
+    with_and_without_member("", |hub, _| {
+        add_shops(hub, 2);
+        let [_, second] = [(); 2].map(|()| put_version(hub, "/all", "list", CURRENT, 2));
+        end(hub, "cancel", &second);
+        hub.wait_until_problem(&format!("`mqe-gateway deliveries rollback {second}`"));
+    });
+}
+
+#[test]
+fn status_counts_the_missed_lists_that_it_does_not_name() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 2);
+    for key in 0..12 {
+        let [_, second] = [(); 2].map(|()| put(&gateway, &format!("LIST{key}%/all"), "list", RETAIN));
+        wait_for_report(&gateway, &second, "/copies", 2);
+        end(&gateway, "cancel", &second);
+    }
+    gateway.wait_until_problem("devices are stuck with or without 2 more messages");
+}
+
+#[test]
+fn rollout_that_is_cancelled_before_its_last_wave_is_shown_as_cancelled() {
+    with_and_without_member("", |hub, _| {
+        add_shops(hub, 3);
+        let list = put_version(hub, "/all", "list", WAVES, 2);
+        end(hub, "cancel", &list);
+        wait_for_report(hub, &list, "/counts/cancelled", 3);
+        wait_for_report(hub, &list, "/is_cancelled", true);
+    });
+}
