@@ -31,7 +31,7 @@ jobs:
     timeout-minutes: 60
     container:
       # The script installs Debian's packages as root, and the tests create namespaces and mounts.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -39,6 +39,16 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@v2
         with:

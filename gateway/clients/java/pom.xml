@@ -14,6 +14,7 @@
   </licenses>
 
   <properties>
+    <!-- The library runs on old tills and on Android 5.0. -->
     <maven.compiler.release>8</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
@@ -23,13 +24,13 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
-      <version>5.14.4</version>
+      <version>6.1.3</version>
       <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.xerial</groupId>
       <artifactId>sqlite-jdbc</artifactId>
-      <version>3.53.2.0</version>
+      <version>3.55.0.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -38,11 +39,11 @@
     <plugins>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.14.1</version>
+        <version>3.16.0</version>
         <configuration>
           <showWarnings>true</showWarnings>
           <compilerArgs>
@@ -61,7 +62,8 @@
                 <root>${project.basedir}/examples</root>
               </compileSourceRoots>
               <compilerArgs combine.self="override">
-                <arg>-Xlint:all,-options</arg>
+                <!-- JUnit's classes have annotations that release 8 lacks. -->
+                <arg>-Xlint:all,-options,-classfile</arg>
                 <arg>-Werror</arg>
               </compilerArgs>
             </configuration>
@@ -70,11 +72,11 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.5.6</version>
+        <version>3.7.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.4.2</version>
+        <version>3.5.1</version>
         <configuration>
           <archive>
             <manifestEntries>
@@ -87,7 +89,7 @@
         <!-- Fails the build if the library calls anything that Android 5.0 lacks. -->
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>animal-sniffer-maven-plugin</artifactId>
-        <version>1.24</version>
+        <version>1.29.1</version>
         <configuration>
           <signature>
             <groupId>net.sf.androidscents.signature</groupId>

@@ -9,13 +9,13 @@
     <dependency>
       <groupId>com.hivemq</groupId>
       <artifactId>hivemq-mqtt-client</artifactId>
-      <version>1.3.17</version>
+      <version>1.4.2</version>
     </dependency>
     <!-- This must match the client's version of Netty. -->
     <dependency>
       <groupId>io.netty</groupId>
       <artifactId>netty-codec-http</artifactId>
-      <version>4.1.136.Final</version>
+      <version>4.1.140.Final</version>
     </dependency>
   </dependencies>
 </project>
