@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 120
     container:
       # Debian 12 decides which C library the programs need. Buildah and the checks create namespaces and mounts.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

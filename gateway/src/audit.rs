@@ -392,9 +392,10 @@ impl AuditTrail {
             fs::rename(&path, old(1))?;
         }
         let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
-        let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+        let length = file.metadata()?.len();
+        let mut last = *b"\n";
         file.read_at(&mut last, length.saturating_sub(1))?;
-        if last != [b'\n'] {
+        if last != *b"\n" {
             // A full disk truncated the last line. Terminate it, so that it does not corrupt the next one.
             file.write_all(b"\n")?;
         }

@@ -310,9 +310,13 @@ fn dispatch(registry: Registry) -> ExitCode {
         Err(error) if is_closed_output(&error) => {
             report(&error.context(
                 "the output was closed before the command had finished, so its work may be incomplete",
-            ))
+            ));
+            ExitCode::FAILURE
         }
-        Err(error) => report(&error),
+        Err(error) => {
+            report(&error);
+            ExitCode::FAILURE
+        }
     }
 }
 
@@ -333,7 +337,7 @@ fn is_closed_output(error: &anyhow::Error) -> bool {
     !is_connection && io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe)
 }
 
-fn report(error: &anyhow::Error) -> ExitCode {
+fn report(error: &anyhow::Error) {
     if let Some(Problems(problems)) = error.downcast_ref() {
         for problem in problems {
             telemetry::print_error(format_args!("{PROGRAM}: {problem}"));
@@ -346,7 +350,6 @@ fn report(error: &anyhow::Error) -> ExitCode {
     } else if error.downcast_ref::<AlreadyReported>().is_none() {
         telemetry::print_error(format_args!("{PROGRAM}: {}", join_lines(&format_chain(error))));
     }
-    ExitCode::FAILURE
 }
 
 /// Formats an error and its causes, omitting any cause that the preceding text already contains.

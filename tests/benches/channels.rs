@@ -6,8 +6,6 @@
 //! only the cost of idle exits. The data directories are under `TMPDIR`, which must be on a disk for the
 //! results to be meaningful.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 use std::time::{Duration, Instant};
 
 use integration_tests::linked::{QueueManagerPair, app};

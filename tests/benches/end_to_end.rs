@@ -7,8 +7,6 @@
 //!
 //! The data is under `TMPDIR`, which must be on a disk.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};

@@ -9,8 +9,6 @@
 //! `short` uses a twentieth of the messages and of the time. The data is under `TMPDIR`, which must be on a
 //! disk and needs about 12 GB.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 use std::time::{Duration, Instant};
 
 use integration_tests::ha::{Node, Nodes, Role};

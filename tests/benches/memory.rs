@@ -10,8 +10,6 @@
 //!
 //! `short` uses a tenth of each. The data is under `TMPDIR`, which must be on a disk.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 

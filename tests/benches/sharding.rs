@@ -8,8 +8,6 @@
 //!
 //! `short` uses a twentieth of the load. `MQE_PROGRAM` replaces this build. It needs PostgreSQL and HAProxy.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 use std::time::{Duration, Instant};
 
 use integration_tests::ha::{Node, Nodes};

@@ -6,8 +6,6 @@
 //! - `idle`: growth of the simulator's peak memory from 1,000 to 9,000 connected devices that have had one request.
 //! - `large`: 100,000 devices, of which at least 15,000 are connected at a time.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 use std::time::Duration;
 
 use integration_tests::process::processor_time;

@@ -157,7 +157,8 @@ async fn try_put_unit(
 ) -> Result<AttemptOutcome, UnitFailure> {
     session.begin().await?;
     let OpenConnection { connection, .. } = session.open()?;
-    if let Err((queue_name, error)) = put_all(shared, connection, items).await {
+    if let Err(failure) = put_all(shared, connection, items).await {
+        let (queue_name, error) = *failure;
         if error.reason() != Reason::Q_FULL {
             return Err(session
                 .classify_error(format!("cannot put to {queue_name} at {}", shared.options.via), error));
@@ -188,7 +189,7 @@ async fn put_all(
     shared: &Shared,
     connection: &mut Connection,
     items: &[Item<'_>],
-) -> Result<(), (ObjectName, ClientError)> {
+) -> Result<(), Box<(ObjectName, ClientError)>> {
     connection.gather_puts(GATHERED_BYTES_MAX);
     let mut last_async = None;
     for &Item { flow, device, sequence, due } in items {
@@ -222,7 +223,9 @@ async fn put_all(
     let Some(last) = last_async else { return Ok(()) };
     match connection.stat().await.map_err(|error| (last, error))? {
         AsyncPuts { failures: 0, .. } => Ok(()),
-        AsyncPuts { reason, object, .. } => Err((object.name, ClientError::Call { call: "MQPUT1", reason })),
+        AsyncPuts { reason, object, .. } => {
+            Err(Box::new((object.name, ClientError::Call { call: "MQPUT1", reason })))
+        }
     }
 }
 

@@ -167,7 +167,7 @@ impl ExitState {
         let staged = unit.and_then(|unit| self.staged.get(&unit));
         let is_unchanged = |(key, read): (&StateKey, &Option<Bytes>)| match staged.and_then(|it| it.get(key))
         {
-            Some(write) => Some(&write.value).filter(|_| write.entry(key).is_live(now_ms)) == read.as_ref(),
+            Some(write) => write.entry(key).is_live(now_ms).then_some(&write.value) == read.as_ref(),
             None => self.shared.get_at(key, now_ms) == *read,
         };
         let is_current = self.shared.reservations.admit(used)

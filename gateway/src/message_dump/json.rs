@@ -90,9 +90,9 @@ impl<'a> Text<'a> {
 }
 
 fn utf_16(data: &[u8], encoding: Encoding) -> Option<String> {
-    let units = data.chunks_exact(2).map(|pair| match encoding.byte_order() {
-        ByteOrder::Little => u16::from_le_bytes([pair[0], pair[1]]),
-        ByteOrder::Big => u16::from_be_bytes([pair[0], pair[1]]),
+    let units = data.as_chunks().0.iter().map(|pair| match encoding.byte_order() {
+        ByteOrder::Little => u16::from_le_bytes(*pair),
+        ByteOrder::Big => u16::from_be_bytes(*pair),
     });
     let text = char::decode_utf16(units).collect::<Result<_, _>>().ok();
     text.filter(|_| data.len().is_multiple_of(2))

@@ -32,8 +32,6 @@
 //! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must
 //! be on a disk and needs about 15 GB.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 mod chart;
 mod exits;
 mod fleet;

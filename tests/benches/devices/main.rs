@@ -14,8 +14,6 @@
 //! `short` uses a tenth of the devices. The data is under `TMPDIR`, which must be on a disk for the results
 //! to be meaningful.
 
-#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
 mod tls;
 
 use std::path::Path;

@@ -13,8 +13,6 @@
 //! `cargo bench -p benchmarks --bench mqi [-- [--short] [PART]...]`. All parts run if none is named.
 //! `--short` uses a tenth of the messages. The data directory is under `TMPDIR`.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "benchmarks panic on failure")]
-
 mod idle;
 mod long;
 mod many;

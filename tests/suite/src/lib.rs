@@ -38,7 +38,6 @@ suites! {
 
 fn move_to_suite(test: TokenStream, suite: &str) -> TokenStream {
     let attribute = format!("#[ignore = \"cargo test-{suite}\"]");
-    #[expect(clippy::expect_used, reason = "the text does not depend on the input")]
     let mut output: TokenStream = attribute.parse().expect("the attribute is valid Rust");
 
     let mut follows_fn = false;

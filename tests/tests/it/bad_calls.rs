@@ -470,6 +470,6 @@ fn bad_calls_do_not_affect_other_clients() {
 }
 
 fn next_index(next: &AtomicUsize, until: usize) -> Option<usize> {
-    next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |number| (number < until).then_some(number + 1))
+    next.try_update(Ordering::Relaxed, Ordering::Relaxed, |number| (number < until).then_some(number + 1))
         .ok()
 }

@@ -254,7 +254,7 @@ impl<const N: usize> Field for [u16; N] {
     const LENGTH: usize = 2 * N;
     fn read(bytes: &[u8], coding: Coding) -> Self {
         let mut fixed = [0; N];
-        for (value, pair) in fixed.iter_mut().zip(bytes.chunks_exact(2)) {
+        for (value, pair) in fixed.iter_mut().zip(bytes.as_chunks::<2>().0) {
             *value = u16::read(pair, coding);
         }
         fixed

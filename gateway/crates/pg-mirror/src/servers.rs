@@ -253,7 +253,7 @@ impl Servers {
 
     fn apply(&mut self, parameter: &Parameter, lists: &mut ServerLists) -> Result<(), ConnectionStringError> {
         let (Self { config, tls, tcp, connect_timeout, .. }, value) = (self, parameter.value.as_str());
-        let path = || Some(PathBuf::from(value)).filter(|_| !value.is_empty());
+        let path = || (!value.is_empty()).then(|| PathBuf::from(value));
         match parameter.key.as_str() {
             "port" => {
                 lists.ports.push(parameter.list(DEFAULT_PORT, |port| port.parse().ok(), "port numbers")?);

@@ -61,7 +61,7 @@ impl Core {
             }
             ObjectCommand::Mqsc { command, responder } => {
                 let outcome = run_command(&command, None, &mut self.stores, turn);
-                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+                let after_durable = (!turn.batch.is_empty()).then(|| turn.batch.position());
                 let result = MqscResult { outcome, after_durable };
                 if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
                     (&*command, &result.outcome)
@@ -80,7 +80,7 @@ impl Core {
             }
             ObjectCommand::MqscAs { user, command, responder } => {
                 let outcome = run_command(&command, Some(user), &mut self.stores, turn);
-                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+                let after_durable = (!turn.batch.is_empty()).then(|| turn.batch.position());
                 reply(responder, MqscResult { outcome, after_durable });
             }
             ObjectCommand::DisplayStep { display, user, cursor, responder } => {

@@ -77,9 +77,9 @@ impl Charset {
                 Ok(text.len())
             }
             Self::Utf16(order) => {
-                let units = bytes.chunks_exact(2).map(|pair| match order {
-                    ByteOrder::Big => u16::from_be_bytes([pair[0], pair[1]]),
-                    ByteOrder::Little => u16::from_le_bytes([pair[0], pair[1]]),
+                let units = bytes.as_chunks().0.iter().map(|pair| match order {
+                    ByteOrder::Big => u16::from_be_bytes(*pair),
+                    ByteOrder::Little => u16::from_le_bytes(*pair),
                 });
                 let mut offset = 0;
                 for character in char::decode_utf16(units) {

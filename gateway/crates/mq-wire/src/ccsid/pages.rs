@@ -253,8 +253,8 @@ mod tests {
         // The write can fail, because iconv exits without reading if it does not support the code page.
         let _ = child.stdin.take().unwrap().write_all(bytes);
         let output = child.wait_with_output().ok()?;
-        let pairs = output.stdout.chunks_exact(2);
-        output.status.success().then(|| pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect())
+        let pairs = output.stdout.as_chunks().0.iter();
+        output.status.success().then(|| pairs.map(|pair| u16::from_be_bytes(*pair)).collect())
     }
 
     /// The bytes where glibc's iconv differs from IBM's registry: it has a capital for the small thorn, É for

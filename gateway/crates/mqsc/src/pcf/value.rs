@@ -152,7 +152,7 @@ fn padded_text_list(id: ParameterId, items: &[Value], length: usize) -> Paramete
 
 /// Decodes a hexadecimal id, skipping anything that is not a pair of hex digits.
 pub(super) fn decode_hex(hexadecimal: &str) -> Bytes {
-    let pairs = hexadecimal.as_bytes().chunks_exact(2);
+    let pairs = hexadecimal.as_bytes().as_chunks::<2>().0.iter();
     pairs.filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 

@@ -103,7 +103,7 @@ impl MessageAgeTracker {
                 }
                 let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
                 let samples =
-                    numbers.chunks_exact(2).map(|pair| Sample { id: number(&pair[0]), at: number(&pair[1]) });
+                    numbers.as_chunks().0.iter().map(|[id, at]| Sample { id: number(id), at: number(at) });
                 self.samples = samples.take_while(|sample| sample.at < self.start_wall_us).collect();
                 Ok(())
             }

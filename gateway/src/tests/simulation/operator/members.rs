@@ -21,7 +21,7 @@ use crate::tests::simulation::scenario::SHARDS;
 impl Operator<'_> {
     /// Publishes each topology of the hub for the devices.
     pub(in crate::tests::simulation) async fn follow_slots(&self) -> Infallible {
-        let Ok(hub) = self.admin.hub() else { return std::future::pending().await };
+        let Ok(hub) = self.admin.hub() else { std::future::pending().await };
         loop {
             let topology = hub.topology();
             if topology.step.as_ref().is_some_and(|step| step.phase == Phase::Opening) {

@@ -61,7 +61,7 @@ fn snapshot_is_unaffected_by_later_writes() {
     let snapshot = snapshot(&mut rig);
     // Before the copy runs, delete all committed messages. This empties the segments that the snapshot refers
     // to, and makes its body file obsolete.
-    let dead: Vec<MessagePlacement> = rig.live.drain(..).collect();
+    let dead: Vec<MessagePlacement> = std::mem::take(&mut rig.live);
     rig.turn(|batch| {
         let mut commit = Commit::default();
         dead.iter().for_each(|stored| commit.delete(stored.id, stored.place));
