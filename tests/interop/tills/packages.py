@@ -38,8 +38,9 @@ def install_python(folder: Path) -> Program:
     shutil.rmtree(source)
     (wheel,) = folder.glob("mqe_device-*-py3-none-any.whl")
     python = folder / "venv/bin/python"
-    run([sys.executable, "-m", "venv", "--without-pip", "venv"], folder)
-    run([*SYSTEM_PIP, "--python", python, "install", "--no-index", wheel], folder)
+    # Debian's pip does not run on a later Python, so the environment gets its own.
+    run([sys.executable, "-m", "venv", "venv"], folder)
+    run([python, "-m", "pip", "--quiet", "install", "--no-index", wheel], folder)
     check(any(folder.glob("venv/lib/*/site-packages/mqe_device/py.typed")), "the wheel lacks py.typed")
     till = shutil.copy(EXAMPLES["python"], folder)
     return Program([str(python), str(till)], is_http=True, trust=lambda ca: {"SSL_CERT_FILE": str(ca)})
