@@ -68,7 +68,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) expiry_ms: u64,
     pub(super) record: Option<Box<NewRecord>>,
     /// The room that the limits have for it, or `None` if they do not apply.
-    room: Option<Room>,
+    pub(super) room: Option<Room>,
     /// The reason why a copy is only written to become a dead letter.
     refusal: Option<Reason>,
 }

@@ -3,7 +3,7 @@
 //! Old messages are displaced when the unit with the new ones commits, not when they are offered. A batch
 //! that is backed out therefore loses no messages.
 
-use store::{Batch, SHARED_BYTES_MIN};
+use store::{Batch, Id, SHARED_BYTES_MIN, UnitId};
 
 use super::Messages;
 use super::admission::{Plan, Route};
@@ -14,9 +14,9 @@ use super::queue::{Entry, SubQueue};
 use super::totals::{Category, Usage};
 use super::tracking::Freed;
 use super::transaction::Transaction;
-use crate::Now;
 use crate::area::common::{DeviceNumber, EnqueueError, NoticeKind, Notices, QueueFullPolicy};
 use crate::area::registry::{Recipient, Registry, Role};
+use crate::{DeviceMessage, Now};
 
 /// The maximum number of messages removed in one step to free capacity.
 const STEP_MAX: usize = 1_000;
@@ -135,6 +135,23 @@ impl Messages {
         self.check_total_limits(bytes, plan.shared_bytes(), excluded)
             .or_else(|_| self.check_beside_overflow(plan, bytes, excluded))?;
         Ok(room)
+    }
+
+    /// Returns whether a group's copy would displace other messages, or be refused for a reason that passes.
+    pub(crate) fn lacks_room_for(
+        &self,
+        now: Now,
+        (registry, to): (&Registry, &Recipient),
+        (original, message): (Id, &DeviceMessage),
+        unit: UnitId,
+    ) -> bool {
+        let route = Route::Copy { original, is_early: false };
+        let has_others = self.mailboxes[to.number].message_count() > 0;
+        match self.plan(now, (registry, to), (message, message.envelope()), route, Some(unit)) {
+            Ok(plan) => has_others && plan.room.is_some_and(|room| room.exceeded.is_some()),
+            Err(EnqueueError::Full { .. } | EnqueueError::ClassFull { .. }) => has_others,
+            Err(error) => matches!(error, EnqueueError::Disabled { .. }),
+        }
     }
 
     /// Makes the copies of a due group message overflow, if this member has no room for it.
