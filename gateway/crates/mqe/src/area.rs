@@ -50,8 +50,9 @@ pub use groups::{CopyDecision, GroupRule, GroupRules, GroupView, MemberChange, M
 pub use messages::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DownloadStep, DownloadView,
     DueSummary, Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, RecipientList,
-    RecountError, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, SuspectView,
-    TotalLimits, TrackingRules, TrackingStats, Treatment, UncheckedMessage, VersionStanding, VisitView,
+    RecountError, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck, StuckSearch,
+    SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment, UncheckedMessage, VersionStanding,
+    VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,

@@ -91,7 +91,6 @@ impl Core {
             .chain(self.summaries.summary_problem())
             .chain(self.releases.release_problem(&self.stores))
             .chain(paused_rollouts(&self.stores))
-            .chain(self.version_problems())
     }
 
     /// Applies an operator's request.

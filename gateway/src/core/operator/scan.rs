@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use clap::ValueEnum;
 use mqe::DeviceName;
-use mqe::area::Counter;
+use mqe::area::{Counter, StuckSearch};
 use tokio::sync::oneshot;
 
 use super::listing::{DeviceListBuilder, FirstKeys, sort_key};
@@ -50,6 +50,7 @@ struct ScanTotals {
     /// The devices that need attention, by the first of [`DeviceState::CAUSES`] that applies.
     causes: [FirstKeys; DeviceState::CAUSES.len()],
     scope: Scope,
+    stuck: StuckSearch,
     /// The value of [`mqe::area::Area::counter_moves`] when the scan began.
     counter_moves_at_start: u64,
     /// The number of this attempt, starting at 1.
@@ -119,6 +120,9 @@ impl Core {
     /// Visits the next devices. Returns the scan if it is not finished.
     fn scan_devices(&self, mut scan: DeviceScan) -> Option<DeviceScan> {
         if let (None, ScanKind::Status { totals, .. }) = (scan.cursor, &mut scan.kind) {
+            if !totals.scope.is_limited() && !self.stores.area.search_stuck(&mut totals.stuck) {
+                return Some(scan);
+            }
             totals.counter_moves_at_start = self.stores.area.counter_moves();
         }
         let (mut visited, now_ms) = (0, crate::clock::now().wall_ms);
@@ -228,7 +232,8 @@ impl Core {
             for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
                 *sum += unknown.get(*counter);
             }
-            self.status(self.with_area_stats(totals.into()))
+            let stuck = std::mem::take(&mut totals.stuck).into_found();
+            self.status(self.with_area_stats(totals.into()), stuck)
         };
 
         let not_receiving =

@@ -2,6 +2,8 @@
 
 use mq_wire::{ChannelName, Chars};
 
+use mqe::area::Stuck;
+
 use super::exposure::{DEVELOPER_CHANNELS, developer_warning};
 use crate::core::channels::add_channel_status;
 use crate::core::event_loop::Core;
@@ -96,7 +98,7 @@ impl Core {
     }
 
     /// Builds the status report, given the totals over all devices.
-    pub(super) fn status(&self, area: AreaReport) -> StatusReport {
+    pub(super) fn status(&self, area: AreaReport, stuck: Vec<Stuck>) -> StatusReport {
         let is_active = |view: &qmgr::QueueView| {
             view.depth > 0 || view.uncommitted > 0 || view.open_input > 0 || view.open_output > 0
         };
@@ -158,6 +160,7 @@ impl Core {
         report.add_problems(ProblemKind::Parked, self.unroutable_parked_problem());
         report.problems.extend(self.presence.presence_problem(&self.stores));
         report.problems.extend(self.tracking_problems());
+        report.problems.extend(self.version_problems(stuck));
         add_channel_status(&mut report, &self.stores);
 
         let unsynced = crate::clock::instant().saturating_duration_since(self.storage.last_progress());

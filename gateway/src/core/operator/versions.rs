@@ -11,8 +11,7 @@ use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::schema::{BehindReport, RollbackReport, human};
 
-/// The numbers of devices that a problem names, and of the versions that have a problem of their own.
-const NAMED_MAX: usize = 3;
+/// The number of versions that have a problem of their own.
 const PROBLEMS_MAX: usize = 10;
 
 impl Core {
@@ -65,8 +64,7 @@ impl Core {
         Ok(vec![format!("message {msg_id} is being rolled back")])
     }
 
-    pub(super) fn version_problems(&self) -> impl Iterator<Item = String> {
-        let stuck = self.stores.area.stuck();
+    pub(super) fn version_problems(&self, stuck: Vec<Stuck>) -> impl Iterator<Item = String> {
         let others = stuck.len().checked_sub(PROBLEMS_MAX).filter(|count| *count > 0).map(|count| {
             let messages = human::count(count as u64, "more message");
             format!("devices are stuck with or without {messages}; see `mqe-gateway deliveries behind`")
@@ -74,11 +72,11 @@ impl Core {
         stuck.into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck)).chain(others)
     }
 
-    fn describe_stuck(&self, Stuck { msg_id, difference, devices, successor, .. }: &Stuck) -> String {
+    fn describe_stuck(&self, Stuck { msg_id, difference, count, examples, successor, .. }: &Stuck) -> String {
         let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
-        let names = Vec::from_iter(devices.iter().take(NAMED_MAX).map(id_of)).join(", ");
-        let others = if devices.len() > NAMED_MAX { " and others" } else { "" };
-        let devices = format!("{} ({names}{others})", human::count(devices.len() as u64, "device"));
+        let names = Vec::from_iter(examples.iter().map(id_of)).join(", ");
+        let others = if *count > examples.len() as u64 { " and others" } else { "" };
+        let devices = format!("{} ({names}{others})", human::count(*count, "device"));
         let fact = match difference {
             Difference::Stranded => {
                 format!(
@@ -95,7 +93,9 @@ impl Core {
                     || "send a new one, or cancel it".to_owned(),
                     |id| format!("run `mqe-gateway deliveries rollback {id}`, or send a new one"),
                 );
-                format!("message {msg_id} has not reached {devices}, and its successor has ended; {remedy}")
+                format!(
+                    "message {msg_id} has not reached {devices}, and no later version is on its way; {remedy}"
+                )
             }
             _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),
         };

@@ -81,7 +81,7 @@ use tracking::Tracking;
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DueSummary, KeptMessage, KeptStats,
     RecipientList, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck,
-    TrackingRules, TrackingStats, Treatment, VersionStanding,
+    StuckSearch, TrackingRules, TrackingStats, Treatment, VersionStanding,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Need, Selection};
 use transaction::Changes;

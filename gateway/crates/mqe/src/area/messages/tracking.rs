@@ -59,7 +59,7 @@ use rank::PutTimes;
 pub(crate) use reconcile::Need;
 use reconcile::RepeatedCopies;
 pub use reconcile::RepeatsElsewhere;
-pub use reconcile::{Difference, RollbackCounts, Stuck, VersionStanding};
+pub use reconcile::{Difference, RollbackCounts, Stuck, StuckSearch, VersionStanding};
 pub(super) use record::LAST_ID;
 use record::Record;
 pub use record::{CopyCounts, CopyRef, CopyState};

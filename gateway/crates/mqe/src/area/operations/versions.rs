@@ -8,7 +8,7 @@ use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{TrackingError, Version};
 use crate::area::messages::{
-    CopyRef, CopyState, CopyView, RepeatsElsewhere, RollbackCounts, Stuck, Transaction, VersionStanding,
+    CopyRef, CopyState, CopyView, RepeatsElsewhere, RollbackCounts, StuckSearch, Transaction, VersionStanding,
 };
 use crate::area::registry::Recipient;
 
@@ -63,10 +63,11 @@ impl Area {
         page
     }
 
-    /// Returns the devices that do not reach the right version without an operator.
+    /// Continues a search for the devices that do not reach the right version without an operator. Returns whether it has finished.
     #[doc(hidden)]
-    pub fn stuck(&self) -> Vec<Stuck> {
-        self.messages.tracking().stuck(&self.registry, &|group, device| self.groups.has_now(group, device))
+    pub fn search_stuck(&self, search: &mut StuckSearch) -> bool {
+        let is_member = |group: &_, device: &_| self.groups.has_now(group, device);
+        self.messages.tracking().search_stuck(search, &self.registry, &is_member)
     }
 
     /// Counts the devices that a rollback concerns. Fails if the message cannot be rolled back.

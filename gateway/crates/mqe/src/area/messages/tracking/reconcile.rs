@@ -8,6 +8,7 @@ mod going_back;
 mod holdings;
 mod recount;
 mod standing;
+mod stuck;
 
 use std::ops::RangeInclusive;
 
@@ -28,7 +29,8 @@ use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
 pub(super) use recount::RepeatedCopies;
 pub use recount::RepeatsElsewhere;
-pub use standing::{Difference, RollbackCounts, Stuck, VersionStanding};
+pub use standing::{Difference, RollbackCounts, VersionStanding};
+pub use stuck::{Stuck, StuckSearch};
 
 /// The maximum number of copies that one step of a halt examines.
 const STEP_MAX: usize = 256;

@@ -13,11 +13,8 @@ use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::registry::{Recipient, Registry};
 
-/// The number of a version's devices after which the search for those that are stuck stops.
-const EXAMINED_MAX: usize = 1_000;
-
 /// Returns whether a device is in a group.
-type IsMember<'a> = &'a dyn Fn(&DeviceName, &Recipient) -> bool;
+pub(super) type IsMember<'a> = &'a dyn Fn(&DeviceName, &Recipient) -> bool;
 
 /// How a device's version differs from the one that it should have.
 #[doc(hidden)]
@@ -38,7 +35,7 @@ pub enum Difference {
     Moved,
     /// Its version is halted or cancelled, or is a rollout that has ended early.
     Withdrawn,
-    /// Its copy has made way for a version that has ended, and no later one is current or on its way.
+    /// Its copy of a version that has ended was dropped, and no later one is current or on its way.
     Uncovered,
     /// Its version was rolled back, and it gets no other.
     Stranded,
@@ -58,24 +55,9 @@ pub struct VersionStanding {
     /// `None` if it needs nothing.
     pub difference: Option<Difference>,
     /// Whether it has certainly missed a version during a move.
-    has_missed: bool,
+    pub(super) has_missed: bool,
     /// The version that it lacks, if it is uncovered.
-    missed: Option<Version>,
-}
-
-/// The devices that do not reach the right version without an operator.
-#[doc(hidden)]
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Stuck {
-    /// The version that they lack, have failed or should not have.
-    pub msg_id: MsgId,
-    /// The difference. [`Difference::Stopped`] also stands for failures.
-    pub difference: Difference,
-    /// Up to 1,000 of the devices.
-    pub devices: Vec<DeviceName>,
-    /// The message whose rollback makes the version current again.
-    pub successor: Option<MsgId>,
+    pub(super) missed: Option<Version>,
 }
 
 /// The effect of a rollback on the devices of one store.
@@ -102,77 +84,18 @@ impl Tracking {
         self.versions.keys().filter_map(|key| self.standing(device, key, is_member)).collect()
     }
 
-    pub(crate) fn stuck(&self, registry: &Registry, is_member: IsMember<'_>) -> Vec<Stuck> {
-        let stuck_with = |version: Version, head: Head, difference: Difference| {
-            let key = head.subject?.key;
-            let (mark, receipts): (_, &[Receipt]) = match difference {
-                Difference::Stopped => (Some(Mark::Failed), &[Receipt::Stopped, Receipt::Again]),
-                Difference::Stranded => (None, &[Receipt::Held]),
-                Difference::Uncovered => (Some(Mark::Owed), &[]),
-                _ => (Some(Mark::Failed), &[]),
-            };
-            let marked = mark.into_iter().flat_map(|mark| self.versions.devices_with(version, mark));
-            let suspects =
-                marked.chain(receipts.iter().flat_map(|it| self.versions.devices_with(version, *it)));
-            let is_stuck = |device: &&Recipient| {
-                self.standing(device, key, is_member).is_some_and(|it| match (difference, it.difference) {
-                    (Difference::Stopped, Some(Difference::Stopped | Difference::Failed)) => {
-                        it.wanted == Some(head.msg_id)
-                    }
-                    (Difference::Stopped, Some(Difference::Moved)) => {
-                        it.has_missed && it.wanted == Some(head.msg_id)
-                    }
-                    (Difference::Withdrawn, found) => {
-                        matches!(found, Some(Difference::Withdrawn | Difference::Failed))
-                            && it.has == Some(head.msg_id)
-                    }
-                    (Difference::Uncovered, _) => it.missed == Some(version),
-                    (_, found) => found == Some(difference),
-                })
-            };
-            let present = suspects.filter_map(|number| registry.get(number)).take(EXAMINED_MAX);
-            let mut devices = Vec::from_iter(present.filter(is_stuck).map(|device| device.name));
-            devices.sort_unstable();
-            devices.dedup();
-            (!devices.is_empty()).then(|| {
-                let successor = self.versions.way_back_to(head).and_then(|it| self.versions.get(it));
-                Stuck { msg_id: head.msg_id, difference, devices, successor: successor.map(|it| it.msg_id) }
-            })
-        };
-        let all = self.versions.iter().flat_map(|(version, head)| {
-            self.possible_problems(head).filter_map(move |difference| stuck_with(version, head, difference))
-        });
-        all.collect()
-    }
-
-    /// Iterates over the ways in which devices can be stuck with a version.
-    fn possible_problems(&self, head: Head) -> impl Iterator<Item = Difference> {
-        let has_ended = head.can_be_missed() && !self.has_successor(head, |it| it.is_current);
-        let is_given_up = self.is_left_over(head) || head.is_abandoned() && head.is_halted;
-        let problems = [
-            (Difference::Stopped, head.is_current),
-            (Difference::Stranded, head.is_recalled),
-            (
-                Difference::Withdrawn,
-                !head.is_recalled && (head.is_cancelled || has_ended && head.was_current || is_given_up),
-            ),
-            (Difference::Uncovered, self.is_missed(head)),
-        ];
-        problems.into_iter().filter_map(|(difference, is_possible)| is_possible.then_some(difference))
-    }
-
     /// Returns whether the devices that are owed a replaced version get no later one from its group.
-    fn is_missed(&self, head: Head) -> bool {
+    pub(super) fn is_missed(&self, head: Head) -> bool {
         head.can_be_missed() && !self.has_successor(head, |it| it.is_current || it.is_running)
     }
 
     /// Returns whether a rollout has ended early, and no later one is on its way to its group.
-    fn is_left_over(&self, head: Head) -> bool {
+    pub(super) fn is_left_over(&self, head: Head) -> bool {
         head.is_abandoned() && !self.has_successor(head, |it| it.is_running)
     }
 
     /// Returns whether a condition holds for a later version in use with the same group and key.
-    fn has_successor(&self, head: Head, condition: fn(Head) -> bool) -> bool {
+    pub(super) fn has_successor(&self, head: Head, condition: fn(Head) -> bool) -> bool {
         head.subject.is_some_and(|own| {
             let is_later = |other: Subject| other.address == own.address && other.put_time >= own.put_time;
             let mut in_use = self.versions.in_use_with(own.key, false);
@@ -237,7 +160,12 @@ impl Tracking {
         head.is_current || head.is_offered() && self.versions.mark(version, device.number) != Mark::Unserved
     }
 
-    fn standing(&self, device: &Recipient, key: Key, is_member: IsMember<'_>) -> Option<VersionStanding> {
+    pub(super) fn standing(
+        &self,
+        device: &Recipient,
+        key: Key,
+        is_member: IsMember<'_>,
+    ) -> Option<VersionStanding> {
         if !device.belongs_here() {
             return None;
         }
