@@ -133,7 +133,7 @@ fn describe(difference: Difference) -> (&'static str, &'static str) {
             "its version is halted, cancelled or unfinished; `deliveries rollback` takes that back",
         ),
         Difference::Stranded => ("stranded", "its version was rolled back, and there is none to return to"),
-        Difference::Uncovered => ("uncovered", "its copy has made way for a version that has ended"),
+        Difference::Uncovered => ("uncovered", "its copy was dropped, and no later version is on its way"),
         _ => ("waiting", "its copy is waiting"),
     }
 }

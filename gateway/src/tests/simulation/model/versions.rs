@@ -88,7 +88,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Checks that a till is named if its copy of a version was replaced, and it has got no later message either.
+    /// Checks that a till is named if its copy of a version was replaced or dropped, and it has got no later message either.
     fn check_not_forgotten(&mut self, device: usize) {
         let is_named = |event: &Event| matches!(event, Event::Standing { device: own, difference: Some(_), .. } if *own == device);
         let may_leave = |event: &Event| *event == Event::LeaveRequested { device };
@@ -97,12 +97,14 @@ impl<'a> Model<'a> {
         }
         let read = self.read_versions(device);
         for version in self.scenario.versions().filter(|it| it.is_retained || it.has_waves) {
-            let is_wanted =
-                !self.may_be_cancelled(version) && !self.may_expire(version) && !self.may_be_halted(version);
+            let has_expiry = version.expiry.is_some() || version.exit == ExitAction::SetExpiry;
+            let is_wanted = !self.may_be_cancelled(version) && !has_expiry && !self.may_be_halted(version);
             let mut successors =
                 self.versions_for(device).filter(|it| !self.is_certainly_before(it, version));
             let is_forgotten = is_wanted
-                && self.is_recorded(version, device, "replaced")
+                && ["replaced", "expired", "discarded"]
+                    .iter()
+                    .any(|it| self.is_recorded(version, device, it))
                 && read.iter().all(|it| self.is_certainly_before(it, version))
                 && !successors.any(|it| self.may_be_stopped(it, device));
             self.require(
@@ -216,7 +218,7 @@ impl<'a> Model<'a> {
         let may_be_dropped = self.may_expire(version)
             || self.may_be_displaced(version)
             || self.scenario.messages.iter().filter(|other| other.key == version.key).any(may_be_uncovered);
-        version.is_retained && may_be_dropped || self.may_be_halted(version)
+        (version.is_retained || version.has_waves) && may_be_dropped || self.may_be_halted(version)
     }
 
     /// Returns the version that is certainly current at the end, unless the device may have a later one.

@@ -259,8 +259,10 @@ impl Messages {
                 head.sender = Some(*record.user.as_bytes());
                 head.subject = head.subject.or(Subject::of(record));
             });
-            let has_ended_early = self.tracking.is_abandoned(version);
-            if has_ended_early && self.tracking.is_owed_to_any(version) {
+            let is_final = |head: Head| head.is_abandoned() || head.has_completed && !head.is_retained;
+            if self.tracking.versions.get(version).is_some_and(is_final)
+                && self.tracking.is_owed_to_any(version)
+            {
                 self.tracking.versions.supersede(version, record, self.now.wall_ms);
             }
             self.tracking.requested.remove(&version);

@@ -52,7 +52,7 @@ pub(super) struct Head {
     pub(super) was_current: bool,
     /// Whether it becomes current again if its successor is halted or rolled back.
     pub(super) is_previous: bool,
-    /// Whether a later message has ended it permanently. Its marks still say which devices have had neither.
+    /// Whether it has ended permanently. Its marks still say which devices have had neither it nor a later one.
     pub(super) is_superseded: bool,
     /// When it expires, if it is superseded. No device misses it after that.
     pub(super) expiry_ms: Option<u64>,
@@ -220,7 +220,7 @@ impl Versions {
         versions.filter_map(|(_, version)| Some((*version, self.get(*version)?)))
     }
 
-    /// Records that a later message has ended a group's message permanently.
+    /// Records that a group's message has ended permanently, while devices may lack it.
     pub(super) fn supersede(&mut self, version: Version, record: &Record, now_ms: u64) {
         let Some(subject) = Subject::of(record) else { return };
         if self.get(version).is_some_and(|head| head.is_superseded) {

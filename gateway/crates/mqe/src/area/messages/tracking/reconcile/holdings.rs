@@ -57,27 +57,32 @@ impl Tracking {
         if is_withheld && !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
             self.records.change_extras(id, |extras| extras.was_halted = true);
         }
-        let is_owed = head.is_in_use() && (is_withheld || is_lost && head.is_retained);
+        let is_owed =
+            head.is_in_use() && (is_withheld || is_lost && (head.is_retained || head.subject.is_some()));
         if is_owed && self.versions.mark(version, number) != Mark::Failed {
             self.versions.set_mark(version, number, Mark::Owed);
         }
     }
 
-    /// Remembers a withdrawn or skipped copy of a group's message that may not be made again, in case its successor never arrives. That is left
-    /// out for a key without versions.
+    /// Remembers an unsent copy of a group's message that will not be made again, in case no successor arrives. That is left out for a
+    /// key without versions.
     fn note_missed(&mut self, id: Id, number: DeviceNumber, outcome: Outcome, now_ms: u64) {
         let is_for_group = |it: &&Record| it.address.is_class() && it.key.is_some() && !it.is_retry();
         let Some(record) = self.records.get(id).filter(is_for_group) else { return };
-        let has_made_way = outcome == Outcome::Replaced
-            || outcome == Outcome::Cancelled && self.head_of(record).is_some_and(|head| head.is_blameless);
-        if !has_made_way || record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some()) {
+        let extras = record.extras.as_ref();
+        let has_expired = extras.and_then(|it| it.expiry_ms).is_some_and(|at_ms| at_ms <= now_ms);
+        let is_lost = match outcome {
+            Outcome::Replaced => true,
+            Outcome::Cancelled => self.head_of(record).is_some_and(|head| head.is_blameless),
+            Outcome::Expired | Outcome::Displaced => record.version().is_some() && !has_expired,
+            _ => false,
+        };
+        if !is_lost || extras.is_some_and(|extras| extras.unreleased.is_some()) {
             return;
         }
         let slot = Slot::new(number, record);
         let is_missed = match self.head_of(record) {
-            Some(head) => {
-                !head.is_stopped_as_bad() && (!head.is_in_use() || head.is_running && !head.is_retained)
-            }
+            Some(head) => !head.is_stopped_as_bad() && !head.is_in_use(),
             None => {
                 record.version().is_some() || self.versions.in_use_with(slot.key(), false).next().is_some()
             }
