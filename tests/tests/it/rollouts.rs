@@ -1,5 +1,6 @@
 //! Current and scheduled messages, results and waves, at a single gateway and at a sharded one.
 
+mod full_queues;
 mod letters;
 mod missed;
 mod options;

@@ -1,13 +1,12 @@
 //! A shop that has missed a list gets it while that is possible, and stays named whatever else is sent.
 
 use super::replaced::{ONE_WAVE, end};
-use super::rollback::wait_until_behind;
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
 
 /// Makes a shop's copy give way to a list for it alone. Returns the MsgId of that list.
-fn replace_directly(hub: &Service, shop: &str) -> String {
+pub(super) fn replace_directly(hub: &Service, shop: &str) -> String {
     put_version(hub, shop, "direct", "", 1)
 }
 
@@ -146,71 +145,6 @@ fn rollout_that_is_cancelled_before_its_last_wave_is_shown_as_cancelled() {
         end(hub, "cancel", &list);
         wait_for_report(hub, &list, "/counts/cancelled", 3);
         wait_for_report(hub, &list, "/is_cancelled", true);
-    });
-}
-
-/// Returns the table that gives SHOP2 a class with these limits.
-fn limits_for_second_shop(limits: &str) -> String {
-    format!("[[class]]\nname = 'small'\npattern = 'SHOP2'\n{limits}\n")
-}
-
-/// Puts a message to another queue, and waits until it is stored. Its key gives it a record.
-fn put_order(hub: &Service, shop: &str, text: &str) {
-    let order = put(hub, &format!("ORDERS%{shop}"), text, "--property mqe_replace=order");
-    wait_for_report(hub, &order, "/counts/waiting", 1);
-}
-
-#[test]
-fn new_copy_of_a_rollout_waits_for_room_in_its_queue() {
-    let list = "l".repeat(3_000);
-    let order = "o".repeat(3_000);
-    for policy in ["drop-oldest", "expired-first"] {
-        let config = limits_for_second_shop(&format!("bytes_max = 6000\nwhen_full = '{policy}'"));
-        with_and_without_member(&config, |hub, owner| {
-            add_shops(hub, 3);
-            let id = put_version(hub, "/all", &list, &format!("{CURRENT} {ONE_WAVE}"), 3);
-            let direct = ["SHOP2", "SHOP3"].map(|shop| replace_directly(hub, shop));
-            put_order(hub, "SHOP2", &order);
-            direct.iter().for_each(|id| end(hub, "cancel", id));
-            assert_eq!(wait_for_list(owner, "SHOP3"), [&*list]);
-
-            assert_eq!(http::receive(owner, "SHOP2"), order, "{policy}");
-            for shop in ["SHOP2", "SHOP1"] {
-                assert_eq!(wait_for_list(owner, shop), [&*list], "{policy}");
-            }
-            wait_for_report(hub, &id, "/rollout/state", "completed");
-            wait_for_report(hub, &id, "/counts/delivered", 3);
-            wait_for_report(hub, &id, "/copies", 3);
-        });
-    }
-}
-
-#[test]
-fn shop_whose_copy_of_a_plain_rollout_is_displaced_gets_another_or_is_named() {
-    let config = limits_for_second_shop("messages_max = 1\nwhen_full = 'drop-oldest'");
-    with_and_without_member(&config, |hub, owner| {
-        add_shops(hub, 2);
-        let options = format!("{ONE_WAVE} --property mqe_wave_success=50");
-        let running = put_version(hub, "/all", "running", &options, 2);
-        put_order(hub, "SHOP2", "order");
-        assert_eq!(http::receive(owner, "SHOP2"), "order");
-        assert_eq!(wait_for_list(owner, "SHOP2"), ["running"]);
-        wait_for_report(hub, &running, "/rollout/state", "completed");
-
-        for is_displaced_early in [true, false] {
-            let list = put_version(hub, "/all", "list", &options, 2);
-            if is_displaced_early {
-                put_order(hub, "SHOP2", "order");
-            }
-            assert_eq!(received(owner, "SHOP1"), ["list"]);
-            wait_for_report(hub, &list, "/rollout/state", "completed");
-            if !is_displaced_early {
-                put_order(hub, "SHOP2", "order");
-            }
-            assert_eq!(received(owner, "SHOP2"), ["order"]);
-            hub.wait_until_problem(&format!("message {list} has not reached 1 device (SHOP2)"));
-            wait_until_behind(hub, &json!([["SHOP2", running, null, "uncovered"]]));
-        }
     });
 }
 

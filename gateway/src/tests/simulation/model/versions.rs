@@ -88,11 +88,16 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Returns whether the gateway says in the end that a till is behind.
+    pub(super) fn is_named(&self, device: usize) -> bool {
+        let is_named = |event: &Event| matches!(event, Event::Standing { device: own, difference: Some(_), .. } if *own == device);
+        self.global.iter().any(|entry| is_named(&entry.event))
+    }
+
     /// Checks that a till is named if its copy of a version was replaced or dropped, and it has got no later message either.
     fn check_not_forgotten(&mut self, device: usize) {
-        let is_named = |event: &Event| matches!(event, Event::Standing { device: own, difference: Some(_), .. } if *own == device);
-        let may_leave = |event: &Event| *event == Event::LeaveRequested { device };
-        if self.global.iter().any(|entry| is_named(&entry.event) || may_leave(&entry.event)) {
+        let may_leave = self.global.iter().any(|entry| entry.event == Event::LeaveRequested { device });
+        if self.is_named(device) || may_leave {
             return;
         }
         let read = self.read_versions(device);

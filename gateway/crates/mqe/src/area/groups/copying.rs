@@ -290,21 +290,18 @@ impl CopyStep<'_> {
             self.messages.skip_obsolete(self.original, member.number, outcome, self.tx);
             return Ok(());
         }
-        if self.must_stay_owed(member) {
+        if self.messages.postpone_if_full(
+            self.now,
+            (self.registry, member),
+            (self.original, self.message),
+            self.unit,
+        ) {
             return Ok(());
         }
         let repeat = self.messages.place_of_repeat(self.original, member.number);
         self.decide_and_write(member, is_early)?;
         self.messages.mark_served(self.original, member.number, repeat);
         Ok(())
-    }
-
-    /// Returns whether a member's earlier copy was dropped, and there is no room for another. It gets one when it has emptied its queue.
-    fn must_stay_owed(&self, member: &Recipient) -> bool {
-        let Self { now, original, registry, message, unit, .. } = *self;
-        let tracking = self.messages.tracking();
-        tracking.selection(original).is_some_and(|(it, _)| tracking.mark(it, member.number) == Mark::Owed)
-            && self.messages.lacks_room_for(now, (registry, member), (original, message), unit)
     }
 
     fn decide_and_write(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {

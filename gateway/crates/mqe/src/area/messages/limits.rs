@@ -137,8 +137,8 @@ impl Messages {
         Ok(room)
     }
 
-    /// Returns whether a group's copy would displace other messages, or be refused for a reason that passes.
-    pub(crate) fn lacks_room_for(
+    /// Returns whether a group's copy would displace other messages, or be refused for a reason that can pass.
+    pub(super) fn lacks_room_for(
         &self,
         now: Now,
         (registry, to): (&Registry, &Recipient),
@@ -146,11 +146,12 @@ impl Messages {
         unit: UnitId,
     ) -> bool {
         let route = Route::Copy { original, is_early: false };
-        let has_others = self.mailboxes[to.number].message_count() > 0;
         match self.plan(now, (registry, to), (message, message.envelope()), route, Some(unit)) {
-            Ok(plan) => has_others && plan.room.is_some_and(|room| room.exceeded.is_some()),
-            Err(EnqueueError::Full { .. } | EnqueueError::ClassFull { .. }) => has_others,
-            Err(error) => matches!(error, EnqueueError::Disabled { .. }),
+            Ok(plan) => plan.room.is_some_and(|room| room.exceeded.is_some()),
+            Err(error) => matches!(
+                error,
+                EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } | EnqueueError::Disabled { .. }
+            ),
         }
     }
 
@@ -364,7 +365,7 @@ impl Messages {
     }
 
     /// Returns the usage that a recipient's own limits apply to.
-    fn limited_usage(&self, number: DeviceNumber) -> Usage {
+    pub(super) fn limited_usage(&self, number: DeviceNumber) -> Usage {
         let mailbox = &self.mailboxes[number];
         let messages = mailbox.message_count() + self.offloaded.waiting_count(number);
         Usage { devices: 0, messages: messages as u64, bytes: mailbox.bytes }

@@ -122,6 +122,8 @@ pub(crate) struct Tracking {
     unmatched: BTreeSet<(DeviceNumber, Version)>,
     /// For each running rollout, a device that is owed it and has found its queue empty since the last release.
     requested: BTreeMap<Version, DeviceNumber>,
+    /// For each running rollout, all devices that have done that.
+    requesters: BTreeMap<Version, BTreeSet<DeviceNumber>>,
     /// The last put that was older than a version which had arrived before it, and that version.
     outranked: Option<(MsgId, MsgId)>,
     is_outranked_reported: bool,

@@ -13,7 +13,7 @@ mod stuck;
 use std::ops::RangeInclusive;
 
 use mq_wire::MsgId;
-use store::Id;
+use store::{Id, UnitId};
 
 use super::Tracking;
 use super::marks::{Mark, Receipt};
@@ -21,12 +21,12 @@ use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::Slot;
 use super::versions::{Head, Subject};
-use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Ending, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
+use crate::{DeviceMessage, DeviceName, Now};
 pub(super) use recount::RepeatedCopies;
 pub use recount::RepeatsElsewhere;
 pub use standing::{Difference, RollbackCounts, VersionStanding};
@@ -176,7 +176,33 @@ impl Messages {
                     .is_some_and(|id| self.obsolete_outcome(device, id).is_none())
         };
         let wanted = Vec::from_iter(tracking.running_versions().map(|(_, it)| it).filter(is_wanted));
-        self.tracking.requested.extend(wanted.into_iter().map(|version| (version, device.number)));
+        for version in wanted {
+            self.tracking.requested.insert(version, device.number);
+            self.tracking.requesters.entry(version).or_default().insert(device.number);
+        }
+    }
+
+    /// Leaves a version with a key owed if its device has had a copy before, and has no room for another. Returns whether it did.
+    ///
+    /// A device that has asked with an empty queue cannot make room, so its copy is refused, which `status` shows.
+    pub(crate) fn postpone_if_full(
+        &mut self,
+        now: Now,
+        (registry, to): (&Registry, &Recipient),
+        (original, message): (Id, &DeviceMessage),
+        unit: UnitId,
+    ) -> bool {
+        let keyed = self.tracking.records.get(original).filter(|record| record.key.is_some());
+        let version = keyed.and_then(Record::version).filter(|it| self.tracking.is_counted(*it, to.number));
+        let Some(version) = version else { return false };
+        let has_asked = self.reports.is_kept(original)
+            || self.tracking.requesters.get(&version).is_some_and(|it| it.contains(&to.number));
+        let is_postponed = !(has_asked && self.limited_usage(to.number).messages == 0)
+            && self.lacks_room_for(now, (registry, to), (original, message), unit);
+        if is_postponed {
+            self.tracking.versions.set_mark(version, to.number, Mark::Owed);
+        }
+        is_postponed
     }
 
     /// Returns the next to copy of the current messages that a device lacks: the latest with its key that would be delivered.

@@ -260,6 +260,11 @@ impl Record {
         self.extras.as_ref()?.wave
     }
 
+    /// Returns whether it is a group's message with a key, and its own expiry has passed.
+    pub(super) fn has_expired(&self, now_ms: u64) -> bool {
+        self.extras.as_ref().and_then(|extras| extras.expiry_ms).is_some_and(|at_ms| at_ms <= now_ms)
+    }
+
     pub(super) fn is_retry(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.is_retry())
     }

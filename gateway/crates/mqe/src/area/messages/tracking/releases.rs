@@ -266,6 +266,9 @@ impl Messages {
                 self.tracking.versions.supersede(version, record, self.now.wall_ms);
             }
             self.tracking.requested.remove(&version);
+            if !is_running {
+                self.tracking.requesters.remove(&version);
+            }
             if is_halted {
                 self.tracking.halting.insert(version, CopyRef::MIN);
                 self.restore_previous(version, tx);

@@ -69,15 +69,15 @@ impl Tracking {
     fn note_missed(&mut self, id: Id, number: DeviceNumber, outcome: Outcome, now_ms: u64) {
         let is_for_group = |it: &&Record| it.address.is_class() && it.key.is_some() && !it.is_retry();
         let Some(record) = self.records.get(id).filter(is_for_group) else { return };
-        let extras = record.extras.as_ref();
-        let has_expired = extras.and_then(|it| it.expiry_ms).is_some_and(|at_ms| at_ms <= now_ms);
         let is_lost = match outcome {
             Outcome::Replaced => true,
             Outcome::Cancelled => self.head_of(record).is_some_and(|head| head.is_blameless),
-            Outcome::Expired | Outcome::Displaced => record.version().is_some() && !has_expired,
+            Outcome::Expired | Outcome::Displaced => {
+                record.version().is_some() && !record.has_expired(now_ms)
+            }
             _ => false,
         };
-        if !is_lost || extras.is_some_and(|extras| extras.unreleased.is_some()) {
+        if !is_lost || record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some()) {
             return;
         }
         let slot = Slot::new(number, record);
@@ -178,11 +178,12 @@ impl Messages {
         let version = record.version();
         let is_waiting = tracking.records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting);
         let is_withheld = tracking.is_halted(record);
+        let has_expired = record.has_expired(self.now.wall_ms);
         let is_displaced = outcome == Outcome::Displaced && is_waiting && entry.deliveries() == 0;
         let is_at_peer = outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded;
         let slot = (is_displaced || is_at_peer).then(|| Slot::new(number, record));
-        match slot.filter(|slot| tracking.versions.in_use_with(slot.key(), false).next().is_some()) {
-            // Its record cannot tell a displaced copy from a purged one, which would cover the versions in use.
+        match slot.filter(|slot| tracking.versions.owable_with(slot.key(), false).next().is_some()) {
+            // Its record cannot tell a displaced copy from a purged one, which would cover the older versions.
             Some(slot) if is_displaced => tracking.records.forget_replaceable(slot, at),
             Some(slot) if version.is_some() => tracking.forget_held(slot.key(), number),
             _ => {}
@@ -196,6 +197,8 @@ impl Messages {
             Outcome::Replaced | Outcome::Cancelled if is_waiting => {
                 tracking.on_copy_dropped(at.record, number, outcome);
             }
+            // A new copy would only expire too, with another report.
+            Outcome::Expired if is_waiting && has_expired => {}
             // A new copy of one that its device has deferred would start the count for the delivery limit again.
             Outcome::Expired | Outcome::Displaced if is_waiting && entry.deliveries() == 0 => {
                 tracking.on_copy_dropped(at.record, number, outcome);
