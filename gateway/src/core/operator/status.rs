@@ -1,7 +1,6 @@
 //! The core's part of the status and health reports.
 
 use mq_wire::{ChannelName, Chars};
-
 use mqe::area::Stuck;
 
 use super::exposure::{DEVELOPER_CHANNELS, developer_warning};
