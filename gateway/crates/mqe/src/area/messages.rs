@@ -148,7 +148,7 @@ impl Messages {
             delays: Delays::default(),
             downloads: Downloads::default(),
             payload_limits: None,
-            expiry: ExpirySchedule::new(now, settings.sweep_every),
+            expiry: ExpirySchedule::new(now),
             chores: Chores::default(),
             limit_notices: BTreeMap::new(),
             offloaded: OffloadedQueues::new(now),

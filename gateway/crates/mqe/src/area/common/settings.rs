@@ -35,7 +35,7 @@ pub struct AreaSettings {
     pub in_doubt_max: u32,
     /// The time after which an unconfirmed message is sent again (exactly-once.md#gateway-to-device).
     pub resend_after: Duration,
-    /// The interval between sweeps for expired messages.
+    /// The longest pause between sweeps for expired messages. That after a sweep with little work is shorter.
     pub sweep_every: Duration,
     /// The memory budget for the index entries of waiting messages, in bytes. Above it, the entries of idle
     /// devices are offloaded.

@@ -33,14 +33,13 @@ impl Messages {
         if self.expiry.next > now.instant || self.expiry.paused_until.is_some() {
             return;
         }
-        self.expiry.next = now.instant + self.settings.sweep_every;
         let mut expired = 0;
         let mut devices = 0;
         let mut scanned = 0;
         while let Some(number) = self.expiry.first_due(now.wall_ms) {
             if expired >= STEP_MAX || devices >= STEP_MAX || scanned >= SCANNED_MESSAGES_MAX {
                 // More work remains, so continue in the next step.
-                self.expiry.next = now.instant;
+                self.expiry.work += devices + scanned;
                 return;
             }
             devices += 1;
@@ -53,6 +52,8 @@ impl Messages {
                 self.expiry.examined += 1;
             }
         }
+        self.expiry.work += devices + scanned;
+        self.expiry.end_sweep(now.instant, self.settings.sweep_every);
     }
 
     /// Catches up with what could not be done while a move held the device's messages.

@@ -84,6 +84,7 @@ impl Messages {
             self.offloaded.recover(number, &summary);
         }
         self.hide_uncollected(registry);
+        self.expiry.delay_first_sweep(self.now.instant + self.settings.sweep_every);
         Ok(())
     }
 

@@ -139,6 +139,7 @@ impl Messages {
         self.recover_unread_letters(recovered, &mut tx)?;
         self.recover_kept(&mut tx);
         self.record_identity(batch.start(), &mut tx);
+        self.expiry.delay_first_sweep(self.now.instant + self.settings.sweep_every);
         self.commit(tx, batch);
         Ok(())
     }

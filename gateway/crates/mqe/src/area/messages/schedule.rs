@@ -21,6 +21,10 @@ const JUMP_PAUSE: Duration = Duration::from_secs(600);
 /// detected promptly.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The pause after a sweep for each device and message that it has examined, which bounds its share of the processor.
+const PAUSE_PER_EXAMINED: Duration = Duration::from_millis(1);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
 #[derive(Debug)]
 pub(super) struct ExpirySchedule {
     /// Pairs of a time in seconds since the Unix epoch and a device number. An entry may be too early if its
@@ -28,6 +32,8 @@ pub(super) struct ExpirySchedule {
     due: BTreeSet<(u32, DeviceNumber)>,
     /// The earliest time for the next sweep.
     pub(super) next: Instant,
+    /// The number of devices and messages that the steps of the current sweep have examined.
+    pub(super) work: usize,
     /// The time at which the clocks were last compared.
     last_clock_check: Now,
     pub(super) paused_until: Option<Instant>,
@@ -37,10 +43,11 @@ pub(super) struct ExpirySchedule {
 }
 
 impl ExpirySchedule {
-    pub(super) fn new(now: Now, every: Duration) -> Self {
+    pub(super) fn new(now: Now) -> Self {
         Self {
             due: BTreeSet::new(),
-            next: now.instant + every,
+            next: now.instant,
+            work: 0,
             last_clock_check: now,
             paused_until: None,
             #[cfg(test)]
@@ -52,6 +59,19 @@ impl ExpirySchedule {
     pub(super) fn first_due(&self, wall_ms: u64) -> Option<DeviceNumber> {
         let (second, number) = self.due.first()?;
         (*second < FAR_FUTURE && u64::from(*second) * 1_000 <= wall_ms).then_some(*number)
+    }
+
+    /// Ends a sweep. Expired messages are reported as waiting until the next one, so the pause is only as long as its work requires.
+    pub(super) fn end_sweep(&mut self, now: Instant, pause_max: Duration) {
+        let work = u32::try_from(std::mem::take(&mut self.work)).unwrap_or(u32::MAX);
+        self.next = now + PAUSE_MIN.max(PAUSE_PER_EXAMINED * work).min(pause_max);
+    }
+
+    /// Delays the first sweep of the recovered messages, so that a clock which is wrong at boot can be corrected first.
+    pub(super) fn delay_first_sweep(&mut self, until: Instant) {
+        if !self.due.is_empty() {
+            self.next = until;
+        }
     }
 
     /// Returns when the sweep should run next.

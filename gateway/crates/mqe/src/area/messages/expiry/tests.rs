@@ -130,6 +130,27 @@ fn sweep_skips_sent_messages() {
     assert_eq!(world.area.messages.expiry.examined, 2);
 }
 
+/// Until it is swept, a message is reported as waiting.
+#[test]
+fn message_is_swept_at_its_expiry_unless_the_last_sweep_was_costly() {
+    let mut world = World::new();
+    let start_ms = world.now.wall_ms;
+    for seconds in [2, 4] {
+        world.enqueue(device_name(1), 0, Some(start_ms + seconds * 1_000 - 500));
+    }
+    for _ in 0..2 {
+        world.advance(Duration::from_secs(2));
+        assert_eq!(world.sweep(), [1]);
+    }
+
+    for seconds in [6, 8].into_iter().chain([3_600; 50_000]) {
+        world.enqueue(device_name(1), 0, Some(start_ms + seconds * 1_000 - 500));
+    }
+    world.advance(Duration::from_secs(2));
+    assert_eq!(world.sweep(), [1]);
+    assert_eq!(world.seconds_to_timeout(), Some(30.0));
+}
+
 #[test]
 fn sweep_step_is_bounded() {
     let mut world = World::new();
