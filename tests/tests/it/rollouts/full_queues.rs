@@ -9,6 +9,7 @@ use super::*;
 
 const POLICIES: [&str; 2] = ["when_full = 'drop-oldest'", "when_full = 'expired-first'"];
 const ONE_MESSAGE: &str = "messages_max = 1\nwhen_full = 'drop-oldest'";
+const ONE_IN_CLASS: &str = "total_messages_max = 1";
 
 /// Returns the table of a class for SHOP2 and SHOP20.
 fn class_with(limits: &str) -> String {
@@ -26,8 +27,131 @@ fn long_texts() -> [String; 2] {
     ["l", "o"].map(|letter| letter.repeat(3_000))
 }
 
+/// Halts a rollout to SHOP1 and SHOP2, fills the queue of SHOP2, and resumes the rollout. Returns its MsgId once it has completed.
+fn resume_with_full_queue(hub: &Service, owner: &Service, options: &str) -> String {
+    add_shops(hub, 2);
+    let id = put(hub, "PRICES%/all", "list", &format!("{ONE_WAVE} {RESULT} {options}"));
+    wait_for_report(hub, &id, "/copies", 2);
+    http::receive(owner, "SHOP1");
+    assert_eq!(report_result(owner, "SHOP1", &id, "failed"), 204);
+    wait_for_report(hub, &id, "/counts/cancelled", 1);
+    put_order(hub, "SHOP2", "order");
+
+    succeeds(hub, &format!("deliveries resume {id}"), "");
+    wait_for_report(hub, &id, "/rollout/state", "completed");
+    wait_until_waiting(hub, &id, &["SHOP2"]);
+    id
+}
+
 #[test]
-fn new_copy_of_a_rollout_waits_for_room_in_its_queue_and_class() {
+fn halt_costs_a_shop_with_a_full_queue_neither_its_copy_nor_another_message() {
+    let limits = [ONE_MESSAGE, "messages_max = 1", ONE_IN_CLASS];
+    for (limits, options) in limits.into_iter().zip(["", "--property mqe_replace=list", RETAIN]) {
+        with_and_without_member(&class_with(limits), |hub, owner| {
+            let id = resume_with_full_queue(hub, owner, options);
+            assert_eq!(received(owner, "SHOP2"), ["order", "list"], "{limits}");
+            wait_for_report(hub, &id, "/counts/delivered", 2);
+            wait_for_report(hub, &id, "/copies", 2);
+        });
+    }
+}
+
+#[test]
+fn copy_that_returns_after_a_halt_takes_no_room_from_later_messages_after_a_restore() {
+    for limits in ["messages_max = 1", ONE_IN_CLASS] {
+        let mut gateway = start(&[LISTED, &class_with(limits)]);
+        resume_with_full_queue(&gateway, &gateway, "");
+        succeeds(&gateway, "backup copy", "");
+        gateway.kill();
+        std::fs::remove_dir_all(gateway.data()).unwrap();
+        succeeds(&gateway, "restore copy", "");
+        gateway.restart();
+
+        assert_eq!(pull(&gateway, "SHOP2", 1), ["order"]);
+        put_order(&gateway, "SHOP2", "second order");
+        put(&gateway, "NEWS%SHOP2", "beyond the limit", "");
+        assert_eq!(dead_letters(&gateway, 1)[0].0, Reason::Q_FULL, "{limits}");
+        assert_eq!(pull(&gateway, "SHOP2", 2), ["list", "second order"], "{limits}");
+    }
+}
+
+#[test]
+fn copy_that_returns_after_a_halt_displaces_nothing_at_the_next_member() {
+    let config = [LISTED, &class_with(ONE_MESSAGE)].concat();
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: &config, ..Layout::default() });
+    resume_with_full_queue(&shards[0], &shards[0], "--property mqe_replace=list");
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    // The limits are applied again when a queue is loaded from disk.
+    shards[1].stop().assert_success();
+    shards.restart(1);
+    assert_eq!(received(&shards[1], "SHOP2"), ["order", "list"]);
+}
+
+#[suite::postgres]
+#[test]
+fn copy_that_returns_after_a_halt_displaces_nothing_after_a_takeover() {
+    let cluster = Cluster::start(0);
+    let config = [LISTED, &class_with(ONE_MESSAGE)].concat();
+    let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, &config);
+    let mut nodes = Nodes::start_all(["a", "b"].map(node));
+    let first = nodes.active();
+    resume_with_full_queue(&nodes[first], &nodes[first], "");
+    nodes[first].destroy();
+    nodes[1 - first].wait_until(Role::Active);
+    assert_eq!(received(&nodes[1 - first], "SHOP2"), ["order", "list"]);
+}
+
+#[test]
+fn shop_that_asks_while_its_class_is_full_gets_a_running_rollout() {
+    let [list, order] = long_texts();
+    with_and_without_member(&class_with("total_bytes_max = 6000"), |hub, owner| {
+        add_shops(hub, 2);
+        let id = put_version(hub, "/all", &list, ONE_WAVE, 2);
+        let direct = replace_directly(hub, "SHOP2");
+        succeeds(hub, "devices add SHOP20", "");
+        put_order(hub, "SHOP20", &order);
+        end(hub, "cancel", &direct);
+
+        assert_eq!(wait_for_list(owner, "SHOP2"), [&*list]);
+        assert_eq!(received(owner, "SHOP1"), [&*list]);
+        wait_for_report(hub, &id, "/rollout/state", "completed");
+        assert_eq!(http::receive(owner, "SHOP20"), order);
+    });
+}
+
+#[test]
+fn rollback_reaches_connected_and_offline_shops_whose_class_is_full() {
+    with_and_without_member(&class_with("total_messages_max = 3"), |hub, owner| {
+        let shops = ["SHOP21", "SHOP22", "SHOP23"];
+        succeeds(hub, &format!("devices add {}", shops.join(" ")), "");
+        let good = put_version(hub, "/all", "good", CURRENT, 3);
+        let bad = put_version(hub, "/all", "bad", CURRENT, 3);
+        let mut connected = Client::connect_and_subscribe(owner, "SHOP21", QoS::AtLeastOnce);
+        let message = connected.expect_message("bad");
+        connected.send(Packet::PubAck(mqtt::PubAck::new(message.pkid, None)));
+        assert_eq!(pull(owner, "SHOP22", 1), ["bad"]);
+        assert_eq!(received(owner, "SHOP23"), ["bad"]);
+        wait_for_report(hub, &bad, "/counts/delivered", 3);
+        for shop in ["SHOP24", "SHOP25", "SHOP26"] {
+            succeeds(hub, &format!("devices add {shop}"), "");
+            assert_eq!(wait_for_list(owner, shop), ["bad"]);
+        }
+        for shop in ["SHOP24", "SHOP25", "SHOP26"] {
+            put_order(hub, shop, "order");
+        }
+
+        end(hub, "rollback", &bad);
+        connected.expect_message("good");
+        assert_eq!(pull(owner, "SHOP22", 1), ["good"]);
+        assert_eq!(wait_for_list(owner, "SHOP23"), ["good"]);
+        assert_eq!(received(owner, "SHOP24"), ["order", "good"]);
+        assert_eq!(report(hub, &good)["counts"]["dead_lettered"], 0);
+    });
+}
+
+#[test]
+fn new_copy_of_a_rollout_costs_no_message_in_its_queue_or_class() {
     let [list, order] = long_texts();
     let own_limits = POLICIES.map(|policy| (format!("bytes_max = 6000\n{policy}"), "SHOP2"));
     for (limits, buyer) in own_limits.into_iter().chain([("total_bytes_max = 6000".to_owned(), "SHOP20")]) {
@@ -52,7 +176,7 @@ fn new_copy_of_a_rollout_waits_for_room_in_its_queue_and_class() {
 }
 
 #[test]
-fn new_copy_waits_for_room_in_a_queue_that_is_on_disk() {
+fn new_copy_costs_no_message_in_a_queue_that_is_on_disk() {
     let [list, order] = long_texts();
     for policy in POLICIES {
         let mut gateway = start(&[LISTED, &class_with(&format!("bytes_max = 6000\n{policy}"))]);

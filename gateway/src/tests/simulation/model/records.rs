@@ -71,10 +71,7 @@ impl Model<'_> {
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
         let is_tracked = message.key.is_some() || message.wants_summary || message.result_seconds.is_some();
         let has_successor = self.has_successor(message, device);
-        let has_lacked_room =
-            !message.is_retained && self.may_be_refused_at_source(message) && self.is_named(device);
-        let may_stay_withdrawn =
-            self.may_be_halted(message) && (has_successor || self.may_expire(message) || has_lacked_room);
+        let may_stay_withdrawn = self.may_be_halted(message) && (has_successor || self.may_expire(message));
         let is_only_copy = self.repeats_at(message, device) == 0;
         let faults = [
             (

@@ -16,7 +16,7 @@ use store::{Batch, Id, UnitId};
 use super::Groups;
 use super::schedule::CopyingState;
 use crate::area::common::{DeviceNumber, EnqueueError, Notices, PendingReport};
-use crate::area::messages::{Mark, Messages, Outcome, Route, TraceEventKind, Transaction};
+use crate::area::messages::{Fit, Mark, Messages, Outcome, Route, TraceEventKind, Transaction};
 use crate::area::registry::{Recipient, Registry};
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -67,6 +67,7 @@ pub(crate) struct CopyStep<'a> {
     pub(crate) prepare: &'a mut dyn FnMut(&DeviceName, &mut DeviceMessage) -> CopyDecision,
     /// Whether devices are connected, whose requests wait for the step.
     pub(crate) is_busy: bool,
+    pub(crate) is_connected: &'a dyn Fn(DeviceNumber) -> bool,
     pub(crate) unit: UnitId,
     pub(crate) tx: &'a mut Transaction,
     pub(crate) registry: &'a Registry,
@@ -275,39 +276,36 @@ impl CopyStep<'_> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
-        if self.messages.is_copied_as_spare(member, self.original) {
-            self.decide_and_write(member, is_early)?;
-            self.messages.note_if_outranked_on_arrival(member, self.original);
-            self.messages.mark_served_as_spare(self.original, member.number);
+        let Self { now, original, registry, message, unit, .. } = *self;
+        if self.messages.is_copied_as_spare(member, original) {
+            self.decide_and_write(member, Route::Copy { original, is_early, is_exempt: false })?;
+            self.messages.note_if_outranked_on_arrival(member, original);
+            self.messages.mark_served_as_spare(original, member.number);
             return Ok(());
         }
-        if self.messages.count_if_covered(self.original, member.number, self.tx) {
+        if self.messages.count_if_covered(original, member.number, self.tx) {
             return Ok(());
         }
         // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
-        if let Some(outcome) = self.messages.obsolete_outcome(member, self.original) {
-            self.messages.note_if_outranked_on_arrival(member, self.original);
-            self.messages.skip_obsolete(self.original, member.number, outcome, self.tx);
+        if let Some(outcome) = self.messages.obsolete_outcome(member, original) {
+            self.messages.note_if_outranked_on_arrival(member, original);
+            self.messages.skip_obsolete(original, member.number, outcome, self.tx);
             return Ok(());
         }
-        if self.messages.postpone_if_full(
-            self.now,
-            (self.registry, member),
-            (self.original, self.message),
-            self.unit,
-        ) {
+        let is_ready = is_early || (self.is_connected)(member.number);
+        let fit = self.messages.fit_copy(now, (registry, member), (original, message), is_ready, unit);
+        if fit == Fit::Postponed {
             return Ok(());
         }
-        let repeat = self.messages.place_of_repeat(self.original, member.number);
-        self.decide_and_write(member, is_early)?;
-        self.messages.mark_served(self.original, member.number, repeat);
+        let repeat = self.messages.place_of_repeat(original, member.number);
+        self.decide_and_write(member, Route::Copy { original, is_early, is_exempt: fit == Fit::Exempt })?;
+        self.messages.mark_served(original, member.number, repeat);
         Ok(())
     }
 
-    fn decide_and_write(&mut self, member: &Recipient, is_early: bool) -> Result<(), Pause> {
+    fn decide_and_write(&mut self, member: &Recipient, route: Route) -> Result<(), Pause> {
         // Re-driving the copy from the dead-letter queue must not reach the whole group.
         let mut copy = self.message.clone().readdressed(&self.address, &member.name);
-        let route = Route::Copy { original: self.original, is_early };
         match (self.prepare)(&member.name, &mut copy) {
             CopyDecision::Store => self.write(member, &copy, route, None),
             CopyDecision::Refuse(reason) => self.write(member, &copy, route, Some(reason)),

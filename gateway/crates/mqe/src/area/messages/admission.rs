@@ -39,8 +39,9 @@ pub struct PayloadLimits {
 pub(crate) enum Route {
     /// From a source, a device or an operator. An overflow has a limit of its own.
     New { is_retry: bool, is_overflow: bool },
-    /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it.
-    Copy { original: Id, is_early: bool },
+    /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it. An exempt one
+    /// may exceed the limits of its device and class.
+    Copy { original: Id, is_early: bool, is_exempt: bool },
     /// From the previous gateway of a device that has moved here.
     Forwarded,
     /// With a device that is moving here.
@@ -98,6 +99,12 @@ impl Plan<'_> {
     /// Returns whether it is a dead letter that was cancelled or replaced, and is withdrawn as soon as it is stored.
     pub(crate) fn is_outdated(&self) -> bool {
         self.record.as_ref().is_some_and(|record| record.is_outdated)
+    }
+
+    /// Returns whether it may exceed the limits of its device and class, as a further copy of a version.
+    pub(super) fn is_exempt(&self) -> bool {
+        matches!(self.route, Route::Copy { is_exempt: true, .. })
+            || self.record.as_ref().is_some_and(|record| record.is_repeat())
     }
 
     /// Returns its position among the stored messages of its priority.

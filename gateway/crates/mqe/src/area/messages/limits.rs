@@ -96,6 +96,7 @@ impl Messages {
         // be enabled.
         if plan.route != Route::Moved
             && !plan.route.is_overflow()
+            && !plan.is_exempt()
             && !to.access_state().access.takes_messages()
         {
             return Err(EnqueueError::Disabled { device: to.name });
@@ -145,7 +146,7 @@ impl Messages {
         (original, message): (Id, &DeviceMessage),
         unit: UnitId,
     ) -> bool {
-        let route = Route::Copy { original, is_early: false };
+        let route = Route::Copy { original, is_early: false, is_exempt: false };
         match self.plan(now, (registry, to), (message, message.envelope()), route, Some(unit)) {
             Ok(plan) => plan.room.is_some_and(|room| room.exceeded.is_some()),
             Err(error) => matches!(
@@ -281,6 +282,9 @@ impl Messages {
         let limit_error =
             |freed: &Freed| self.device_limit_error(to, bytes, freed.device).or_else(|| class_error(freed));
         let mut room = Room { freed: self.freed(to, plan, &[]), ..Room::default() };
+        if plan.is_exempt() && bytes <= to.policy(&self.settings.classes).bytes_max {
+            return Ok(room);
+        }
         room.exceeded = limit_error(&room.freed);
         room.needs_expiry = room.exceeded.is_some() && self.may_expire_for_room(to, now);
         if room.needs_expiry {
@@ -368,7 +372,8 @@ impl Messages {
     pub(super) fn limited_usage(&self, number: DeviceNumber) -> Usage {
         let mailbox = &self.mailboxes[number];
         let messages = mailbox.message_count() + self.offloaded.waiting_count(number);
-        Usage { devices: 0, messages: messages as u64, bytes: mailbox.bytes }
+        let all = Usage { devices: 0, messages: messages as u64, bytes: mailbox.bytes };
+        all.minus(self.tracking.repeats_of(number))
     }
 
     /// Returns the lowest of the byte limits of a device, its class and the gateway.
@@ -392,7 +397,7 @@ impl Messages {
 
     fn class_limit_error(&self, to: &Recipient, bytes: u64, freed: Usage) -> Option<EnqueueError> {
         let class = &self.settings.classes.named[to.class()?];
-        let usage = self.totals.of(Category::of(to));
+        let usage = self.totals.of(Category::of(to)).minus(self.tracking.repeats_in_class(to.class()));
         let kept = usage.minus(freed);
         let is_full = kept.messages >= class.total_messages_max || kept.bytes + bytes > class.total_bytes_max;
         is_full.then(|| EnqueueError::ClassFull {

@@ -85,6 +85,7 @@ impl Messages {
         batch: &mut Batch,
     ) -> Result<(), RecoverError> {
         self.tracking.finish_recovery();
+        self.tracking.classify_repeats(registry);
         let owned = || {
             recovered
                 .messages
@@ -138,8 +139,8 @@ impl Messages {
         }
         self.recover_unread_letters(recovered, &mut tx)?;
         self.recover_kept(&mut tx);
-        self.record_identity(batch.start(), &mut tx);
         self.expiry.delay_first_sweep(self.now.instant + self.settings.sweep_every);
+        self.record_identity(batch.start(), &mut tx);
         self.commit(tx, batch);
         Ok(())
     }

@@ -146,6 +146,7 @@ impl Messages {
         self.totals.all = Usage::default();
         self.totals.by_category.clear();
         self.totals.in_transit.clear();
+        self.tracking.classify_repeats(registry);
         for recipient in registry.iter() {
             self.totals.change(recipient, self.usage(recipient.number), Usage::plus);
         }

@@ -22,6 +22,7 @@ mod record;
 mod records;
 mod refused;
 mod releases;
+mod repeats;
 mod replace;
 mod requests;
 mod results;
@@ -56,10 +57,10 @@ pub use kept::{KeptMessage, KeptStats};
 pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
 use rank::PutTimes;
-pub(crate) use reconcile::Need;
 use reconcile::RepeatedCopies;
 pub use reconcile::RepeatsElsewhere;
 pub use reconcile::{Difference, RollbackCounts, Stuck, StuckSearch, VersionStanding};
+pub(crate) use reconcile::{Fit, Need};
 pub(super) use record::LAST_ID;
 use record::Record;
 pub use record::{CopyCounts, CopyRef, CopyState};
@@ -120,10 +121,8 @@ pub(crate) struct Tracking {
     repeated_elsewhere: Vec<RepeatsElsewhere<DeviceNumber>>,
     /// The owed versions whose last copies matched no subscription of their devices' connections.
     unmatched: BTreeSet<(DeviceNumber, Version)>,
-    /// For each running rollout, a device that is owed it and has found its queue empty since the last release.
-    requested: BTreeMap<Version, DeviceNumber>,
-    /// For each running rollout, all devices that have done that.
-    requesters: BTreeMap<Version, BTreeSet<DeviceNumber>>,
+    /// The running rollouts for which a device that is owed a copy has found its queue empty since their last release.
+    requested: BTreeSet<Version>,
     /// The last put that was older than a version which had arrived before it, and that version.
     outranked: Option<(MsgId, MsgId)>,
     is_outranked_reported: bool,

@@ -144,6 +144,7 @@ impl Area {
             message: shortened.as_ref().unwrap_or(message),
             prepare,
             is_busy,
+            is_connected: &|number| self.sessions.link(number).is_some(),
             unit,
             tx: &mut tx,
             registry: &self.registry,

@@ -49,6 +49,9 @@ pub(super) struct Extras {
     /// Whether its cancelled copies were withdrawn by a halt, and so still belong to their wave.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_halted: bool,
+    /// Whether its copies are repeats: see the `repeats` module.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_repeat: bool,
     /// Whether it is a wave for all members here, of which one has had the message already.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_omitted: bool,

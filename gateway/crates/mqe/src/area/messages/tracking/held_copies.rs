@@ -49,6 +49,7 @@ impl Record {
         extras.version = other.version();
         extras.wave = other.wave();
         extras.continues_retry = other.is_retry();
+        extras.is_repeat = other.is_repeat();
         extras.is_overtaken |= other.extras.as_ref().is_some_and(|other| other.is_overtaken);
     }
 }

@@ -558,6 +558,7 @@ impl Messages {
         let copy =
             DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
+        self.tracking.records.repeats.classify(to);
         self.tracking.hide_if_retried(record, to.number);
         if let Some(outcome) = obsolete {
             if is_new {

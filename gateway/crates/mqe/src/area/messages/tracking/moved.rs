@@ -52,6 +52,7 @@ impl Tracking {
             address,
             is_early: record.is_early(),
             is_retry: record.is_retry(),
+            is_repeat: record.is_repeat(),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.part_reply(at, record).is_some(),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
@@ -72,6 +73,7 @@ impl Tracking {
                 record.version(),
                 record.wave(),
                 record.is_retry(),
+                record.is_repeat(),
                 record.result_s(),
                 record.is_summarized(),
             );
@@ -126,6 +128,9 @@ impl Messages {
             extras.version = Some(Version(version));
             extras.wave = wave;
             extras.continues_retry = moved.is_retry;
+        }
+        if moved.is_repeat {
+            record.extras.get_or_insert_default().is_repeat = true;
         }
         if is_summarized {
             record.extras.get_or_insert_default().is_summarized = true;

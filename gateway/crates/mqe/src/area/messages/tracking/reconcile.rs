@@ -44,6 +44,17 @@ pub(crate) enum Need {
     WhenIdle,
 }
 
+/// How the limits of a member and its class apply to its copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fit {
+    /// As to any message.
+    Limited,
+    /// Not at all.
+    Exempt,
+    /// No copy is made until the member's queue is empty, because it would displace a message or be refused.
+    Postponed,
+}
+
 impl CopyState {
     /// Returns whether the copy has gone without a decision about its device.
     pub(super) fn has_lapsed(self) -> bool {
@@ -119,7 +130,13 @@ impl Tracking {
 
     /// Returns whether a device waits for another release of a rollout.
     pub(super) fn is_requested(&self, version: Version) -> bool {
-        self.requested.get(&version).is_some_and(|number| self.mark(version, *number) == Mark::Owed)
+        self.requested.contains(&version)
+    }
+
+    /// Returns whether a device holds a version with a record's key that has been rolled back.
+    fn holds_recalled(&self, record: &Record, number: DeviceNumber) -> bool {
+        let held = Subject::of(record).and_then(|subject| self.versions.held(subject.key, number));
+        held.is_some_and(|(_, head)| head.is_recalled)
     }
 
     /// Returns whether a device holds a later version than a message whose id says nothing about its age.
@@ -176,33 +193,39 @@ impl Messages {
                     .is_some_and(|id| self.obsolete_outcome(device, id).is_none())
         };
         let wanted = Vec::from_iter(tracking.running_versions().map(|(_, it)| it).filter(is_wanted));
-        for version in wanted {
-            self.tracking.requested.insert(version, device.number);
-            self.tracking.requesters.entry(version).or_default().insert(device.number);
-        }
+        self.tracking.requested.extend(wanted);
     }
 
-    /// Leaves a version with a key owed if its device has had a copy before, and has no room for another. Returns whether it did.
-    ///
-    /// A device that has asked with an empty queue cannot make room, so its copy is refused, which `status` shows.
-    pub(crate) fn postpone_if_full(
+    /// Decides how the limits apply to a member's copy, and leaves the version owed if that is postponed. A further copy of a version,
+    /// or one that a rollback makes, costs no other message. `is_ready` says whether the member is connected or has just asked.
+    pub(crate) fn fit_copy(
         &mut self,
         now: Now,
         (registry, to): (&Registry, &Recipient),
         (original, message): (Id, &DeviceMessage),
+        is_ready: bool,
         unit: UnitId,
-    ) -> bool {
-        let keyed = self.tracking.records.get(original).filter(|record| record.key.is_some());
-        let version = keyed.and_then(Record::version).filter(|it| self.tracking.is_counted(*it, to.number));
-        let Some(version) = version else { return false };
-        let has_asked = self.reports.is_kept(original)
-            || self.tracking.requesters.get(&version).is_some_and(|it| it.contains(&to.number));
-        let is_postponed = !(has_asked && self.limited_usage(to.number).messages == 0)
-            && self.lacks_room_for(now, (registry, to), (original, message), unit);
-        if is_postponed {
-            self.tracking.versions.set_mark(version, to.number, Mark::Owed);
+    ) -> Fit {
+        let Some(record) = self.tracking.records.get(original) else { return Fit::Limited };
+        let Some(version) = record.version() else { return Fit::Limited };
+        let is_counted = self.tracking.is_counted(version, to.number);
+        let is_going_back =
+            || self.reports.is_kept(original) && self.tracking.holds_recalled(record, to.number);
+        if !is_counted && !is_going_back() {
+            return Fit::Limited;
         }
-        is_postponed
+
+        // Such a device takes the copy at once, and can do nothing to free space in its class.
+        let is_idle = is_ready && self.limited_usage(to.number).messages == 0;
+        if record.is_repeat() || is_idle {
+            Fit::Exempt
+        } else if self.lacks_room_for(now, (registry, to), (original, message), unit) {
+            self.tracking.versions.set_mark(version, to.number, Mark::Owed);
+            self.tracking.versions.change_reminders(version, to.number, |it| it.is_uncounted |= !is_counted);
+            Fit::Postponed
+        } else {
+            Fit::Limited
+        }
     }
 
     /// Returns the next to copy of the current messages that a device lacks: the latest with its key that would be delivered.

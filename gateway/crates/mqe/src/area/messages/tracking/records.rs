@@ -9,6 +9,7 @@ use store::{Commit, Id};
 use super::extras::Extras;
 use super::overflow::Overflow;
 use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record, read_id};
+use super::repeats::Repeats;
 use super::replace::Slot;
 use crate::area::common::{DeviceNumber, keys};
 use crate::slots::SlotSet;
@@ -37,6 +38,7 @@ pub(super) struct Records {
     /// The copies whose result is awaited, by their deadline in Unix seconds.
     pub(super) deadlines: BTreeSet<(u32, CopyRef)>,
     pub(super) overflow: Overflow,
+    pub(super) repeats: Repeats,
     /// Whether the store has the key that older programs refuse.
     pub(super) has_extras_key: bool,
     /// Deleted records that still have stored copies. The record is `None` after a restart.
@@ -307,6 +309,7 @@ impl Records {
         self.changed_chunks.insert(*first);
         self.index(at, before, false);
         self.index(at, after, true);
+        self.repeats.forget_if_empty(before.number);
     }
 
     /// Adds the changes to `commit`, and passes each record whose own fields have changed to `on_changed`.
@@ -415,6 +418,9 @@ impl Records {
                 .for_each(|due| set_member(&mut self.deadlines, (due, at), is_added));
         }
         if let Some(extras) = record.extras.as_ref().filter(|_| copy.state.is_pending()) {
+            if extras.is_repeat {
+                self.repeats.count(copy.number, copy.length, is_added);
+            }
             if let Some(shared) = extras.shared_overflow {
                 // The first and the last pending copy account for the body.
                 let others = totals.counts[CopyState::Waiting] + totals.counts[CopyState::InDoubt]

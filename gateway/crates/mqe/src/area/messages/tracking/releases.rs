@@ -14,7 +14,7 @@ use super::record::{CopyRef, LAST_ID, Origin, Record};
 use super::requests::reply_envelope;
 use super::versions::{Head, Subject};
 use crate::area::common::{
-    Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
+    Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
 use crate::area::messages::Messages;
 use crate::area::messages::admission::Plan;
@@ -215,6 +215,7 @@ impl Messages {
             extras.wave = release.wave;
             extras.selection = Some(selection);
             extras.is_retained = is_retained;
+            extras.is_repeat = release.audience == Audience::Percent(0);
             extras.counts_as_put =
                 release.counts_as_put.or(extras.counts_as_put).filter(|it| *it != record.put_at);
             extras.unreleased = release.unreleased;
@@ -240,7 +241,14 @@ impl Messages {
     /// Applies what a release or an ordinary group message does besides making copies.
     pub(super) fn apply_release(&mut self, record: &Record, release: Option<&Release>, tx: &mut Transaction) {
         if let Some(&Release {
-            version, wave, is_running, is_halted, is_blameless, replaces_current, ..
+            version,
+            audience,
+            wave,
+            is_running,
+            is_halted,
+            is_blameless,
+            replaces_current,
+            ..
         }) = release
         {
             let held_as = if version == Version::of_arrival(record.msg_id) {
@@ -265,9 +273,9 @@ impl Messages {
             {
                 self.tracking.versions.supersede(version, record, self.now.wall_ms);
             }
-            self.tracking.requested.remove(&version);
-            if !is_running {
-                self.tracking.requesters.remove(&version);
+            // A retry makes none of the copies that are owed.
+            if audience != Audience::Failed {
+                self.tracking.requested.remove(&version);
             }
             if is_halted {
                 self.tracking.halting.insert(version, CopyRef::MIN);
