@@ -1,6 +1,7 @@
 //! A shop that has missed a list gets it while that is possible, and stays named whatever else is sent.
 
 use super::replaced::{ONE_WAVE, end};
+use super::rollback::{reject_next, wait_until_behind};
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, WAVES, put_version, received};
 use super::*;
@@ -101,10 +102,7 @@ fn shop_that_asks_gets_a_running_rollout_whose_replacement_has_gone() {
             let send = "gw send SHOP2 PRICES --empty --expiry 1s --property mqe_replace=list --json";
             let sent: Value =
                 serde_json::from_str(&crate::inputs::assert_shell(hub, send, true, "")).unwrap();
-            wait_for_report(hub, sent["message_id"].as_str().unwrap(), "/copies", 1);
-            // Only the shop's poll notices the expiry, and an earlier poll would receive the message.
-            let expiry = SystemTime::now() + Duration::from_millis(1_200);
-            wait::until("the expiry", TIMEOUT, || (SystemTime::now() > expiry).then_some(()));
+            wait_for_report(hub, sent["message_id"].as_str().unwrap(), "/counts/expired", 1);
             assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
 
             assert_eq!(received(owner, "SHOP3"), ["list"]);
@@ -157,4 +155,51 @@ fn status_counts_and_finds_the_shops_that_are_behind_in_a_large_fleet() {
     gateway.wait_until_problem(&format!("message {first} has not reached 1202 devices (NORTH1, NORTH10, "));
     put_version(&gateway, "/north", "regional", CURRENT, 1_200);
     gateway.wait_until_problem(&format!("message {first} has not reached 2 devices (SOUTH1, SOUTH2)"));
+}
+
+/// Leaves SHOP1 to SHOP3 without an unfinished rollout that a bad list has replaced. SHOP1 takes that list, and SHOP2 rejects it.
+/// Returns the MsgIds of the rollout and of the bad list.
+fn take_bad_list_in_place_of_a_rollout(hub: &Service, owner: &Service, options: &str) -> [String; 2] {
+    add_shops(hub, 4);
+    succeeds(hub, "groups add pilot SHOP3", "");
+    put_version(hub, "/all", "good", CURRENT, 4);
+    let missed = put_version(hub, "/all", "missed", options, 3);
+    let bad = put_version(hub, "/all", "bad", CURRENT, 4);
+    assert_eq!(["SHOP1", "SHOP4"].map(|shop| received(owner, shop)), [["bad"], ["bad"]]);
+    reject_next(owner, "SHOP2");
+    // A further list makes the gateway forget each shop's copies of the others.
+    end(hub, "rollback", &put_version(hub, "/all", "worse", CURRENT, 4));
+    wait_for_report(hub, &bad, "/is_current", true);
+    [missed, bad]
+}
+
+#[test]
+fn shop_that_has_taken_a_bad_list_is_named_for_a_missed_rollout_after_the_rollback() {
+    for options in [WAVES, "--property mqe_waves=pilot,100%"] {
+        with_and_without_member("", |hub, owner| {
+            let [missed, bad] = take_bad_list_in_place_of_a_rollout(hub, owner, options);
+            end(hub, "rollback", &bad);
+            let problem = format!("message {missed} has not reached 3 devices (SHOP1, SHOP2, SHOP3)");
+            hub.wait_until_problem(&problem);
+            assert_eq!(["SHOP1", "SHOP4"].map(|shop| received(owner, shop)), [["good"], ["good"]]);
+            hub.wait_until_problem(&problem);
+
+            end(hub, "cancel", &missed);
+            for shop in ["SHOP2", "SHOP3"] {
+                assert_eq!(received(owner, shop), ["good"]);
+            }
+            wait_until_behind(hub, &json!([]));
+        });
+    }
+}
+
+#[test]
+fn shop_that_has_taken_a_bad_list_is_named_for_a_missed_rollout_at_its_next_member() {
+    let shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let hub = &shards[0];
+    let [missed, bad] = take_bad_list_in_place_of_a_rollout(hub, hub, WAVES);
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    end(hub, "rollback", &bad);
+    hub.wait_until_problem(&format!("M1: message {missed} has not reached 3 devices (SHOP1, SHOP2, SHOP3)"));
 }

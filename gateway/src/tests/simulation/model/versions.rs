@@ -89,23 +89,26 @@ impl<'a> Model<'a> {
     }
 
     /// Returns whether the gateway says in the end that a till is behind.
-    pub(super) fn is_named(&self, device: usize) -> bool {
+    fn is_named(&self, device: usize) -> bool {
         let is_named = |event: &Event| matches!(event, Event::Standing { device: own, difference: Some(_), .. } if *own == device);
         self.global.iter().any(|entry| is_named(&entry.event))
     }
 
-    /// Checks that a till is named if its copy of a version was replaced or dropped, and it has got no later message either.
+    /// Checks that a till is named if its copy of a version was replaced or dropped, and it has got no later message either. One that
+    /// was rolled back does not count.
     fn check_not_forgotten(&mut self, device: usize) {
         let may_leave = self.global.iter().any(|entry| entry.event == Event::LeaveRequested { device });
         if self.is_named(device) || may_leave {
             return;
         }
-        let read = self.read_versions(device);
+        let mut standing = Vec::from_iter(self.versions_for(device));
+        standing.retain(|it| self.count(it, &Event::RolledBack) == 0);
+        let mut read = self.read_versions(device);
+        read.retain(|it| self.count(it, &Event::RolledBack) == 0);
         for version in self.scenario.versions().filter(|it| it.is_retained || it.has_waves) {
             let has_expiry = version.expiry.is_some() || version.exit == ExitAction::SetExpiry;
             let is_wanted = !self.may_be_cancelled(version) && !has_expiry && !self.may_be_halted(version);
-            let mut successors =
-                self.versions_for(device).filter(|it| !self.is_certainly_before(it, version));
+            let mut successors = standing.iter().filter(|it| !self.is_certainly_before(it, version));
             let is_forgotten = is_wanted
                 && ["replaced", "expired", "discarded"]
                     .iter()

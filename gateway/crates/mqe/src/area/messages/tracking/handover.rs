@@ -7,7 +7,7 @@ use store::{Batch, Id, NewMessage};
 use super::Tracking;
 use super::extras::Extras;
 use super::intake::NewRecord;
-use super::marks::{Bits, Mark, Receipt, Reminders};
+use super::marks::{Bits, Caveat, Mark, Receipt, Reminders};
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
@@ -35,12 +35,15 @@ const RESULT: u8 = 1;
 const UNCOUNTED_RESULT: u8 = 2;
 /// A superseded version that the device has missed, and that its new member may not know. Version 0.1.14 cannot read it.
 const MISSED: u8 = 3;
+/// The same for a version with [`Caveat::PassedOver`].
+const PASSED_OVER: u8 = 4;
 
 /// A device's state in the delivery records of its previous gateway.
 #[derive(Default)]
 pub(crate) struct ImportedDeliveries {
     versions: Vec<(Version, Head, u8)>,
     missed: Vec<(Version, Head)>,
+    passed_over: Vec<Version>,
     results: Vec<(NewRecord, DeviceCopy)>,
 }
 
@@ -51,9 +54,10 @@ impl ImportedDeliveries {
             if kind == MARK {
                 let version = Version(bytes.try_get_u64().ok()?);
                 imported.versions.push((version, Head::read(&mut bytes)?, bytes.try_get_u8().ok()?));
-            } else if kind == MISSED {
+            } else if kind == MISSED || kind == PASSED_OVER {
                 let version = Version(bytes.try_get_u64().ok()?);
                 imported.missed.push((version, Head::read_whole(&mut bytes)?));
+                imported.passed_over.extend((kind == PASSED_OVER).then_some(version));
             } else {
                 let result = StoredResult(bytes.try_get_u32().ok()?);
                 let copy = DeviceCopy {
@@ -188,8 +192,9 @@ impl Messages {
         for (version, head) in tracking.versions.iter().filter(|_| tracking.is_sharded) {
             let mark = tracking.versions.mark(version, number);
             let receipt = tracking.versions.receipt(version, number);
-            if mark == Mark::Owed && head.is_superseded && !tracking.has_older_reader {
-                out.put_u8(MISSED);
+            let is_passed_over = tracking.versions.caveat(version, number) == Caveat::PassedOver;
+            if (is_passed_over || mark == Mark::Owed && head.is_superseded) && !tracking.has_older_reader {
+                out.put_u8(if is_passed_over { PASSED_OVER } else { MISSED });
                 out.put_u64(version.0);
                 head.write_whole(&mut out);
             }
@@ -264,6 +269,9 @@ impl Messages {
             if bits & IS_IN_DOUBT != 0 {
                 self.tracking.versions.set_in_doubt(version, to.number);
             }
+        }
+        for version in imported.passed_over {
+            self.tracking.versions.pass_over(version, to.number);
         }
         for (version, ..) in imported.versions {
             self.tracking.take_back_if_recalled(version, to.number);

@@ -10,7 +10,7 @@ use crate::area::common::{DeviceNumber, Version, keys};
 const CHUNK: u32 = 512;
 /// The number of chunks for each kind of value. Version 0.1.14 takes the later kinds for the marks of devices that cannot exist.
 const CHUNKS_PER_KIND: u32 = 1 << 30;
-/// The kinds of value: marks, reminders, receipts and doubts.
+/// The kinds of value: marks, reminders, receipts and caveats.
 const KINDS: usize = 4;
 /// The lower bit of each pair in a byte.
 const LOW_BITS: u8 = 0b0101_0101;
@@ -51,9 +51,15 @@ pub(super) struct Reminders {
     pub(super) is_uncounted: bool,
 }
 
-/// Whether the device may have the version all the same, because its copy was sent, and then given up without an answer.
+/// What a rollback must know beyond the mark and the receipt. The order is part of the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Doubt(pub(super) bool);
+pub(super) enum Caveat {
+    None,
+    /// The device may have the version all the same, because its copy was sent, and then given up without an answer.
+    InDoubt,
+    /// The device was owed the version, and counts as served only because of a later one, which may be rolled back.
+    PassedOver,
+}
 
 /// A value of two bits that is stored for each version and device.
 pub(super) trait Bits: Copy {
@@ -85,12 +91,12 @@ impl Bits for Receipt {
     }
 }
 
-impl Bits for Doubt {
+impl Bits for Caveat {
     const KIND: usize = 3;
-    const ALL: [Self; 4] = [Self(false), Self(true), Self(false), Self(true)];
+    const ALL: [Self; 4] = [Self::None, Self::InDoubt, Self::PassedOver, Self::None];
 
     fn bits(self) -> u8 {
-        self.0.into()
+        self as u8
     }
 }
 

@@ -7,7 +7,7 @@ use store::{Id, UnitId};
 use super::Tracking;
 use super::extras::{Kept, Selection};
 use super::intake::{NewRecord, Staged};
-use super::marks::Mark;
+use super::marks::{Caveat, Mark};
 use super::options::{Options, is_wave_option};
 use super::rank::was_put_after;
 use super::record::{CopyRef, LAST_ID, Origin, Record};
@@ -268,9 +268,11 @@ impl Messages {
                 head.subject = head.subject.or(Subject::of(record));
             });
             let is_final = |head: Head| head.is_abandoned() || head.has_completed && !head.is_retained;
-            if self.tracking.versions.get(version).is_some_and(is_final)
-                && self.tracking.is_owed_to_any(version)
-            {
+            let may_be_missed = || {
+                self.tracking.is_owed_to_any(version)
+                    || self.tracking.versions.devices_with(version, Caveat::PassedOver).next().is_some()
+            };
+            if self.tracking.versions.get(version).is_some_and(is_final) && may_be_missed() {
                 self.tracking.versions.supersede(version, record, self.now.wall_ms);
             }
             // A retry makes none of the copies that are owed.

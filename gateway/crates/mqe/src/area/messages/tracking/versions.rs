@@ -7,7 +7,7 @@ use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Commit;
 
-use super::marks::{Bits, Doubt, Mark, Marks, Receipt, Reminders, head_key};
+use super::marks::{Bits, Caveat, Mark, Marks, Receipt, Reminders, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
 use super::records::set_member;
@@ -194,7 +194,7 @@ impl Versions {
         let offered = self.heads.iter().filter(|(_, head)| head.is_offered());
         self.owing.extend(offered.flat_map(|(version, _)| self.marks.with(*version, Mark::Owed)));
         let doubted =
-            self.by_key.iter().filter(|(.., it)| self.marks.with(*it, Doubt(true)).next().is_some());
+            self.by_key.iter().filter(|(.., it)| self.marks.with(*it, Caveat::InDoubt).next().is_some());
         self.doubted.extend(doubted.map(|(key, _, version)| (*key, *version)));
     }
 
@@ -365,6 +365,9 @@ impl Versions {
     pub(super) fn set_mark(&mut self, version: Version, number: DeviceNumber, mark: Mark) {
         if self.heads.contains_key(&version) {
             self.marks.set(version, number, mark);
+            if self.caveat(version, number) == Caveat::PassedOver {
+                self.marks.set(version, number, Caveat::None);
+            }
             self.owing.extend((mark == Mark::Owed).then_some(number));
         }
     }
@@ -388,13 +391,24 @@ impl Versions {
     }
 
     pub(super) fn is_in_doubt(&self, version: Version, number: DeviceNumber) -> bool {
-        self.marks.get::<Doubt>(version, number).0
+        self.caveat(version, number) == Caveat::InDoubt
+    }
+
+    pub(super) fn caveat(&self, version: Version, number: DeviceNumber) -> Caveat {
+        self.marks.get(version, number)
+    }
+
+    /// Records that only a later version stands for one that a device was owed, until its mark changes. A doubt takes precedence.
+    pub(super) fn pass_over(&mut self, version: Version, number: DeviceNumber) {
+        if self.heads.contains_key(&version) && !self.is_in_doubt(version, number) {
+            self.marks.set(version, number, Caveat::PassedOver);
+        }
     }
 
     /// Records that a device may have a version, until it confirms any message with that key.
     pub(super) fn set_in_doubt(&mut self, version: Version, number: DeviceNumber) {
         if let Some(subject) = self.get(version).and_then(|head| head.subject) {
-            self.marks.set(version, number, Doubt(true));
+            self.marks.set(version, number, Caveat::InDoubt);
             self.doubted.insert((subject.key, version));
         }
     }
@@ -417,7 +431,9 @@ impl Versions {
     /// Records the last message with a key that a device has confirmed. That need not be a version.
     pub(super) fn set_held(&mut self, key: Key, number: DeviceNumber, version: Option<Version>) {
         for (_, doubted) in self.doubted.range((key, Version(0))..=(key, Version(u64::MAX))) {
-            self.marks.set(*doubted, number, Doubt(false));
+            if self.is_in_doubt(*doubted, number) {
+                self.marks.set(*doubted, number, Caveat::None);
+            }
         }
         if let Some((earlier, _)) = self.held(key, number) {
             let is_void = self.mark(earlier, number) == Mark::Unserved;

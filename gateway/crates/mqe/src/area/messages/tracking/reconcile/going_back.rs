@@ -10,7 +10,7 @@ use crate::area::common::{DeviceNumber, TrackingError, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
-use crate::area::messages::tracking::marks::{Doubt, Mark, Receipt};
+use crate::area::messages::tracking::marks::{Caveat, Mark, Receipt};
 use crate::area::messages::tracking::record::{CopyRef, FIRST_ID, Origin, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::{Head, Subject};
@@ -53,8 +53,21 @@ impl Tracking {
         }
     }
 
+    /// Makes the versions owed again that a device has missed, and for which the one that is rolled back has stood.
+    fn uncover_passed_over(&mut self, subject: Subject, number: DeviceNumber) {
+        let is_passed_over = |(older, head): &(Version, Head)| {
+            self.versions.caveat(*older, number) == Caveat::PassedOver && head.put_time() <= subject.put_time
+        };
+        for (older, _) in Vec::from_iter(self.versions.owable_with(subject.key, false).filter(is_passed_over))
+        {
+            self.versions.set_mark(older, number, Mark::Owed);
+            self.versions.set_receipt_unless_held(older, number, Receipt::None);
+        }
+    }
+
     /// Lets a device have the older versions of other groups, which its stopped copy of this one has covered.
     fn uncover_rivals(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
+        self.uncover_passed_over(subject, number);
         let is_covered = |(rival, head): &(Version, Head)| {
             self.versions.receipt(*rival, number) == Receipt::Stopped
                 && head
@@ -75,6 +88,7 @@ impl Tracking {
 
     fn take_back(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
         self.void(version, number);
+        self.uncover_passed_over(subject, number);
         let in_use = self.versions.in_use_with(subject.key, false);
         for (older, head) in Vec::from_iter(in_use.filter(|(_, it)| it.put_time() <= subject.put_time)) {
             if head.is_current || head.is_previous {
@@ -134,7 +148,7 @@ impl Messages {
             let concerned = versions
                 .devices_with(version, Receipt::Held)
                 .chain(versions.devices_with(version, Receipt::Stopped))
-                .chain(versions.devices_with(version, Doubt(true)));
+                .chain(versions.devices_with(version, Caveat::InDoubt));
             for number in Vec::from_iter(concerned) {
                 self.tracking.take_back_if_recalled(version, number);
             }

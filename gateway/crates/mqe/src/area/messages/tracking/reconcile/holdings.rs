@@ -115,12 +115,19 @@ impl Tracking {
         };
         let owable = self.versions.owable_with(Slot::new(number, record).key(), any_key);
         let receipt = if state == CopyState::Delivered { Receipt::None } else { Receipt::Stopped };
-        for (version, _) in Vec::from_iter(owable.filter(is_covered)) {
+        let can_be_rolled_back = record.version().is_some();
+        for (version, head) in Vec::from_iter(owable.filter(is_covered)) {
+            // A rollback gives a device the versions that have been current in any case.
+            let is_passed_over =
+                can_be_rolled_back && !head.was_current && self.mark(version, number) == Mark::Owed;
             if !self.is_counted(version, number) {
                 self.versions.change_reminders(version, number, |it| it.is_uncounted = true);
             }
             self.versions.set_mark(version, number, Mark::Served);
             self.versions.set_receipt_unless_held(version, number, receipt);
+            if is_passed_over {
+                self.versions.pass_over(version, number);
+            }
         }
     }
 
