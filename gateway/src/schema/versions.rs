@@ -116,7 +116,7 @@ fn describe(difference: Difference) -> (&'static str, &'static str) {
     match difference {
         Difference::Dropped => (
             "dropped",
-            "its copy was dropped; it gets another once its queue is empty, or with the next wave",
+            "its copy was dropped; it gets another when it asks for messages, or with the next wave",
         ),
         Difference::Failed => ("failed", "it has reported a failure, or no result in time"),
         Difference::Stopped => (

@@ -86,8 +86,8 @@ pub struct MovedRecord {
     pub(crate) is_early: bool,
     /// Whether the copy was sent again after a failure.
     pub(crate) is_retry: bool,
-    /// Whether a rollout has made the copy again, so that it does not count towards the limits of its device and class.
-    pub(crate) is_repeat: bool,
+    /// Whether the copy does not count towards the limits of its device and class.
+    pub(crate) is_exempt: bool,
     /// The version of a retained message or rollout, with the index of the copy's wave.
     pub(crate) version: Option<(u64, Option<u8>)>,
     /// The result that the device has reported before its confirmation.
@@ -274,7 +274,7 @@ impl MovedRecord {
             | u8::from(self.awaits_summary) << 1
             | u8::from(self.is_early) << 2
             | u8::from(self.is_retry) << 3
-            | u8::from(self.is_repeat) << 4;
+            | u8::from(self.is_exempt) << 4;
         let value = Value::Bytes([&[flags], self.address.trimmed()].concat().into());
         let Ok(mut fields) = Fields::from_bytes(&envelope) else { return envelope };
         if let Some((version, wave)) = self.version {
@@ -314,7 +314,7 @@ impl MovedRecord {
             awaits_summary: flags & 2 != 0,
             is_early: flags & 4 != 0,
             is_retry: flags & 8 != 0,
-            is_repeat: flags & 16 != 0,
+            is_exempt: flags & 16 != 0,
             version,
             result,
         })

@@ -103,6 +103,73 @@ fn copy_that_returns_after_a_halt_displaces_nothing_after_a_takeover() {
 }
 
 #[test]
+fn correction_and_orders_take_only_their_own_places_beside_a_copy_that_did_not_fit() {
+    for (limits, address) in [(ONE_MESSAGE, "/all"), ("messages_max = 1", "SHOP2"), (ONE_IN_CLASS, "/all")] {
+        with_and_without_member(&class_with(limits), |hub, owner| {
+            resume_with_full_queue(hub, owner, RETAIN);
+            let copies = if address == "/all" { 2 } else { 1 };
+            let correction = put_version(hub, address, "correction", "", copies);
+            wait_for_report(hub, &correction, "/counts/waiting", copies);
+            assert_eq!(http::receive(owner, "SHOP2"), "order", "{limits}");
+
+            put_order(hub, "SHOP2", "second order");
+            assert_eq!(received(owner, "SHOP2"), ["correction", "second order"], "{limits}");
+        });
+    }
+}
+
+#[test]
+fn copy_that_did_not_fit_is_not_displaced() {
+    let gateway = start(&[LISTED, &class_with(ONE_MESSAGE)]);
+    resume_with_full_queue(&gateway, &gateway, "");
+    for key in ["first", "second"] {
+        let news = put(&gateway, "NEWS%SHOP2", key, &format!("--property mqe_replace={key}"));
+        wait_for_report(&gateway, &news, "/counts/waiting", 1);
+    }
+    assert_eq!(received(&gateway, "SHOP2"), ["list", "second"]);
+}
+
+#[test]
+fn retry_and_resend_cost_a_full_shop_no_order() {
+    for limits in [ONE_MESSAGE, "messages_max = 1"] {
+        with_and_without_member(&class_with(limits), |hub, owner| {
+            add_shops(hub, 2);
+            let id = put_version(hub, "/all", "list", &format!("{CURRENT} {ONE_WAVE} {RESULT}"), 2);
+            for (shop, result) in [("SHOP1", "applied"), ("SHOP2", "failed")] {
+                http::receive(owner, shop);
+                assert_eq!(report_result(owner, shop, &id, result), 204);
+            }
+            wait_for_report(hub, &id, "/rollout/state", "paused");
+
+            for command in [format!("retry {id}"), "resend SHOP2".to_owned()] {
+                put_order(hub, "SHOP2", "order");
+                succeeds(hub, &format!("deliveries {command}"), "");
+                wait_until_waiting(hub, &id, &["SHOP2"]);
+                let mut texts = received(owner, "SHOP2");
+                texts.sort();
+                assert_eq!(texts, ["list", "order"], "{command}");
+                assert_eq!(report_result(owner, "SHOP2", &id, "applied"), 204);
+                wait_for_report(hub, &id, "/is_current", true);
+            }
+        });
+    }
+}
+
+#[test]
+fn shop_whose_queue_is_never_empty_gets_a_current_list_that_was_displaced() {
+    let gateway = start(&[LISTED, &class_with(ONE_MESSAGE)]);
+    add_shops(&gateway, 2);
+    let list = put_version(&gateway, "/all", "list", CURRENT, 2);
+    put_order(&gateway, "SHOP2", "order");
+    wait_for_report(&gateway, &list, "/counts/discarded", 1);
+
+    // The order matches no subscription, and so stays in the queue.
+    let mut shop = Client::connect(&gateway, mqtt::connect("SHOP2", false), false);
+    shop.subscribe("devices/SHOP2/in/PRICES", QoS::AtLeastOnce);
+    shop.expect_message("list");
+}
+
+#[test]
 fn shop_that_asks_while_its_class_is_full_gets_a_running_rollout() {
     let [list, order] = long_texts();
     with_and_without_member(&class_with("total_bytes_max = 6000"), |hub, owner| {
@@ -145,8 +212,10 @@ fn rollback_reaches_connected_and_offline_shops_whose_class_is_full() {
         connected.expect_message("good");
         assert_eq!(pull(owner, "SHOP22", 1), ["good"]);
         assert_eq!(wait_for_list(owner, "SHOP23"), ["good"]);
-        assert_eq!(received(owner, "SHOP24"), ["order", "good"]);
-        assert_eq!(report(hub, &good)["counts"]["dead_lettered"], 0);
+        assert_eq!(received(owner, "SHOP24"), ["good", "order"]);
+        // The lists that wait for two more shops leave the class its room for orders.
+        put_order(hub, "SHOP24", "second order");
+        wait_for_report(hub, &good, "/counts/waiting", 2);
     });
 }
 
@@ -196,7 +265,7 @@ fn new_copy_costs_no_message_in_a_queue_that_is_on_disk() {
 }
 
 #[test]
-fn rollback_reaches_a_shop_with_a_full_queue_after_its_other_messages() {
+fn rollback_costs_a_shop_with_a_full_queue_no_message() {
     for policy in POLICIES {
         with_and_without_member(&class_with(&format!("messages_max = 1\n{policy}")), |hub, owner| {
             add_shops(hub, 2);
@@ -206,7 +275,7 @@ fn rollback_reaches_a_shop_with_a_full_queue_after_its_other_messages() {
             put_order(hub, "SHOP2", "order");
             end(hub, "rollback", &bad);
             assert_eq!(wait_for_list(owner, "SHOP1"), ["good"]);
-            assert_eq!(received(owner, "SHOP2"), ["order", "good"], "{policy}");
+            assert_eq!(received(owner, "SHOP2"), ["good", "order"], "{policy}");
         });
     }
 }

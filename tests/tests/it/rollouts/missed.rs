@@ -203,3 +203,15 @@ fn shop_that_has_taken_a_bad_list_is_named_for_a_missed_rollout_at_its_next_memb
     end(hub, "rollback", &bad);
     hub.wait_until_problem(&format!("M1: message {missed} has not reached 3 devices (SHOP1, SHOP2, SHOP3)"));
 }
+
+#[test]
+fn missed_rollout_does_not_hide_that_a_shop_stays_on_a_bad_list() {
+    let gateway = start(&[LISTED]);
+    add_shops(&gateway, 3);
+    let missed = put_version(&gateway, "/all", "missed", WAVES, 2);
+    let bad = put_version(&gateway, "/all", "bad", CURRENT, 3);
+    assert_eq!(received(&gateway, "SHOP1"), ["bad"]);
+    end(&gateway, "rollback", &bad);
+    gateway.wait_until_problem(&format!("message {missed} has not reached 2 devices"));
+    gateway.wait_until_problem("was rolled back, but has no earlier version for 1 device (SHOP1)");
+}

@@ -127,7 +127,7 @@ fn shop_does_not_go_back_when_the_version_after_its_own_is_cancelled() {
 }
 
 #[test]
-fn displaced_current_version_arrives_once_there_is_room_in_every_protocol() {
+fn displaced_current_version_arrives_in_every_protocol() {
     let mut gateway = start(&[LISTED, "messages_max = 1\nwhen_full = 'drop-oldest'\n"]);
     add_shops(&gateway, 3);
     let id = put_version(&gateway, "/all", "list", CURRENT, 3);
@@ -139,10 +139,14 @@ fn displaced_current_version_arrives_once_there_is_room_in_every_protocol() {
     assert_eq!(received(&gateway, "SHOP1"), ["news", "list"]);
     assert_eq!(pull(&gateway, "SHOP2", 2), ["news", "list"]);
     let mut client = Client::connect_and_subscribe(&gateway, "SHOP3", QoS::AtLeastOnce);
-    for text in ["news", "list"] {
-        let message = client.expect_message(text);
+    // The new copy is made while the client subscribes, so either message can be first.
+    let mut texts = [(); 2].map(|()| {
+        let Packet::Publish(message) = client.receive() else { panic!("expected a message") };
         client.send(Packet::PubAck(mqtt::PubAck::new(message.pkid, None)));
-    }
+        message.payload
+    });
+    texts.sort();
+    assert_eq!(texts, ["list", "news"]);
     wait_for_report(&gateway, &id, "/counts/delivered", 3);
     assert_eq!(report(&gateway, &id)["copies"], 3);
 }

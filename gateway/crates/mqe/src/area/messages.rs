@@ -83,7 +83,7 @@ pub use tracking::{
     RecipientList, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck,
     StuckSearch, TrackingRules, TrackingStats, Treatment, VersionStanding,
 };
-pub(crate) use tracking::{Fit, ImportedDeliveries, Mark, Need, Selection};
+pub(crate) use tracking::{ImportedDeliveries, Mark, Need, Selection};
 use transaction::Changes;
 pub(crate) use transaction::Transaction;
 use units::OpenUnit;

@@ -16,7 +16,7 @@ use store::{Batch, Id, UnitId};
 use super::Groups;
 use super::schedule::CopyingState;
 use crate::area::common::{DeviceNumber, EnqueueError, Notices, PendingReport};
-use crate::area::messages::{Fit, Mark, Messages, Outcome, Route, TraceEventKind, Transaction};
+use crate::area::messages::{Mark, Messages, Outcome, Route, TraceEventKind, Transaction};
 use crate::area::registry::{Recipient, Registry};
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -67,7 +67,6 @@ pub(crate) struct CopyStep<'a> {
     pub(crate) prepare: &'a mut dyn FnMut(&DeviceName, &mut DeviceMessage) -> CopyDecision,
     /// Whether devices are connected, whose requests wait for the step.
     pub(crate) is_busy: bool,
-    pub(crate) is_connected: &'a dyn Fn(DeviceNumber) -> bool,
     pub(crate) unit: UnitId,
     pub(crate) tx: &'a mut Transaction,
     pub(crate) registry: &'a Registry,
@@ -85,6 +84,7 @@ pub(crate) struct HeldCopy {
     pub(crate) number: DeviceNumber,
     pub(crate) copy: DeviceMessage,
     pub(crate) due_ms: u64,
+    pub(crate) is_further: bool,
 }
 
 /// Why a member was not served.
@@ -276,9 +276,9 @@ impl CopyStep<'_> {
         if self.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
             return Err(self.short_pause());
         }
-        let Self { now, original, registry, message, unit, .. } = *self;
+        let original = self.original;
         if self.messages.is_copied_as_spare(member, original) {
-            self.decide_and_write(member, Route::Copy { original, is_early, is_exempt: false })?;
+            self.decide_and_write(member, Route::Copy { original, is_early, is_further: false })?;
             self.messages.note_if_outranked_on_arrival(member, original);
             self.messages.mark_served_as_spare(original, member.number);
             return Ok(());
@@ -292,13 +292,9 @@ impl CopyStep<'_> {
             self.messages.skip_obsolete(original, member.number, outcome, self.tx);
             return Ok(());
         }
-        let is_ready = is_early || (self.is_connected)(member.number);
-        let fit = self.messages.fit_copy(now, (registry, member), (original, message), is_ready, unit);
-        if fit == Fit::Postponed {
-            return Ok(());
-        }
+        let is_further = self.messages.is_further_copy(original, member.number);
         let repeat = self.messages.place_of_repeat(original, member.number);
-        self.decide_and_write(member, Route::Copy { original, is_early, is_exempt: fit == Fit::Exempt })?;
+        self.decide_and_write(member, Route::Copy { original, is_early, is_further })?;
         self.messages.mark_served(original, member.number, repeat);
         Ok(())
     }
@@ -327,7 +323,14 @@ impl CopyStep<'_> {
                 // The original has reported the arrival.
                 copy.descriptor.report.remove(ReportOptions::COA_WITH_FULL_DATA);
                 self.messages.on_copy_held(self.original, member.number);
-                self.held.push(HeldCopy { member: member.name, number: member.number, copy, due_ms });
+                let is_further = matches!(route, Route::Copy { is_further: true, .. });
+                self.held.push(HeldCopy {
+                    member: member.name,
+                    number: member.number,
+                    copy,
+                    due_ms,
+                    is_further,
+                });
                 Ok(())
             }
             CopyDecision::NextStep => Err(self.short_pause()),

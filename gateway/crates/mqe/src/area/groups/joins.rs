@@ -131,19 +131,17 @@ impl Groups {
         messages.need(id, device, registry).filter(|_| self.has_now(&address, device))
     }
 
-    /// Returns a current message that a device lacks, and requests the rollouts that it is owed, if its queue is empty.
+    /// Returns a current message that a device lacks, and requests the rollouts that it is owed.
     pub(crate) fn next_owed(
         &self,
         device: &Recipient,
         registry: &Registry,
         messages: &mut Messages,
     ) -> Option<Id> {
-        let may_have_joined = |messages: &Messages| {
-            self.has_unchecked_joins(registry, messages) || self.early.is_requested_for(device.number)
-        };
-        if messages.mailbox(device.number).message_count() > 0
-            || !messages.has_owed_versions(device) && !may_have_joined(messages)
-        {
+        // The order of its other messages makes a device with a backlog wait for the copies of a join.
+        let may_have_joined = messages.mailbox(device.number).message_count() == 0
+            && (self.has_unchecked_joins(registry, messages) || self.early.is_requested_for(device.number));
+        if !messages.has_owed_versions(device) && !may_have_joined {
             return None;
         }
         if !device.is_retiring() {
@@ -151,7 +149,7 @@ impl Groups {
         }
         let is_lacking = |current @ &(id, _): &(Id, DeviceName)| {
             self.need(*current, device, registry, messages)
-                .is_some_and(|need| need == Need::WhenIdle || messages.reports().is_kept(id))
+                .is_some_and(|need| need == Need::WhenAsked || messages.reports().is_kept(id))
                 && self.keeps_order(id, messages)
         };
         messages.choose_copy(device, messages.tracking().current().filter(is_lacking).map(|(id, _)| id))

@@ -39,9 +39,9 @@ pub struct PayloadLimits {
 pub(crate) enum Route {
     /// From a source, a device or an operator. An overflow has a limit of its own.
     New { is_retry: bool, is_overflow: bool },
-    /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it. An exempt one
-    /// may exceed the limits of its device and class.
-    Copy { original: Id, is_early: bool, is_exempt: bool },
+    /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it. A further one
+    /// of a version is exempt if it does not fit.
+    Copy { original: Id, is_early: bool, is_further: bool },
     /// From the previous gateway of a device that has moved here.
     Forwarded,
     /// With a device that is moving here.
@@ -101,10 +101,10 @@ impl Plan<'_> {
         self.record.as_ref().is_some_and(|record| record.is_outdated)
     }
 
-    /// Returns whether it may exceed the limits of its device and class, as a further copy of a version.
-    pub(super) fn is_exempt(&self) -> bool {
-        matches!(self.route, Route::Copy { is_exempt: true, .. })
-            || self.record.as_ref().is_some_and(|record| record.is_repeat())
+    /// Returns whether it is a further copy of a version, or was exempt where it has been before.
+    pub(super) fn is_further(&self) -> bool {
+        matches!(self.route, Route::Copy { is_further: true, .. })
+            || self.record.as_ref().is_some_and(|record| record.is_exempt())
     }
 
     /// Returns its position among the stored messages of its priority.
@@ -253,6 +253,10 @@ impl Messages {
             self.note_unstored(DeviceNumber::NONE, &message.descriptor.msg_id, event);
             return None;
         }
+        let is_exempt = plan.room.as_ref().is_some_and(|room| room.is_exempt);
+        if is_exempt && let Some(record) = &mut plan.record {
+            record.set_exempt();
+        }
         if let Some(room) = plan.room.take() {
             self.make_room(now, to, (room, &plan), tx, notices);
         }
@@ -282,7 +286,7 @@ impl Messages {
                 to,
                 original,
                 (entry.id, entry.length()),
-                CopyRules { replaces, is_new: false, is_outdated: false },
+                CopyRules { replaces, is_new: false, is_outdated: false, is_exempt },
                 tx,
             );
         }

@@ -3,7 +3,7 @@
 //! Old messages are displaced when the unit with the new ones commits, not when they are offered. A batch
 //! that is backed out therefore loses no messages.
 
-use store::{Batch, Id, SHARED_BYTES_MIN, UnitId};
+use store::{Batch, SHARED_BYTES_MIN};
 
 use super::Messages;
 use super::admission::{Plan, Route};
@@ -14,9 +14,9 @@ use super::queue::{Entry, SubQueue};
 use super::totals::{Category, Usage};
 use super::tracking::Freed;
 use super::transaction::Transaction;
+use crate::Now;
 use crate::area::common::{DeviceNumber, EnqueueError, NoticeKind, Notices, QueueFullPolicy};
 use crate::area::registry::{Recipient, Registry, Role};
-use crate::{DeviceMessage, Now};
 
 /// The maximum number of messages removed in one step to free capacity.
 const STEP_MAX: usize = 1_000;
@@ -59,6 +59,8 @@ pub(super) struct Room {
     needs_expiry: bool,
     /// The limit that only the displacement of other messages will restore.
     exceeded: Option<EnqueueError>,
+    /// Whether the message does not fit, and is stored outside the limits of its device and class.
+    pub(super) is_exempt: bool,
 }
 
 impl Messages {
@@ -96,7 +98,7 @@ impl Messages {
         // be enabled.
         if plan.route != Route::Moved
             && !plan.route.is_overflow()
-            && !plan.is_exempt()
+            && !plan.is_further()
             && !to.access_state().access.takes_messages()
         {
             return Err(EnqueueError::Disabled { device: to.name });
@@ -138,24 +140,6 @@ impl Messages {
         Ok(room)
     }
 
-    /// Returns whether a group's copy would displace other messages, or be refused for a reason that can pass.
-    pub(super) fn lacks_room_for(
-        &self,
-        now: Now,
-        (registry, to): (&Registry, &Recipient),
-        (original, message): (Id, &DeviceMessage),
-        unit: UnitId,
-    ) -> bool {
-        let route = Route::Copy { original, is_early: false, is_exempt: false };
-        match self.plan(now, (registry, to), (message, message.envelope()), route, Some(unit)) {
-            Ok(plan) => plan.room.is_some_and(|room| room.exceeded.is_some()),
-            Err(error) => matches!(
-                error,
-                EnqueueError::Full { .. } | EnqueueError::ClassFull { .. } | EnqueueError::Disabled { .. }
-            ),
-        }
-    }
-
     /// Makes the copies of a due group message overflow, if this member has no room for it.
     pub(crate) fn overflow_if_full(&self, plan: &mut Plan<'_>) {
         let bytes = plan.length();
@@ -182,14 +166,17 @@ impl Messages {
         if room.needs_expiry {
             self.expire_messages(to, STEP_MAX, now, tx);
         }
-        if room.freed.device.messages == 0 || room.needs_expiry || room.exceeded.is_some() {
+        let is_added = room.freed.device.messages == 0 && !room.is_exempt;
+        if is_added || room.needs_expiry || room.exceeded.is_some() {
             self.report_queue_level(to, plan.length(), room.exceeded.as_ref(), notices);
         }
         // A copy replaces older ones at once.
         if let Some(unit) = plan.unit
             && plan.record.is_some()
         {
-            self.tracking.credit(to, &room.freed, unit);
+            let exempt =
+                if room.is_exempt { Usage::of_message(plan.length() as u32) } else { Usage::default() };
+            self.tracking.credit(to, &room.freed, exempt, unit);
         }
     }
 
@@ -219,7 +206,7 @@ impl Messages {
     }
 
     /// Displaces messages until a device with the drop-oldest policy is within its limits. Messages that were
-    /// sent before are kept.
+    /// sent before are kept, and so are exempt ones, which would free no space.
     pub(crate) fn displace(&mut self, to: &Recipient, batch: &mut Batch) {
         if !self.displaces(to) {
             return;
@@ -228,12 +215,17 @@ impl Messages {
         let policy = to.policy(&self.settings.classes);
         // An obsolete message in doubt must not displace the one that replaces it.
         let in_doubt = self.mailboxes[number].in_doubt().map(|doubt| doubt.entry);
-        let obsolete = in_doubt.filter(|entry| self.is_obsolete(to, entry.id));
+        let obsolete = in_doubt
+            .filter(|entry| self.is_obsolete(to, entry.id) && !self.tracking.is_exempt(number, entry.id));
         let excluded = Usage::of_entries(self.uncommitted_of(number).chain(obsolete))
-            .plus(self.tracking.overflow_of(number));
+            .plus(self.tracking.overflow_of(number))
+            .plus(self.tracking.exempt_of(number));
         let mut tx = Transaction::default();
-        for displaced in 0.. {
-            let usage = self.limited_usage(number).minus(excluded);
+        let mut exempt = Vec::new();
+        for examined in 0.. {
+            // The exempt messages are out of the queue until the end, but still in its size.
+            let set_aside = Usage { messages: exempt.len() as u64, ..Usage::default() };
+            let usage = self.usage_in_queue(number).plus(set_aside).minus(excluded);
             if usage.messages <= policy.messages_max.into() && usage.bytes <= policy.bytes_max {
                 break;
             }
@@ -242,12 +234,19 @@ impl Messages {
                 self.offloaded.request_load(number);
                 break;
             }
-            if displaced == STEP_MAX {
+            if examined == STEP_MAX + exempt.len() {
                 self.chores.displacing.insert(number);
                 break;
             }
             let Some(entry) = self.change_ranked(number, SubQueue::pop_lowest_priority) else { break };
-            self.finish(Taken::new(to, entry), Outcome::Displaced, &mut tx);
+            if self.tracking.is_exempt(number, entry.id) {
+                exempt.push(entry);
+            } else {
+                self.finish(Taken::new(to, entry), Outcome::Displaced, &mut tx);
+            }
+        }
+        for entry in exempt {
+            self.enqueue(number, entry);
         }
         self.commit(tx, batch);
     }
@@ -282,17 +281,19 @@ impl Messages {
         let limit_error =
             |freed: &Freed| self.device_limit_error(to, bytes, freed.device).or_else(|| class_error(freed));
         let mut room = Room { freed: self.freed(to, plan, &[]), ..Room::default() };
-        if plan.is_exempt() && bytes <= to.policy(&self.settings.classes).bytes_max {
+        room.exceeded = limit_error(&room.freed);
+        let bytes_max = to.policy(&self.settings.classes).bytes_max;
+        if (plan.is_further() || room.freed.replaces_exempt) && bytes <= bytes_max {
+            room.is_exempt = room.exceeded.take().is_some();
             return Ok(room);
         }
-        room.exceeded = limit_error(&room.freed);
         room.needs_expiry = room.exceeded.is_some() && self.may_expire_for_room(to, now);
         if room.needs_expiry {
             let expired = Vec::from_iter(self.mailboxes[to.number].queue.expired(now.wall_ms).take(STEP_MAX));
             room.freed = self.freed(to, plan, &expired);
             room.exceeded = limit_error(&room.freed);
         }
-        let mut displaces = self.displaces(to) && bytes <= to.policy(&self.settings.classes).bytes_max;
+        let mut displaces = self.displaces(to) && bytes <= bytes_max;
         if displaces && room.exceeded.is_some() && self.must_survive(to, plan, &room.freed) {
             displaces = self.survives_displacement(to, plan, &room.freed)?;
         }
@@ -343,6 +344,7 @@ impl Messages {
         let stays = |entry: &Entry| {
             ((entry.priority, self.rank(entry.id)) > (priority, rank) || entry.deliveries() > 0)
                 && freed.replaced.iter().all(|(id, _)| *id != entry.id)
+                && !self.tracking.is_exempt(to.number, entry.id)
         };
         let superseded = self.superseded_ids(to, plan);
         let in_doubt = mailbox.in_doubt().map(|doubt| doubt.entry);
@@ -369,11 +371,15 @@ impl Messages {
     }
 
     /// Returns the usage that a recipient's own limits apply to.
-    pub(super) fn limited_usage(&self, number: DeviceNumber) -> Usage {
+    fn limited_usage(&self, number: DeviceNumber) -> Usage {
+        self.usage_in_queue(number).minus(self.tracking.exempt_of(number))
+    }
+
+    /// Returns the usage of a recipient's messages that are not being purged.
+    fn usage_in_queue(&self, number: DeviceNumber) -> Usage {
         let mailbox = &self.mailboxes[number];
         let messages = mailbox.message_count() + self.offloaded.waiting_count(number);
-        let all = Usage { devices: 0, messages: messages as u64, bytes: mailbox.bytes };
-        all.minus(self.tracking.repeats_of(number))
+        Usage { devices: 0, messages: messages as u64, bytes: mailbox.bytes }
     }
 
     /// Returns the lowest of the byte limits of a device, its class and the gateway.
@@ -397,7 +403,7 @@ impl Messages {
 
     fn class_limit_error(&self, to: &Recipient, bytes: u64, freed: Usage) -> Option<EnqueueError> {
         let class = &self.settings.classes.named[to.class()?];
-        let usage = self.totals.of(Category::of(to)).minus(self.tracking.repeats_in_class(to.class()));
+        let usage = self.totals.of(Category::of(to)).minus(self.tracking.exempt_in_class(to.class()));
         let kept = usage.minus(freed);
         let is_full = kept.messages >= class.total_messages_max || kept.bytes + bytes > class.total_bytes_max;
         is_full.then(|| EnqueueError::ClassFull {

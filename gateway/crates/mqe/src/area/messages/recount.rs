@@ -37,6 +37,10 @@ enum Total {
     UsageMessages(Option<Category>),
     #[error("the size of the messages of {0:?}")]
     UsageBytes(Option<Category>),
+    #[error("the number of exempt copies of device {0}")]
+    DeviceExempt(DeviceName),
+    #[error("the number of exempt copies in class {0}")]
+    ClassExempt(usize),
 }
 
 impl Messages {
@@ -67,6 +71,23 @@ impl Messages {
             let kept = category.map_or(self.totals.all(), |category| self.totals.of(category));
             check(Total::UsageMessages(category), kept.messages, recounted.messages)?;
             check(Total::UsageBytes(category), kept.bytes, recounted.bytes)?;
+        }
+        self.recount_exempt(registry)
+    }
+
+    /// Checks the copies that do not count towards the limits. A surplus would raise a limit for good.
+    fn recount_exempt(&self, registry: &Registry) -> Result<(), RecountError> {
+        let mut by_class = vec![0; self.settings.classes.named.len()];
+        for device in registry.iter() {
+            let exempt = self.tracking.exempt_of(device.number).messages;
+            let messages = self.usage(device.number).messages;
+            check(Total::DeviceExempt(device.name), exempt, exempt.min(messages))?;
+            if let Some(class) = device.class() {
+                by_class[class] += exempt;
+            }
+        }
+        for (class, recounted) in by_class.into_iter().enumerate() {
+            check(Total::ClassExempt(class), self.tracking.exempt_in_class(Some(class)).messages, recounted)?;
         }
         Ok(())
     }

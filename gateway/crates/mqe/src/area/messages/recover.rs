@@ -85,7 +85,7 @@ impl Messages {
         batch: &mut Batch,
     ) -> Result<(), RecoverError> {
         self.tracking.finish_recovery();
-        self.tracking.classify_repeats(registry);
+        self.tracking.classify_exempt(registry);
         let owned = || {
             recovered
                 .messages

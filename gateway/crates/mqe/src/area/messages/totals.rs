@@ -146,7 +146,7 @@ impl Messages {
         self.totals.all = Usage::default();
         self.totals.by_category.clear();
         self.totals.in_transit.clear();
-        self.tracking.classify_repeats(registry);
+        self.tracking.classify_exempt(registry);
         for recipient in registry.iter() {
             self.totals.change(recipient, self.usage(recipient.number), Usage::plus);
         }

@@ -4,6 +4,7 @@
 mod claims;
 mod credit;
 mod discarded;
+mod exempt;
 mod extras;
 mod handover;
 mod held_copies;
@@ -22,7 +23,6 @@ mod record;
 mod records;
 mod refused;
 mod releases;
-mod repeats;
 mod replace;
 mod requests;
 mod results;
@@ -57,10 +57,10 @@ pub use kept::{KeptMessage, KeptStats};
 pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
 use rank::PutTimes;
+pub(crate) use reconcile::Need;
 use reconcile::RepeatedCopies;
 pub use reconcile::RepeatsElsewhere;
 pub use reconcile::{Difference, RollbackCounts, Stuck, StuckSearch, VersionStanding};
-pub(crate) use reconcile::{Fit, Need};
 pub(super) use record::LAST_ID;
 use record::Record;
 pub use record::{CopyCounts, CopyRef, CopyState};
@@ -121,7 +121,7 @@ pub(crate) struct Tracking {
     repeated_elsewhere: Vec<RepeatsElsewhere<DeviceNumber>>,
     /// The owed versions whose last copies matched no subscription of their devices' connections.
     unmatched: BTreeSet<(DeviceNumber, Version)>,
-    /// The running rollouts for which a device that is owed a copy has found its queue empty since their last release.
+    /// The running rollouts for which a device that is owed a copy has asked for messages since their last release.
     requested: BTreeSet<Version>,
     /// The last put that was older than a version which had arrived before it, and that version.
     outranked: Option<(MsgId, MsgId)>,

@@ -144,7 +144,6 @@ impl Area {
             message: shortened.as_ref().unwrap_or(message),
             prepare,
             is_busy,
-            is_connected: &|number| self.sessions.link(number).is_some(),
             unit,
             tx: &mut tx,
             registry: &self.registry,
@@ -160,7 +159,13 @@ impl Area {
             let admission = self.plan_hold(now, (held.member, &held.copy), 0, Some(held.due_ms), batch);
             #[expect(clippy::expect_used, reason = "only a full disk refuses it")]
             let mut admission = admission.expect("the step has checked the disk space");
-            self.messages.link_held_copy(&mut admission.plan, id, held.number, has_held_body || index > 0);
+            self.messages.link_held_copy(
+                &mut admission.plan,
+                id,
+                held.number,
+                has_held_body || index > 0,
+                held.is_further,
+            );
             self.apply_in(now, admission, unit, &mut tx, batch);
         }
 

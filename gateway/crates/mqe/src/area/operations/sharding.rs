@@ -206,7 +206,7 @@ impl Area {
         let awaits_summary = self.wants_summary(message);
         let record = MovedRecord {
             is_retry: false,
-            is_repeat: false,
+            is_exempt: false,
             address: device,
             is_cancelled: false,
             is_early: false,

@@ -121,6 +121,7 @@ impl Exchange<'_> {
             waiting_get: None,
             is_selective: false,
             waits_for_copy: false,
+            next_owed_check: None,
             download_bytes: if protocol.is_some() { HTTP_DOWNLOAD_BYTES } else { WHOLE_BYTES_MAX },
             downloads: Vec::new(),
             waits_for_download: false,

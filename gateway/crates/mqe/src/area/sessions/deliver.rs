@@ -310,11 +310,12 @@ impl Exchange<'_> {
                 break;
             }
         }
-        if delivered.is_empty()
+        let is_idle = self.messages.mailbox(number).message_count() == 0;
+        if (is_idle || self.sessions.link_mut(number).is_some_and(|link| link.begin_owed_check(now.instant)))
             && let Some(current) = self.groups.next_owed(device, self.registry, self.messages)
         {
             self.groups.request_copy(current, number, now.instant);
-            waits_for_copy = true;
+            waits_for_copy |= delivered.is_empty();
         }
         if let Some(link) = self.sessions.link_mut(number) {
             link.waits_for_copy = waits_for_copy;

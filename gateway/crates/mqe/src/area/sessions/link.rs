@@ -1,7 +1,7 @@
 //! The connections of a device.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use store::Id;
 
@@ -11,6 +11,9 @@ use super::hosted::Protocol;
 use super::puts::PutDigest;
 use crate::area::common::DeviceNumber;
 use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId};
+
+/// The interval between checks for the versions that a device with a backlog is owed.
+const OWED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A device has one connection, or two of which exactly one is HTTP.
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub(crate) struct Link {
     pub(crate) is_selective: bool,
     /// Whether the next message waits for the copy of an earlier group message.
     pub(super) waits_for_copy: bool,
+    /// When the versions that the device is owed are next checked, unless its queue is empty.
+    pub(super) next_owed_check: Option<Instant>,
     /// The length above which a message is a download. Over MQTT, the connection selects them instead.
     pub(super) download_bytes: u32,
     /// The downloads that only a message of a higher priority may overtake. Some may be settled.
@@ -57,6 +62,15 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// Returns whether a device with a backlog is due to be checked for owed versions, which takes time for each of its keys.
+    pub(super) fn begin_owed_check(&mut self, now: Instant) -> bool {
+        let is_due = self.next_owed_check.is_none_or(|at| at <= now);
+        if is_due {
+            self.next_owed_check = Some(now + OWED_CHECK_INTERVAL);
+        }
+        is_due
+    }
+
     pub(super) fn is_http(&self) -> bool {
         self.protocol == Some(Protocol::Http)
     }

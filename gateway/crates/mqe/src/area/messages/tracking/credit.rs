@@ -21,6 +21,8 @@ use crate::area::registry::Recipient;
 pub(crate) struct Freed {
     /// The id and length of those that the new message itself replaces.
     pub(crate) replaced: Vec<(Id, u32)>,
+    /// Whether any of those is exempt, and so frees no space at its device.
+    pub(crate) replaces_exempt: bool,
     pub(crate) device: Usage,
     pub(crate) class: Usage,
     pub(crate) total: Usage,
@@ -36,18 +38,37 @@ pub(crate) struct Credits {
 }
 
 impl Tracking {
-    /// Credits what an accepted message will replace to the later messages of its unit.
-    pub(crate) fn credit(&mut self, to: &Recipient, freed: &Freed, unit: UnitId) {
-        for (id, length) in &freed.replaced {
-            let Credits { ids, by_device, by_class, total } =
-                &mut self.staged.entry(unit).or_default().credits;
-            ids.insert(*id);
-            for sum in
-                [by_device.entry(to.number).or_default(), by_class.entry(to.class()).or_default(), total]
-            {
-                *sum = sum.plus(Usage::of_message(*length));
+    /// Credits what an accepted message will replace to the later messages of its unit. `exempt` is its own usage, if that stops counting
+    /// with the commit.
+    pub(crate) fn credit(&mut self, to: &Recipient, freed: &Freed, exempt: Usage, unit: UnitId) {
+        if freed.replaced.is_empty() && exempt.messages == 0 {
+            return;
+        }
+        let (all, counted) = self.sum_freed(to, freed.replaced.iter().copied(), Some(unit));
+        let Credits { ids, by_device, by_class, total } = &mut self.staged.entry(unit).or_default().credits;
+        ids.extend(freed.replaced.iter().map(|(id, _)| *id));
+        *total = total.plus(all);
+        for sum in [by_device.entry(to.number).or_default(), by_class.entry(to.class()).or_default()] {
+            *sum = sum.plus(counted).plus(exempt);
+        }
+    }
+
+    /// Returns the usage of a device's messages, and the part of it that is not exempt.
+    fn sum_freed(
+        &self,
+        to: &Recipient,
+        messages: impl Iterator<Item = (Id, u32)>,
+        unit: Option<UnitId>,
+    ) -> (Usage, Usage) {
+        let mut all = Usage::default();
+        let mut counted = Usage::default();
+        for (id, length) in messages {
+            all = all.plus(Usage::of_message(length));
+            if !self.is_exempt_in(to.number, id, unit) {
+                counted = counted.plus(Usage::of_message(length));
             }
         }
+        (all, counted)
     }
 
     fn credits(&self, unit: Option<UnitId>) -> Option<&Credits> {
@@ -65,14 +86,18 @@ impl Messages {
         replaced.retain(|(id, _)| {
             !is_credited(id) && expired.binary_search_by_key(id, |entry| entry.id).is_err()
         });
-        let own = Usage::of_entries(expired.iter().copied().filter(|entry| !is_credited(&entry.id)));
-        let own = replaced.iter().fold(own, |sum, (_, length)| sum.plus(Usage::of_message(*length)));
-        let with_own = |credited: Option<&Usage>| own.plus(credited.copied().unwrap_or_default());
+        let uncredited = expired.iter().filter(|entry| !is_credited(&entry.id));
+        let own = uncredited.map(|entry| (entry.id, entry.length())).chain(replaced.iter().copied());
+        let (all, counted) = self.tracking.sum_freed(to, own, plan.unit);
+        let with_own = |credited: Option<&Usage>| counted.plus(credited.copied().unwrap_or_default());
         Freed {
+            replaces_exempt: replaced
+                .iter()
+                .any(|(id, _)| self.tracking.is_exempt_in(to.number, *id, plan.unit)),
             replaced,
             device: with_own(credits.and_then(|credits| credits.by_device.get(&to.number))),
             class: with_own(credits.and_then(|credits| credits.by_class.get(&to.class()))),
-            total: with_own(credits.map(|credits| &credits.total)),
+            total: all.plus(credits.map(|credits| credits.total).unwrap_or_default()),
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::claims::Claims;
+use super::exempt::ExemptPositions;
 use super::held_copies::CopyOf;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Ending, Rollout, Version};
@@ -49,9 +50,8 @@ pub(super) struct Extras {
     /// Whether its cancelled copies were withdrawn by a halt, and so still belong to their wave.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_halted: bool,
-    /// Whether its copies are repeats: see the `repeats` module.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_repeat: bool,
+    #[serde(skip_serializing_if = "ExemptPositions::is_empty")]
+    pub(super) exempt: ExemptPositions,
     /// Whether it is a wave for all members here, of which one has had the message already.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_omitted: bool,

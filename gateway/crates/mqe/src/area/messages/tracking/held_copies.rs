@@ -49,24 +49,27 @@ impl Record {
         extras.version = other.version();
         extras.wave = other.wave();
         extras.continues_retry = other.is_retry();
-        extras.is_repeat = other.is_repeat();
         extras.is_overtaken |= other.extras.as_ref().is_some_and(|other| other.is_overtaken);
     }
 }
 
 impl Messages {
-    /// Marks a message that is planned to be held as a member's copy.
+    /// Marks a message that is planned to be held as a member's copy. A further copy of a version enters as an exempt one.
     pub(crate) fn link_held_copy(
         &self,
         plan: &mut Plan<'_>,
         original: Id,
         number: DeviceNumber,
         shares_body: bool,
+        is_further: bool,
     ) {
         if let Some((new, record)) = plan.record.as_mut().zip(self.tracking.records.get(original)) {
             new.record.link(CopyOf { original: original.as_u64(), number: number.0, shares_body }, record);
             new.record.extras.get_or_insert_default().rank =
                 self.tracking.rank_of_copies(original).map(Id::as_u64);
+            if is_further {
+                new.set_exempt();
+            }
         }
     }
 

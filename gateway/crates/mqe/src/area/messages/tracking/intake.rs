@@ -105,6 +105,8 @@ pub(crate) struct CopyRules {
     pub(crate) is_new: bool,
     /// Whether it is known to be replaced already.
     pub(crate) is_outdated: bool,
+    /// Whether it does not count towards the limits of its device and class.
+    pub(crate) is_exempt: bool,
 }
 
 impl Staged {
@@ -419,6 +421,9 @@ impl Messages {
                 && let Some(copy_of) = held.copy_of()
             {
                 record.link(copy_of, held);
+                if held.is_exempt() {
+                    record.set_exempt();
+                }
             }
             let is_retry = matches!(route, Route::New { is_retry: true, .. });
             if is_retry && (record.key.is_some() || self.is_newest_only(to, &message.queue)) {
@@ -500,7 +505,8 @@ impl Messages {
                     let is_expired = found.is_ok_and(|at| stored[at].entry.is_expired(now.wall_ms));
                     let is_travelling = to.is_held() && new.record.is_early();
                     let replaces = !is_expired && !is_travelling;
-                    let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated };
+                    let is_exempt = new.is_exempt();
+                    let rules = CopyRules { replaces, is_new: true, is_outdated: new.is_outdated, is_exempt };
                     let is_overflow = new.is_overflow;
                     let is_returning = new.is_returning && !new.is_outdated;
                     // In a shared record it would look like a retried letter, which a part of the summary reports.
@@ -545,7 +551,7 @@ impl Messages {
         to: &Recipient,
         record: Id,
         (id, length): (Id, u32),
-        CopyRules { replaces, is_new, is_outdated }: CopyRules,
+        CopyRules { replaces, is_new, is_outdated, is_exempt }: CopyRules,
         tx: &mut Transaction,
     ) {
         let ranking = if is_new { Some(record) } else { self.tracking.ranking_record(record, &to.name) };
@@ -557,8 +563,11 @@ impl Messages {
         let is_return = is_new && record != id || ranking.is_none();
         let copy =
             DeviceCopy { number: to.number, length, is_replaceable, is_return, ..DeviceCopy::default() };
+        if is_exempt {
+            self.tracking.exempt_next_copy(record);
+        }
         let Some(at) = self.tracking.records.append(record, Some(id), copy) else { return };
-        self.tracking.records.repeats.classify(to);
+        self.tracking.records.exempt.classify(to);
         self.tracking.hide_if_retried(record, to.number);
         if let Some(outcome) = obsolete {
             if is_new {

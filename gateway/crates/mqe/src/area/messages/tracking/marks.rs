@@ -47,7 +47,7 @@ pub(super) enum Receipt {
 pub(super) struct Reminders {
     /// Whether it has joined the version's group while it had another group's, which it may leave later.
     pub(super) has_joined: bool,
-    /// Whether it is served or owed although it has had no copy, so that it must still be counted at its turn.
+    /// Whether a later message has made it served before its turn, at which it must still be counted.
     pub(super) is_uncounted: bool,
 }
 

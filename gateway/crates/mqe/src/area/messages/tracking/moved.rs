@@ -52,7 +52,7 @@ impl Tracking {
             address,
             is_early: record.is_early(),
             is_retry: record.is_retry(),
-            is_repeat: record.is_repeat(),
+            is_exempt: record.is_exempt_at(at.position),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.part_reply(at, record).is_some(),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
@@ -73,7 +73,6 @@ impl Tracking {
                 record.version(),
                 record.wave(),
                 record.is_retry(),
-                record.is_repeat(),
                 record.result_s(),
                 record.is_summarized(),
             );
@@ -129,8 +128,8 @@ impl Messages {
             extras.wave = wave;
             extras.continues_retry = moved.is_retry;
         }
-        if moved.is_repeat {
-            record.extras.get_or_insert_default().is_repeat = true;
+        if moved.is_exempt {
+            record.set_exempt();
         }
         if is_summarized {
             record.extras.get_or_insert_default().is_summarized = true;

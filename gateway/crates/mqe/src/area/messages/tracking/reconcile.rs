@@ -13,20 +13,21 @@ mod stuck;
 use std::ops::RangeInclusive;
 
 use mq_wire::MsgId;
-use store::{Id, UnitId};
+use store::Id;
 
 use super::Tracking;
+use super::extras::Selection;
 use super::marks::{Mark, Receipt};
 use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::Slot;
 use super::versions::{Head, Subject};
+use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Ending, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
-use crate::{DeviceMessage, DeviceName, Now};
 pub(super) use recount::RepeatedCopies;
 pub use recount::RepeatsElsewhere;
 pub use standing::{Difference, RollbackCounts, VersionStanding};
@@ -40,19 +41,8 @@ const STEP_MAX: usize = 256;
 pub(crate) enum Need {
     /// At once, because it has not had its turn.
     Now,
-    /// When it asks and its queue is empty, because its last copy was dropped. The new one then displaces nothing.
-    WhenIdle,
-}
-
-/// How the limits of a member and its class apply to its copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fit {
-    /// As to any message.
-    Limited,
-    /// Not at all.
-    Exempt,
-    /// No copy is made until the member's queue is empty, because it would displace a message or be refused.
-    Postponed,
+    /// When it asks, because its last copy was dropped, and a new one for an offline device would be dropped again.
+    WhenAsked,
 }
 
 impl CopyState {
@@ -133,9 +123,9 @@ impl Tracking {
         self.requested.contains(&version)
     }
 
-    /// Returns whether a device holds a version with a record's key that has been rolled back.
-    fn holds_recalled(&self, record: &Record, number: DeviceNumber) -> bool {
-        let held = Subject::of(record).and_then(|subject| self.versions.held(subject.key, number));
+    /// Returns whether a device holds a version with another's key that has been rolled back.
+    fn holds_recalled(&self, version: Version, number: DeviceNumber) -> bool {
+        let held = self.versions.get(version).and_then(|head| self.versions.held(head.subject?.key, number));
         held.is_some_and(|(_, head)| head.is_recalled)
     }
 
@@ -161,7 +151,7 @@ impl Messages {
         match self.tracking.mark(record.version()?, device.number) {
             _ if is_deferred || device.is_retiring() => None,
             Mark::Unserved => Some(Need::Now),
-            Mark::Owed => Some(Need::WhenIdle),
+            Mark::Owed => Some(Need::WhenAsked),
             Mark::Served | Mark::Failed => None,
         }
     }
@@ -175,7 +165,7 @@ impl Messages {
         }
     }
 
-    /// Asks for another release of the running rollouts that a device with an empty queue is owed. With sharding, only the hub has
+    /// Asks for another release of the running rollouts that a device is owed. With sharding, only the hub has
     /// their messages, so the request travels with the counts.
     pub(crate) fn request_rollouts(&mut self, device: &Recipient, is_member: impl Fn(&DeviceName) -> bool) {
         let tracking = &self.tracking;
@@ -196,36 +186,12 @@ impl Messages {
         self.tracking.requested.extend(wanted);
     }
 
-    /// Decides how the limits apply to a member's copy, and leaves the version owed if that is postponed. A further copy of a version,
-    /// or one that a rollback makes, costs no other message. `is_ready` says whether the member is connected or has just asked.
-    pub(crate) fn fit_copy(
-        &mut self,
-        now: Now,
-        (registry, to): (&Registry, &Recipient),
-        (original, message): (Id, &DeviceMessage),
-        is_ready: bool,
-        unit: UnitId,
-    ) -> Fit {
-        let Some(record) = self.tracking.records.get(original) else { return Fit::Limited };
-        let Some(version) = record.version() else { return Fit::Limited };
-        let is_counted = self.tracking.is_counted(version, to.number);
-        let is_going_back =
-            || self.reports.is_kept(original) && self.tracking.holds_recalled(record, to.number);
-        if !is_counted && !is_going_back() {
-            return Fit::Limited;
-        }
-
-        // Such a device takes the copy at once, and can do nothing to free space in its class.
-        let is_idle = is_ready && self.limited_usage(to.number).messages == 0;
-        if record.is_repeat() || is_idle {
-            Fit::Exempt
-        } else if self.lacks_room_for(now, (registry, to), (original, message), unit) {
-            self.tracking.versions.set_mark(version, to.number, Mark::Owed);
-            self.tracking.versions.change_reminders(version, to.number, |it| it.is_uncounted |= !is_counted);
-            Fit::Postponed
-        } else {
-            Fit::Limited
-        }
+    /// Returns whether a member's copy is a further one of its version, or is made because of a rollback. It is exempt if it does not fit.
+    pub(crate) fn is_further_copy(&self, original: Id, number: DeviceNumber) -> bool {
+        let Some((version, selection)) = self.tracking.selection(original) else { return false };
+        matches!(selection, Selection::Failed)
+            || self.tracking.is_counted(version, number)
+            || self.reports.is_kept(original) && self.tracking.holds_recalled(version, number)
     }
 
     /// Returns the next to copy of the current messages that a device lacks: the latest with its key that would be delivered.
@@ -237,10 +203,10 @@ impl Messages {
         same_key.max_by_key(|(_, record)| record.put_time()).map(|(id, _)| id)
     }
 
-    /// Turns a device's [`Need::WhenIdle`] into [`Need::Now`], because it is about to leave.
+    /// Turns a device's [`Need::WhenAsked`] into [`Need::Now`], because it is about to leave.
     pub(crate) fn expedite(&mut self, current: Id, device: &Recipient, registry: &Registry) {
         if self.has_owed_versions(device)
-            && self.need(current, device, registry) == Some(Need::WhenIdle)
+            && self.need(current, device, registry) == Some(Need::WhenAsked)
             && self.choose_copy(device, [current].into_iter()).is_some()
             && let Some((version, _)) = self.tracking.selection(current)
         {

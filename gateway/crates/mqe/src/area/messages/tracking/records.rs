@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use mq_wire::MsgId;
 use store::{Commit, Id};
 
+use super::exempt::ExemptUsage;
 use super::extras::Extras;
 use super::overflow::Overflow;
 use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record, read_id};
-use super::repeats::Repeats;
 use super::replace::Slot;
 use crate::area::common::{DeviceNumber, keys};
 use crate::slots::SlotSet;
@@ -38,7 +38,7 @@ pub(super) struct Records {
     /// The copies whose result is awaited, by their deadline in Unix seconds.
     pub(super) deadlines: BTreeSet<(u32, CopyRef)>,
     pub(super) overflow: Overflow,
-    pub(super) repeats: Repeats,
+    pub(super) exempt: ExemptUsage,
     /// Whether the store has the key that older programs refuse.
     pub(super) has_extras_key: bool,
     /// Deleted records that still have stored copies. The record is `None` after a restart.
@@ -309,7 +309,7 @@ impl Records {
         self.changed_chunks.insert(*first);
         self.index(at, before, false);
         self.index(at, after, true);
-        self.repeats.forget_if_empty(before.number);
+        self.exempt.forget_if_empty(before.number);
     }
 
     /// Adds the changes to `commit`, and passes each record whose own fields have changed to `on_changed`.
@@ -418,8 +418,8 @@ impl Records {
                 .for_each(|due| set_member(&mut self.deadlines, (due, at), is_added));
         }
         if let Some(extras) = record.extras.as_ref().filter(|_| copy.state.is_pending()) {
-            if extras.is_repeat {
-                self.repeats.count(copy.number, copy.length, is_added);
+            if extras.exempt.contains(at.position) {
+                self.exempt.count(copy.number, copy.length, is_added);
             }
             if let Some(shared) = extras.shared_overflow {
                 // The first and the last pending copy account for the body.

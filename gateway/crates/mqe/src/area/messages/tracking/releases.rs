@@ -215,7 +215,6 @@ impl Messages {
             extras.wave = release.wave;
             extras.selection = Some(selection);
             extras.is_retained = is_retained;
-            extras.is_repeat = release.audience == Audience::Percent(0);
             extras.counts_as_put =
                 release.counts_as_put.or(extras.counts_as_put).filter(|it| *it != record.put_at);
             extras.unreleased = release.unreleased;

@@ -199,12 +199,9 @@ impl Messages {
 
     /// Returns the place of the next copy of a group's original, if the device has had one of its version before.
     pub(crate) fn place_of_repeat(&self, original: Id, number: DeviceNumber) -> Option<CopyRef> {
-        let (version, _) = self.tracking.selection(original)?;
-        if !self.tracking.is_counted(version, number)
-            || self.tracking.versions.reminders(version, number).is_uncounted
-        {
-            return None;
-        }
+        self.tracking
+            .selection(original)
+            .filter(|(version, _)| self.tracking.is_counted(*version, number))?;
         Some(CopyRef {
             record: original,
             position: self.tracking.records.get(original)?.totals.next_position,

@@ -23,7 +23,7 @@ pub(super) type IsMember<'a> = &'a dyn Fn(&DeviceName, &Recipient) -> bool;
 pub enum Difference {
     /// A copy waits for it, or is about to be made.
     Waiting,
-    /// Its copy was dropped, and it gets another once its queue is empty.
+    /// Its copy was dropped, and it gets another when it asks for messages.
     Dropped,
     /// It has reported a failure, or no result in time.
     Failed,
@@ -249,8 +249,11 @@ impl Tracking {
                 };
         } else {
             standing.missed = missed.map(|(version, _)| version);
-            standing.difference =
-                missed.map(|_| Difference::Uncovered).or(head.is_recalled.then_some(Difference::Stranded));
+            standing.difference = if held.is_some() && head.is_recalled && offered.is_none() {
+                Some(Difference::Stranded)
+            } else {
+                missed.map(|_| Difference::Uncovered)
+            };
         }
         Some(standing)
     }
