@@ -103,7 +103,7 @@ fn copy_that_returns_after_a_halt_displaces_nothing_after_a_takeover() {
 }
 
 #[test]
-fn correction_and_orders_take_only_their_own_places_beside_a_copy_that_did_not_fit() {
+fn correction_and_orders_take_only_their_own_places_beside_a_further_copy() {
     for (limits, address) in [(ONE_MESSAGE, "/all"), ("messages_max = 1", "SHOP2"), (ONE_IN_CLASS, "/all")] {
         with_and_without_member(&class_with(limits), |hub, owner| {
             resume_with_full_queue(hub, owner, RETAIN);
@@ -119,7 +119,7 @@ fn correction_and_orders_take_only_their_own_places_beside_a_copy_that_did_not_f
 }
 
 #[test]
-fn copy_that_did_not_fit_is_not_displaced() {
+fn further_copy_is_not_displaced() {
     let gateway = start(&[LISTED, &class_with(ONE_MESSAGE)]);
     resume_with_full_queue(&gateway, &gateway, "");
     for key in ["first", "second"] {
@@ -156,17 +156,41 @@ fn retry_and_resend_cost_a_full_shop_no_order() {
 }
 
 #[test]
-fn shop_whose_queue_is_never_empty_gets_a_current_list_that_was_displaced() {
+fn shop_whose_queue_is_never_empty_gets_the_current_lists_that_were_displaced() {
     let gateway = start(&[LISTED, &class_with(ONE_MESSAGE)]);
     add_shops(&gateway, 2);
-    let list = put_version(&gateway, "/all", "list", CURRENT, 2);
+    let keys = ["first", "second", "third"];
+    let lists =
+        keys.map(|key| put(&gateway, "PRICES%/all", key, &format!("{CURRENT} --property mqe_replace={key}")));
+    wait_for_report(&gateway, &lists[2], "/copies", 2);
     put_order(&gateway, "SHOP2", "order");
-    wait_for_report(&gateway, &list, "/counts/discarded", 1);
+    wait_for_report(&gateway, &lists[2], "/counts/discarded", 1);
 
     // The order matches no subscription, and so stays in the queue.
     let mut shop = Client::connect(&gateway, mqtt::connect("SHOP2", false), false);
     shop.subscribe("devices/SHOP2/in/PRICES", QoS::AtLeastOnce);
-    shop.expect_message("list");
+    for key in keys {
+        let message = shop.expect_message(key);
+        shop.send(Packet::PubAck(mqtt::PubAck::new(message.pkid, None)));
+    }
+}
+
+#[test]
+fn copy_of_a_rollback_leaves_room_for_an_order_and_for_its_correction_while_it_is_in_doubt() {
+    for limits in [ONE_MESSAGE, "messages_max = 1"] {
+        let gateway = start(&[LISTED, &class_with(limits)]);
+        add_shops(&gateway, 2);
+        let good = put_version(&gateway, "/all", "good", CURRENT, 2);
+        let bad = put_version(&gateway, "/all", "bad", CURRENT, 2);
+        assert_eq!(received(&gateway, "SHOP2"), ["bad"]);
+        end(&gateway, "rollback", &bad);
+        wait_until_waiting(&gateway, &good, &["SHOP2"]);
+        put_order(&gateway, "SHOP2", "order");
+
+        assert_eq!(http::call(&gateway, "GET /v1/devices/SHOP2/messages/next", &[], "").body, "good");
+        put_version(&gateway, "/all", "correction", CURRENT, 2);
+        assert_eq!(received(&gateway, "SHOP2"), ["good", "order", "correction"], "{limits}");
+    }
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub(crate) enum Route {
     /// From a source, a device or an operator. An overflow has a limit of its own.
     New { is_retry: bool, is_overflow: bool },
     /// A member's copy of a group message. An early one is made out of turn, because a later message waits for it. A further one
-    /// of a version is exempt if it does not fit.
+    /// of a version is exempt from the limits of its device and class.
     Copy { original: Id, is_early: bool, is_further: bool },
     /// From the previous gateway of a device that has moved here.
     Forwarded,

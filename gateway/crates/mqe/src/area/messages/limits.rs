@@ -59,7 +59,7 @@ pub(super) struct Room {
     needs_expiry: bool,
     /// The limit that only the displacement of other messages will restore.
     exceeded: Option<EnqueueError>,
-    /// Whether the message does not fit, and is stored outside the limits of its device and class.
+    /// Whether the message is stored outside the limits of its device and class.
     pub(super) is_exempt: bool,
 }
 
@@ -284,7 +284,7 @@ impl Messages {
         room.exceeded = limit_error(&room.freed);
         let bytes_max = to.policy(&self.settings.classes).bytes_max;
         if (plan.is_further() || room.freed.replaces_exempt) && bytes <= bytes_max {
-            room.is_exempt = room.exceeded.take().is_some();
+            room.is_exempt = room.exceeded.take().is_some() || plan.is_further();
             return Ok(room);
         }
         room.needs_expiry = room.exceeded.is_some() && self.may_expire_for_room(to, now);

@@ -310,10 +310,13 @@ impl Exchange<'_> {
                 break;
             }
         }
-        let is_idle = self.messages.mailbox(number).message_count() == 0;
-        if (is_idle || self.sessions.link_mut(number).is_some_and(|link| link.begin_owed_check(now.instant)))
-            && let Some(current) = self.groups.next_owed(device, self.registry, self.messages)
-        {
+        // A device that is stuck behind a message would only let a new copy reach the age limit too.
+        let takes_more = if delivered.is_empty() {
+            self.messages.next_waiting(number, picker).is_none()
+        } else {
+            self.sessions.link_mut(number).is_some_and(|link| link.begin_owed_check(now.instant))
+        };
+        if takes_more && let Some(current) = self.groups.next_owed(device, self.registry, self.messages) {
             self.groups.request_copy(current, number, now.instant);
             waits_for_copy |= delivered.is_empty();
         }

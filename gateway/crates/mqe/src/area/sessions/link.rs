@@ -42,7 +42,7 @@ pub(crate) struct Link {
     pub(crate) is_selective: bool,
     /// Whether the next message waits for the copy of an earlier group message.
     pub(super) waits_for_copy: bool,
-    /// When the versions that the device is owed are next checked, unless its queue is empty.
+    /// When the versions that the device is owed are next checked, while it works through a backlog.
     pub(super) next_owed_check: Option<Instant>,
     /// The length above which a message is a download. Over MQTT, the connection selects them instead.
     pub(super) download_bytes: u32,

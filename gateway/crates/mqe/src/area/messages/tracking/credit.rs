@@ -21,7 +21,7 @@ use crate::area::registry::Recipient;
 pub(crate) struct Freed {
     /// The id and length of those that the new message itself replaces.
     pub(crate) replaced: Vec<(Id, u32)>,
-    /// Whether any of those is exempt, and so frees no space at its device.
+    /// Whether it supersedes an exempt message, which frees no space at its device. That one may be in doubt.
     pub(crate) replaces_exempt: bool,
     pub(crate) device: Usage,
     pub(crate) class: Usage,
@@ -35,6 +35,8 @@ pub(crate) struct Credits {
     by_device: BTreeMap<DeviceNumber, Usage>,
     by_class: BTreeMap<Option<usize>, Usage>,
     total: Usage,
+    /// Whether any of the unit's own messages is exempt.
+    has_exempt: bool,
 }
 
 impl Tracking {
@@ -45,7 +47,9 @@ impl Tracking {
             return;
         }
         let (all, counted) = self.sum_freed(to, freed.replaced.iter().copied(), Some(unit));
-        let Credits { ids, by_device, by_class, total } = &mut self.staged.entry(unit).or_default().credits;
+        let Credits { ids, by_device, by_class, total, has_exempt } =
+            &mut self.staged.entry(unit).or_default().credits;
+        *has_exempt |= exempt.messages > 0;
         ids.extend(freed.replaced.iter().map(|(id, _)| *id));
         *total = total.plus(all);
         for sum in [by_device.entry(to.number).or_default(), by_class.entry(to.class()).or_default()] {
@@ -71,6 +75,13 @@ impl Tracking {
         (all, counted)
     }
 
+    /// Like [`Self::is_exempt`], including the messages of `unit`.
+    fn is_exempt_in(&self, number: DeviceNumber, id: Id, unit: Option<UnitId>) -> bool {
+        self.is_exempt(number, id)
+            || self.credits(unit).is_some_and(|credits| credits.has_exempt)
+                && self.staged_messages(unit).any(|(_, staged, _, record)| staged == id && record.is_exempt())
+    }
+
     fn credits(&self, unit: Option<UnitId>) -> Option<&Credits> {
         self.staged.get(&unit?).map(|staged| &staged.credits)
     }
@@ -91,14 +102,20 @@ impl Messages {
         let (all, counted) = self.tracking.sum_freed(to, own, plan.unit);
         let with_own = |credited: Option<&Usage>| counted.plus(credited.copied().unwrap_or_default());
         Freed {
-            replaces_exempt: replaced
-                .iter()
-                .any(|(id, _)| self.tracking.is_exempt_in(to.number, *id, plan.unit)),
+            replaces_exempt: self.supersedes_exempt(to, plan, &replaced),
             replaced,
             device: with_own(credits.and_then(|credits| credits.by_device.get(&to.number))),
             class: with_own(credits.and_then(|credits| credits.by_class.get(&to.class()))),
             total: all.plus(credits.map(|credits| credits.total).unwrap_or_default()),
         }
+    }
+
+    fn supersedes_exempt(&self, to: &Recipient, plan: &Plan<'_>, replaced: &[(Id, u32)]) -> bool {
+        let is_exempt = |id| self.tracking.is_exempt_in(to.number, id, plan.unit);
+        let is_pending_and_exempt = |(id, copy): (Id, DeviceCopy)| copy.state.is_pending() && is_exempt(id);
+        replaced.iter().any(|(id, _)| is_exempt(*id))
+            || self.tracking.exempt_of(to.number).messages > 0
+                && self.superseded_copies(to, plan).any(is_pending_and_exempt)
     }
 
     /// Returns whether a message to a group may exceed the gateway-wide limits, because its copies may need no new

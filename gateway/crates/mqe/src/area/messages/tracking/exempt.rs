@@ -1,13 +1,13 @@
 //! Accounts for the *exempt* copies, which do not count towards the limits of their devices and classes.
 //!
-//! A further copy of a version is exempt if it does not fit, and so is a message that takes the place of such a copy. It must not cost
-//! another message its place, and it cannot wait for free space, because its rollout may end first, or its device may never have any.
+//! A further copy of a version is exempt. It must not cost another message its place, and it cannot wait for free space, because its
+//! rollout may end first, or its device may never have any. A version that supersedes such a copy is exempt too, unless it fits.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use store::{Id, UnitId};
+use store::Id;
 
 use super::record::{CopyRef, Record};
 use super::{NewRecord, Tracking};
@@ -15,7 +15,7 @@ use crate::area::common::DeviceNumber;
 use crate::area::messages::totals::Usage;
 use crate::area::registry::{Recipient, Registry};
 
-/// The positions of a record's exempt copies, in ascending order. They are ranges, because a full class exempts most of a group.
+/// The positions of a record's exempt copies, in ascending order. They are ranges, because a rollback or the end of a halt exempts most of a group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ExemptPositions(Vec<Range<u32>>);
 
@@ -115,12 +115,6 @@ impl Tracking {
         let is_marked =
             |at: CopyRef| self.records.get(at.record).is_some_and(|it| it.is_exempt_at(at.position));
         self.records.exempt.by_device.contains_key(&number) && self.records.find(id).is_some_and(is_marked)
-    }
-
-    /// Like [`Self::is_exempt`], including the messages of `unit`.
-    pub(super) fn is_exempt_in(&self, number: DeviceNumber, id: Id, unit: Option<UnitId>) -> bool {
-        self.is_exempt(number, id)
-            || self.staged_messages(unit).any(|(_, staged, _, record)| staged == id && record.is_exempt())
     }
 
     /// Makes the next copy of a record exempt.

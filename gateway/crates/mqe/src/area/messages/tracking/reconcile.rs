@@ -186,7 +186,7 @@ impl Messages {
         self.tracking.requested.extend(wanted);
     }
 
-    /// Returns whether a member's copy is a further one of its version, or is made because of a rollback. It is exempt if it does not fit.
+    /// Returns whether a member's copy is a further one of its version, or is made because of a rollback. Such a copy is exempt.
     pub(crate) fn is_further_copy(&self, original: Id, number: DeviceNumber) -> bool {
         let Some((version, selection)) = self.tracking.selection(original) else { return false };
         matches!(selection, Selection::Failed)
