@@ -176,6 +176,23 @@ fn shop_whose_queue_is_never_empty_gets_the_current_lists_that_were_displaced() 
 }
 
 #[test]
+fn shop_that_is_stuck_behind_a_message_gets_a_new_copy_only_when_it_can_take_it() {
+    let gateway = start(&[LISTED, &class_with("age_seconds_max = 2")]);
+    add_shops(&gateway, 2);
+    put(&gateway, "NEWS%SHOP2", "news", "");
+    let next = || http::call(&gateway, "GET /v1/devices/SHOP2/messages/next?wait=30", &[], "").body;
+    assert_eq!(next(), "news");
+    let list = put_version(&gateway, "/all", "list", CURRENT, 2);
+    wait_for_report(&gateway, &list, "/counts/expired", 1);
+
+    for _ in 0..3 {
+        assert_eq!(next(), "news");
+    }
+    wait_until_behind(&gateway, &json!([["SHOP1", null, list, "waiting"], ["SHOP2", null, list, "dropped"]]));
+    assert_eq!(received(&gateway, "SHOP2"), ["news", "list"]);
+}
+
+#[test]
 fn copy_of_a_rollback_leaves_room_for_an_order_and_for_its_correction_while_it_is_in_doubt() {
     for limits in [ONE_MESSAGE, "messages_max = 1"] {
         let gateway = start(&[LISTED, &class_with(limits)]);

@@ -312,7 +312,7 @@ impl Exchange<'_> {
         }
         // A device that is stuck behind a message would only let a new copy reach the age limit too.
         let takes_more = if delivered.is_empty() {
-            self.messages.next_waiting(number, picker).is_none()
+            capacity > 0 && self.messages.next_waiting(number, picker).is_none()
         } else {
             self.sessions.link_mut(number).is_some_and(|link| link.begin_owed_check(now.instant))
         };
