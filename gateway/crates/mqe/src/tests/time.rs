@@ -22,7 +22,7 @@ fn expired(pair: &Pair) -> u64 {
 fn sweep_runs_in_bounded_steps() {
     let mut pair = Pair::new();
     enqueue_expiring(&mut pair, 4_500);
-    assert_eq!(pair.area.poll_timeout(), Some(pair.time + Duration::from_secs(30)));
+    assert_eq!(pair.area.poll_timeout(), Some(pair.time + Duration::from_secs(1)));
     pair.advance(Duration::from_secs(30));
     let mut steps = 0;
     while pair.area.poll_timeout().is_some_and(|at| at <= pair.time) {

@@ -143,7 +143,7 @@ fn message_is_swept_at_its_expiry_unless_the_last_sweep_was_costly() {
         assert_eq!(world.sweep(), [1]);
     }
 
-    for seconds in [6, 8].into_iter().chain([3_600; 50_000]) {
+    for seconds in [6, 8].into_iter().chain(std::iter::repeat_n(3_600, 50_000)) {
         world.enqueue(device_name(1), 0, Some(start_ms + seconds * 1_000 - 500));
     }
     world.advance(Duration::from_secs(2));
