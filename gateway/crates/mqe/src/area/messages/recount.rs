@@ -75,7 +75,7 @@ impl Messages {
         self.recount_exempt(registry)
     }
 
-    /// Checks the copies that do not count towards the limits. A surplus would raise a limit for good.
+    /// Checks the copies that do not count towards the limits. A surplus would raise a limit permanently.
     fn recount_exempt(&self, registry: &Registry) -> Result<(), RecountError> {
         let mut by_class = vec![0; self.settings.classes.named.len()];
         for device in registry.iter() {

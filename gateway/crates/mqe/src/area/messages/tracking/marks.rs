@@ -51,7 +51,7 @@ pub(super) struct Reminders {
     pub(super) is_uncounted: bool,
 }
 
-/// What a rollback must know beyond the mark and the receipt. The order is part of the stored format.
+/// The state that a rollback needs besides the mark and the receipt. The order is part of the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caveat {
     None,
