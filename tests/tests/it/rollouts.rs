@@ -5,6 +5,7 @@ mod letters;
 mod missed;
 mod options;
 mod replaced;
+mod resuming;
 pub(crate) mod rollback;
 mod stopping;
 mod summaries;

@@ -104,6 +104,8 @@ pub(super) enum Event {
         device: Option<usize>,
         state: String,
     },
+    /// The rollout is shown as completed, at the end of the run.
+    Completed,
     /// The result in a copy's record, at the end of the run.
     RecordedResult {
         device: Option<usize>,

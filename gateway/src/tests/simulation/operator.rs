@@ -308,6 +308,7 @@ impl Operator<'_> {
         let read_records = move |core: &Core| {
             (0..count).map(|number| scan_copies(scan(number), &core.placement, &core.stores).listed).collect()
         };
+        let completed = self.read_completed().await?;
         let records = self.admin.core.query(read_records).await.ok()?;
         let tallies = self.admin.core.exit_state().list("tally", &Default::default(), usize::MAX).into_iter();
         let tallies = tallies
@@ -320,6 +321,7 @@ impl Operator<'_> {
             health,
             diagnoses,
             records,
+            completed,
             standings,
             tallies,
             recount: self.recount().await,

@@ -48,6 +48,8 @@ pub(super) struct Status {
     pub(super) diagnoses: Vec<String>,
     /// The copies in each message's delivery record.
     pub(super) records: Vec<Vec<CopyReport>>,
+    /// The numbers of the messages whose rollouts have completed.
+    pub(super) completed: Vec<usize>,
     /// An [`Event::Standing`] for each till that has or needs a version.
     pub(super) standings: Vec<Event>,
     /// The keys and counts of the exit `tally`.
@@ -137,10 +139,11 @@ impl Run {
     pub(super) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
         let mut counters = self.counters.lock().unwrap();
-        for (&host, Status { report, health, records, standings, tallies, .. }) in
+        for (&host, Status { report, health, records, completed, standings, tallies, .. }) in
             self.status.lock().unwrap().iter()
         {
             standings.iter().for_each(|standing| self.record_global(standing.clone()));
+            completed.iter().for_each(|number| self.record(*number, Event::Completed));
             if self.is_removed_member(host) {
                 self.record_global(Event::MemberRemoved);
             }

@@ -66,12 +66,21 @@ impl Model<'_> {
             && later.any(|other| other.key == message.key && other.recipients().contains(&device))
     }
 
+    /// Returns whether a halt may have withdrawn a copy that is never made again, because the rollout was replaced or expired
+    /// during the halt, or the device or its record has left.
+    fn may_stay_withdrawn(&self, message: &Message, device: usize) -> bool {
+        let has_ended_early = self.count(message, &Event::Completed) == 0
+            && (self.has_successor(message, device) || self.may_expire(message));
+        let may_have_left = self.scenario.may_roam(device)
+            || self.global.iter().any(|entry| entry.event == Event::MemberRemoved);
+        self.may_be_halted(message) && (has_ended_early || may_have_left)
+    }
+
     fn check_record(&mut self, message: &Message, device: usize) {
         let is = |state| self.is_recorded(message, device, state);
         let is_stored = self.count(message, &Event::Stored { device }) > 0;
         let is_tracked = message.key.is_some() || message.wants_summary || message.result_seconds.is_some();
         let has_successor = self.has_successor(message, device);
-        let may_stay_withdrawn = self.may_be_halted(message) && (has_successor || self.may_expire(message));
         let is_only_copy = self.repeats_at(message, device) == 0;
         let faults = [
             (
@@ -92,7 +101,9 @@ impl Model<'_> {
             ),
             (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),
             (
-                is("cancelled") && !self.may_be_cancelled(message) && !may_stay_withdrawn,
+                is("cancelled")
+                    && !self.may_be_cancelled(message)
+                    && !self.may_stay_withdrawn(message, device),
                 "nobody cancelled it",
             ),
             (

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mq_wire::MsgId;
-use mqe::area::{CopyRef, Pause, Rollout};
+use mqe::area::{CopyRef, Ending, Pause, Rollout};
 
 use super::Operator;
 use crate::admin::{AdminService, RelayedRequest};
@@ -106,6 +106,16 @@ impl Operator<'_> {
             }
         }
         standings
+    }
+
+    /// Returns the numbers of the messages whose rollouts have completed.
+    pub(super) async fn read_completed(&self) -> Option<Vec<usize>> {
+        let numbers = Vec::from_iter(self.host.run.scenario.versions().map(|version| version.number));
+        let read = move |core: &Core| {
+            let ending = |number| core.delivery(MsgId(id(b'M', number))).ok()?.rollout?.ending();
+            numbers.iter().copied().filter(|number| ending(*number) == Some(Ending::Completed)).collect()
+        };
+        self.admin.core.query(read).await.ok()
     }
 
     /// Records the versions that the gateway has stopped at every member, with the tills for which that was too late.

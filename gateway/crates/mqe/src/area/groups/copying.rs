@@ -100,11 +100,12 @@ impl Groups {
     pub(crate) fn next_recipients(
         &self,
         registry: &Registry,
+        messages: &Messages,
         id: Id,
         address: &DeviceName,
         max: usize,
     ) -> Vec<DeviceName> {
-        let names = self.early_and_next(registry, id, address, max);
+        let names = self.early_and_next(registry, messages, id, address, max);
         let mut seen = BTreeSet::new();
         names.into_iter().filter(|name| seen.insert(*name)).take(max).collect()
     }
@@ -113,6 +114,7 @@ impl Groups {
     pub(crate) fn early_and_next(
         &self,
         registry: &Registry,
+        messages: &Messages,
         id: Id,
         address: &DeviceName,
         max: usize,
@@ -121,7 +123,7 @@ impl Groups {
             self.early.requested(id).filter_map(|number| registry.get(number)).map(|device| device.name);
         let mut names = Vec::from_iter(early.take(max.max(STEP_COPIES_MAX)));
         if let (Some(progress), Some(group)) = (self.copying.get(&id), self.get(address)) {
-            let page = group.members(registry, Some(id), progress.last, max).members;
+            let page = group.candidates(id, progress.last, max, registry, messages).members;
             let is_due = |number| number < progress.first_excluded && !self.early.is_served(id, number);
             names.extend(
                 page.into_iter().filter(|(_, number)| is_due(DeviceNumber(*number))).map(|(name, _)| name),
@@ -199,7 +201,7 @@ impl Groups {
         self.need((original, address), member, registry, step.messages).is_some()
             || (!step.messages.reports().is_kept(original)
                 && !self.early.is_served(original, member.number)
-                && self.owes_copy(registry, group, original, member)
+                && self.owes_copy(registry, group, original, member, step.messages)
                 && self.is_for(original, member, step.messages))
     }
 
@@ -207,8 +209,9 @@ impl Groups {
         let CopyStep { now, original, address, registry, .. } = step;
         let Some(mut progress) = self.copying.remove(&original) else { return };
         let max = CopyStep::copies_max(step.message, step.is_busy);
-        let page =
-            self.get(&address).map(|group| group.members(registry, Some(original), progress.last, max));
+        let page = self
+            .get(&address)
+            .map(|group| group.candidates(original, progress.last, max, registry, step.messages));
         let group_exists = page.is_some();
         let page = page.unwrap_or_default();
         let served = page.members.into_iter().try_for_each(|(name, member)| {
@@ -277,6 +280,9 @@ impl CopyStep<'_> {
             return Err(self.short_pause());
         }
         let original = self.original;
+        if self.messages.settle_if_needless(original, member, self.tx) {
+            return Ok(());
+        }
         if self.messages.is_copied_as_spare(member, original) {
             self.decide_and_write(member, Route::Copy { original, is_early, is_further: false })?;
             self.messages.note_if_outranked_on_arrival(member, original);

@@ -160,11 +160,17 @@ impl Groups {
                 || (!is_leaving && messages.obsolete_outcome(device, id).is_some())
         };
         let begun = self.copying.iter().filter(|(id, progress)| {
-            !is_skipped(**id) && self.owes_copy(registry, progress.group, **id, device)
+            !is_skipped(**id) && self.owes_copy(registry, progress.group, **id, device, messages)
         });
         let mut originals = Vec::from_iter(begun.map(|(id, _)| (messages.tracking().priority(*id), *id)));
-        for group in self.active.iter().filter(|group| self.has_member(registry, **group, device, None)) {
-            originals.extend(messages.mailbox(*group).queue.heads(is_skipped));
+        for group in &self.active {
+            let queue = &messages.mailbox(*group).queue;
+            if self.has_member(registry, *group, device, None) {
+                originals.extend(queue.heads(is_skipped));
+            } else if messages.tracking().withholds_from(device.number) {
+                originals
+                    .extend(queue.heads(|id| !messages.tracking().settles(id, device) || is_skipped(id)));
+            }
         }
         for current @ (id, _) in messages.tracking().current() {
             if self.need(current, device, registry, messages) == Some(Need::Now)
@@ -262,17 +268,19 @@ impl Groups {
             || messages.tracking().is_current(original)
     }
 
-    /// Returns whether the copying of a message has yet to reach a member, apart from any early copy.
+    /// Returns whether the copying of a message has yet to reach a candidate, apart from any early copy.
     pub(super) fn owes_copy(
         &self,
         registry: &Registry,
         group: DeviceNumber,
         original: Id,
         device: &Recipient,
+        messages: &Messages,
     ) -> bool {
         let progress = self.copying.get(&original);
         progress.is_none_or(|progress| progress.will_visit(device))
-            && self.has_member(registry, group, device, progress.map(|_| original))
+            && (self.has_member(registry, group, device, progress.map(|_| original))
+                || messages.tracking().settles(original, device))
     }
 
     fn has_member(

@@ -56,7 +56,10 @@ impl Groups {
                 return release.unreleased.filter(|_| !messages.is_low_on_disk()).map(|_| Selection::All);
             }
             Audience::Percent(0) => {
-                return messages.tracking().is_owed_to_any(release.version).then_some(Selection::Lots(0));
+                let tracking = messages.tracking();
+                let is_needed =
+                    tracking.is_owed_to_any(release.version) || tracking.has_withheld(release.version);
+                return is_needed.then_some(Selection::OWED);
             }
             Audience::Percent(percent) => usize::from(percent),
         };
@@ -94,12 +97,13 @@ impl Groups {
         members.peek().is_some() && members.all(condition)
     }
 
-    /// Returns whether a message to a group is for this one of its members.
+    /// Returns whether a message to a group is for this one of its candidates.
     pub(crate) fn is_for(&self, original: Id, device: &Recipient, messages: &Messages) -> bool {
         let tracking = messages.tracking();
         let is_selected = tracking.selection(original).is_none_or(|(version, selection)| {
             match (selection, tracking.mark(version, device.number)) {
                 (Selection::Failed, mark) => mark == Mark::Failed,
+                _ if tracking.settles(original, device) => true,
                 (_, Mark::Served | Mark::Failed) if !tracking.is_covered_early(version, device.number) => {
                     false
                 }

@@ -8,6 +8,7 @@ use super::Groups;
 use super::members::AddedMembers;
 use crate::DeviceName;
 use crate::area::common::{ALL_DEVICES, Classes, matches};
+use crate::area::messages::Messages;
 use crate::area::registry::{Recipient, Registry};
 
 /// The maximum number of devices that one step examines in the name index.
@@ -94,17 +95,8 @@ impl GroupView<'_> {
             added.clear();
             prefix = Some("");
         }
-        let mut page = MemberPage::default();
         let scanned = prefix.into_iter().flat_map(|prefix| with_prefix(registry, prefix, after));
-        for (examined, device) in (1..).zip(scanned) {
-            if self.contains(device, copying) {
-                page.members.push((device.name, device.number.0));
-            }
-            if examined == EXAMINED_MAX || page.members.len() > max {
-                page.next = Some(device.name);
-                break;
-            }
-        }
+        let mut page = MemberPage::scan(scanned, max, |device| self.contains(device, copying));
         for device in added.into_iter().filter_map(|number| registry.get(number)) {
             let is_in_page = Some(device.name) > after && page.next.is_none_or(|last| device.name <= last);
             if is_in_page && device.belongs_here() {
@@ -113,11 +105,54 @@ impl GroupView<'_> {
         }
         page.members.sort_unstable();
         page.members.dedup();
-        if page.members.len() > max {
-            page.members.truncate(max);
-            page.next = page.members.last().map(|(name, _)| *name);
+        page.limited_to(max)
+    }
+
+    /// Returns the next candidates for a copy of an original: the members, and the devices whose withheld copies it settles.
+    pub(super) fn candidates(
+        &self,
+        original: Id,
+        after: Option<DeviceName>,
+        max: usize,
+        registry: &Registry,
+        messages: &Messages,
+    ) -> MemberPage {
+        let tracking = messages.tracking();
+        if !tracking.resumed_by(original).is_some_and(|version| tracking.has_withheld(version)) {
+            return self.members(registry, Some(original), after, max);
+        }
+        let is_candidate =
+            |device: &Recipient| self.contains(device, Some(original)) || tracking.settles(original, device);
+        MemberPage::scan(registry.iter_after(after.as_ref()), max, is_candidate).limited_to(max)
+    }
+}
+
+impl MemberPage {
+    /// Collects the selected devices among the first ones, up to one more than `max`.
+    fn scan<'a>(
+        devices: impl Iterator<Item = &'a Recipient>,
+        max: usize,
+        is_selected: impl Fn(&Recipient) -> bool,
+    ) -> Self {
+        let mut page = Self::default();
+        for (examined, device) in (1..).zip(devices) {
+            if is_selected(device) {
+                page.members.push((device.name, device.number.0));
+            }
+            if examined == EXAMINED_MAX || page.members.len() > max {
+                page.next = Some(device.name);
+                break;
+            }
         }
         page
+    }
+
+    fn limited_to(mut self, max: usize) -> Self {
+        if self.members.len() > max {
+            self.members.truncate(max);
+            self.next = self.members.last().map(|(name, _)| *name);
+        }
+        self
     }
 }
 

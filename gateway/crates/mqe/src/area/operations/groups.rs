@@ -107,7 +107,7 @@ impl Area {
     /// Returns up to `max` members that the next steps of a message will serve, unless the group changes first.
     #[doc(hidden)]
     pub fn next_recipients(&self, id: Id, address: &DeviceName, max: usize) -> Vec<DeviceName> {
-        let mut names = self.groups.next_recipients(&self.registry, id, address, max);
+        let mut names = self.groups.next_recipients(&self.registry, &self.messages, id, address, max);
         let is_recipient = |device| {
             self.groups.is_for(id, device, &self.messages)
                 || self.messages.need(id, device, &self.registry).is_some()

@@ -74,7 +74,7 @@ impl Area {
         let mut pairs = Vec::new();
         let shortened = self.messages.without_waves(original, message);
         let max = CopyStep::copies_max(shortened.as_ref().unwrap_or(message), self.is_busy());
-        for member in self.groups.early_and_next(&self.registry, original, &address, max) {
+        for member in self.groups.early_and_next(&self.registry, &self.messages, original, &address, max) {
             let own = self.scheduled_for(member).next().filter(is_ahead).map(|it| it.address);
             let has_member =
                 |group: &DeviceName| self.group(group).is_some_and(|group| self.is_member(&group, &member));

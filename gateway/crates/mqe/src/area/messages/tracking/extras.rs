@@ -100,7 +100,7 @@ pub(super) struct Extras {
 }
 
 /// The members of its group that a release gives a copy, unless they have had its version.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Selection {
     All,
@@ -110,6 +110,11 @@ pub(crate) enum Selection {
     Lots(u32),
     /// Those that have failed, although they have had the version.
     Failed,
+}
+
+impl Selection {
+    /// Those that are owed a copy, and no further ones.
+    pub(crate) const OWED: Self = Self::Lots(0);
 }
 
 /// A message that stays in the store under the id of its record, outside any queue.

@@ -7,7 +7,7 @@ use store::{Batch, Id, NewMessage};
 use super::Tracking;
 use super::extras::Extras;
 use super::intake::NewRecord;
-use super::marks::{Bits, Caveat, Mark, Receipt, Reminders};
+use super::marks::{Bits, Caveat, Mark, Receipt, Reminders, Withheld};
 use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
@@ -37,6 +37,8 @@ const UNCOUNTED_RESULT: u8 = 2;
 const MISSED: u8 = 3;
 /// The same for a version with [`Caveat::PassedOver`].
 const PASSED_OVER: u8 = 4;
+/// A copy that a halt has withdrawn. Version 0.1.14 cannot read it either.
+const WITHHELD: u8 = 5;
 
 /// A device's state in the delivery records of its previous gateway.
 #[derive(Default)]
@@ -44,6 +46,7 @@ pub(crate) struct ImportedDeliveries {
     versions: Vec<(Version, Head, u8)>,
     missed: Vec<(Version, Head)>,
     passed_over: Vec<Version>,
+    withheld: Vec<(Version, Withheld)>,
     results: Vec<(NewRecord, DeviceCopy)>,
 }
 
@@ -58,6 +61,9 @@ impl ImportedDeliveries {
                 let version = Version(bytes.try_get_u64().ok()?);
                 imported.missed.push((version, Head::read_whole(&mut bytes)?));
                 imported.passed_over.extend((kind == PASSED_OVER).then_some(version));
+            } else if kind == WITHHELD {
+                let version = Version(bytes.try_get_u64().ok()?);
+                imported.withheld.push((version, Withheld::from_bits(bytes.try_get_u8().ok()?)));
             } else {
                 let result = StoredResult(bytes.try_get_u32().ok()?);
                 let copy = DeviceCopy {
@@ -198,6 +204,12 @@ impl Messages {
                 out.put_u64(version.0);
                 head.write_whole(&mut out);
             }
+            let withheld = tracking.versions.withheld(version, number);
+            if withheld != Withheld::No && !tracking.has_older_reader {
+                out.put_u8(WITHHELD);
+                out.put_u64(version.0);
+                out.put_u8(withheld.bits());
+            }
             if mark != Mark::Unserved || receipt != Receipt::None {
                 out.put_u8(MARK);
                 out.put_u64(version.0);
@@ -264,6 +276,8 @@ impl Messages {
             let receipt = if is_assumed { Receipt::Held } else { Receipt::from_bits(bits >> RECEIPT_SHIFT) };
             self.tracking.versions.set_mark(version, to.number, Mark::from_bits(*bits));
             self.tracking.versions.set_receipt(version, to.number, receipt);
+            let withheld = imported.withheld.iter().find(|(own, _)| *own == version);
+            self.tracking.versions.set_withheld(version, to.number, withheld.map_or(Withheld::No, |it| it.1));
             let reminders = Reminders::from_bits(bits >> REMINDERS_SHIFT);
             self.tracking.versions.change_reminders(version, to.number, |own| *own = reminders);
             if bits & IS_IN_DOUBT != 0 {

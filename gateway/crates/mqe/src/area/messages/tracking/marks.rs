@@ -1,4 +1,4 @@
-//! The state of each device for each version, in eight bits. It outlasts the delivery records, and moves with its device.
+//! The state of each device for each version, in ten bits. It outlasts the delivery records, and moves with its device.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,11 @@ use crate::area::common::{DeviceNumber, Version, keys};
 
 /// The number of devices that share one key.
 const CHUNK: u32 = 512;
-/// The number of chunks for each kind of value. Version 0.1.14 takes the later kinds for the marks of devices that cannot exist.
-const CHUNKS_PER_KIND: u32 = 1 << 30;
-/// The kinds of value: marks, reminders, receipts and caveats.
-const KINDS: usize = 4;
+/// The stored index of the first chunk for each kind of value. Version 0.1.14 takes the later kinds for the marks of devices that
+/// cannot exist.
+const FIRST_INDEXES: [u32; KINDS] = [0, 1 << 30, 2 << 30, 3 << 30, 1 << 29];
+/// The kinds of value: marks, reminders, receipts, caveats and withheld copies.
+const KINDS: usize = 5;
 /// The lower bit of each pair in a byte.
 const LOW_BITS: u8 = 0b0101_0101;
 
@@ -61,6 +62,15 @@ pub(super) enum Caveat {
     PassedOver,
 }
 
+/// Whether a halt has withdrawn a device's copy, and nothing stands for that yet. The order is part of the stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Withheld {
+    No,
+    Unsent,
+    /// The copy was sent to a store that the device has lost since.
+    InDoubt,
+}
+
 /// A value of two bits that is stored for each version and device.
 pub(super) trait Bits: Copy {
     const KIND: usize;
@@ -100,6 +110,15 @@ impl Bits for Caveat {
     }
 }
 
+impl Bits for Withheld {
+    const KIND: usize = 4;
+    const ALL: [Self; 4] = [Self::No, Self::Unsent, Self::InDoubt, Self::No];
+
+    fn bits(self) -> u8 {
+        self as u8
+    }
+}
+
 impl Bits for Reminders {
     const KIND: usize = 1;
     const ALL: [Self; 4] = [
@@ -120,16 +139,16 @@ type Chunks = Vec<Option<Box<Chunk>>>;
 #[derive(Debug, Default)]
 pub(super) struct Marks {
     versions: BTreeMap<Version, [Chunks; KINDS]>,
-    /// The versions and stored indexes of the changed chunks.
-    changed: BTreeSet<(Version, u32)>,
+    /// The version, kind and position of each changed chunk.
+    changed: BTreeSet<(Version, usize, usize)>,
 }
 
 impl Marks {
     pub(super) fn recover(&mut self, version: Version, index: &[u8], value: &[u8]) -> Option<()> {
         let index = u32::from_be_bytes(index.try_into().ok()?);
-        let is_valid = index / CHUNKS_PER_KIND < KINDS as u32 && index % CHUNKS_PER_KIND <= u32::MAX / CHUNK;
-        let chunk = Chunk::try_from(value).ok().filter(|_| is_valid)?;
-        *self.chunk_mut(version, index) = chunk;
+        let position = index % (u32::MAX / CHUNK + 1);
+        let kind = FIRST_INDEXES.iter().position(|first| first + position == index)?;
+        *self.chunk_mut(version, kind, position as usize) = Chunk::try_from(value).ok()?;
         Some(())
     }
 
@@ -142,11 +161,11 @@ impl Marks {
         if self.get::<B>(version, number).bits() == value.bits() {
             return;
         }
-        let index = stored_index(B::KIND, (number.0 / CHUNK) as usize);
-        let (byte, shift) = position(number.0);
-        let chunk = self.chunk_mut(version, index);
+        let position = (number.0 / CHUNK) as usize;
+        let (byte, shift) = byte_and_shift(number.0);
+        let chunk = self.chunk_mut(version, B::KIND, position);
         chunk[byte] = chunk[byte] & !(3 << shift) | value.bits() << shift;
-        self.changed.insert((version, index));
+        self.changed.insert((version, B::KIND, position));
     }
 
     /// Iterates over the devices that have a value other than the first, including removed ones.
@@ -164,17 +183,16 @@ impl Marks {
     }
 
     pub(super) fn save(&mut self, commit: &mut Commit) {
-        while let Some((version, index)) = self.changed.pop_first() {
-            commit.set(chunk_key(version, index), self.chunk_mut(version, index).to_vec());
+        while let Some((version, kind, position)) = self.changed.pop_first() {
+            commit.set(chunk_key(version, kind, position), self.chunk_mut(version, kind, position).to_vec());
         }
     }
 
     pub(super) fn remove(&mut self, version: Version, commit: &mut Commit) {
         for (kind, chunks) in self.versions.remove(&version).into_iter().flatten().enumerate() {
             for (position, _) in chunks.iter().enumerate().filter(|(_, chunk)| chunk.is_some()) {
-                let index = stored_index(kind, position);
-                self.changed.remove(&(version, index));
-                commit.remove(chunk_key(version, index));
+                self.changed.remove(&(version, kind, position));
+                commit.remove(chunk_key(version, kind, position));
             }
         }
     }
@@ -183,33 +201,29 @@ impl Marks {
         self.versions.get(&version).map_or(&[], |kinds| &kinds[B::KIND])
     }
 
-    /// Returns the chunk with a stored index, and creates it if it is new.
-    fn chunk_mut(&mut self, version: Version, index: u32) -> &mut Chunk {
-        let chunks = &mut self.versions.entry(version).or_default()[(index / CHUNKS_PER_KIND) as usize];
-        let position = (index % CHUNKS_PER_KIND) as usize;
+    /// Returns a chunk, and creates it if it is new.
+    fn chunk_mut(&mut self, version: Version, kind: usize, position: usize) -> &mut Chunk {
+        let chunks = &mut self.versions.entry(version).or_default()[kind];
         chunks.resize_with(chunks.len().max(position + 1), || None);
         chunks[position].get_or_insert_with(|| Box::new([0; _]))
     }
-}
-
-fn stored_index(kind: usize, position: usize) -> u32 {
-    kind as u32 * CHUNKS_PER_KIND + position as u32
 }
 
 pub(super) fn head_key(version: Version) -> Vec<u8> {
     [keys::MARKS, &version.0.to_be_bytes()].concat()
 }
 
-fn chunk_key(version: Version, index: u32) -> Vec<u8> {
+fn chunk_key(version: Version, kind: usize, position: usize) -> Vec<u8> {
+    let index = FIRST_INDEXES[kind] + position as u32;
     [&head_key(version)[..], &index.to_be_bytes()].concat()
 }
 
 fn bits_in(chunk: &Chunk, number: u32) -> u8 {
-    let (byte, shift) = position(number);
+    let (byte, shift) = byte_and_shift(number);
     chunk[byte] >> shift & 3
 }
 
 /// Returns the byte and the shift of a device's bits within its chunk.
-fn position(number: u32) -> (usize, u32) {
+fn byte_and_shift(number: u32) -> (usize, u32) {
     ((number % CHUNK / 4) as usize, number % 4 * 2)
 }

@@ -5,6 +5,7 @@
 
 mod conversion;
 mod going_back;
+mod halts;
 mod holdings;
 mod recount;
 mod standing;
@@ -32,9 +33,6 @@ pub(super) use recount::RepeatedCopies;
 pub use recount::RepeatsElsewhere;
 pub use standing::{Difference, RollbackCounts, VersionStanding};
 pub use stuck::{Stuck, StuckSearch};
-
-/// The maximum number of copies that one step of a halt examines.
-const STEP_MAX: usize = 256;
 
 /// When a member that lacks a current message gets a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -313,25 +311,6 @@ impl Messages {
                 self.can_withdraw(to, id) && self.finish_id(to, id, Outcome::Forced(None), tx)
             }
             _ => false,
-        }
-    }
-
-    /// Withdraws the next waiting copies of a halted version.
-    pub(super) fn continue_halting(&mut self, registry: &Registry, tx: &mut Transaction) {
-        let Some((version, from)) = self.tracking.halting.pop_first() else { return };
-        if !self.tracking.versions.get(version).is_some_and(|head| head.is_halted) {
-            return;
-        }
-        let copies = self.tracking.releases_of(version).filter(|id| *id >= from.record).flat_map(|id| {
-            let (first, last) = CopyRef::all_in(id).into_inner();
-            self.tracking.records.copies(first.max(from)..=last)
-        });
-        let step = Vec::from_iter(copies.take(STEP_MAX + 1));
-        self.tracking.halting.extend(step.get(STEP_MAX).map(|(next, ..)| (version, *next)));
-        for (_, id, copy) in step.into_iter().take(STEP_MAX) {
-            if let Some((id, device)) = id.zip(registry.get(copy.number)) {
-                self.withdraw_if_obsolete(device, id, tx);
-            }
         }
     }
 }

@@ -7,7 +7,7 @@ use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Commit;
 
-use super::marks::{Bits, Caveat, Mark, Marks, Receipt, Reminders, head_key};
+use super::marks::{Bits, Caveat, Mark, Marks, Receipt, Reminders, Withheld, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
 use super::records::set_member;
@@ -86,6 +86,8 @@ pub(super) struct Versions {
     by_key: BTreeSet<(Key, PutTime, Version)>,
     /// The versions that any device has had in doubt.
     doubted: BTreeSet<(Key, Version)>,
+    /// The versions of which a halt has withdrawn any copy.
+    once_halted: BTreeSet<Version>,
     /// The devices that may be owed a version that is offered.
     owing: BTreeSet<DeviceNumber>,
     changed_heads: BTreeSet<Version>,
@@ -196,6 +198,7 @@ impl Versions {
         let doubted =
             self.by_key.iter().filter(|(.., it)| self.marks.with(*it, Caveat::InDoubt).next().is_some());
         self.doubted.extend(doubted.map(|(key, _, version)| (*key, *version)));
+        self.once_halted = self.heads.keys().copied().filter(|it| self.has_withheld(*it)).collect();
     }
 
     /// Iterates over the versions in use with a key, or with any key of its queue.
@@ -413,6 +416,27 @@ impl Versions {
         }
     }
 
+    pub(super) fn withheld(&self, version: Version, number: DeviceNumber) -> Withheld {
+        self.marks.get(version, number)
+    }
+
+    pub(super) fn set_withheld(&mut self, version: Version, number: DeviceNumber, withheld: Withheld) {
+        if self.heads.contains_key(&version) {
+            self.marks.set(version, number, withheld);
+            self.once_halted.extend((withheld != Withheld::No).then_some(version));
+        }
+    }
+
+    /// Returns whether any device's copy of a version is withheld.
+    pub(super) fn has_withheld(&self, version: Version) -> bool {
+        [Withheld::Unsent, Withheld::InDoubt].iter().any(|it| self.marks.with(version, *it).next().is_some())
+    }
+
+    /// Returns whether a device's copy of any version is withheld.
+    pub(super) fn withholds_from(&self, number: DeviceNumber) -> bool {
+        self.once_halted.iter().any(|version| self.withheld(*version, number) != Withheld::No)
+    }
+
     /// Iterates over the versions with a key that were put after a time.
     pub(super) fn later_than(&self, key: Key, time: PutTime) -> impl Iterator<Item = Version> {
         let with_key =
@@ -487,6 +511,7 @@ impl Versions {
             self.doubted.remove(&(subject.key, version));
             self.superseded.remove(&(subject.key, version));
         }
+        self.once_halted.remove(&version);
         self.changed_heads.remove(&version);
         self.marks.remove(version, commit);
         commit.remove(head_key(version));

@@ -11,7 +11,7 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::queue::Entry;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
-use crate::area::messages::tracking::marks::{Mark, Receipt};
+use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
 use crate::area::messages::tracking::rank::is_newer;
 use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
@@ -47,18 +47,16 @@ impl Tracking {
 
     /// Marks a version as owed again, if a device's copy ends unsent and the version can still be wanted.
     pub(super) fn on_copy_dropped(&mut self, id: Id, number: DeviceNumber, outcome: Outcome) {
+        if outcome == Outcome::Cancelled {
+            return self.note_withheld(id, number, Withheld::Unsent);
+        }
         let Some(record) = self.records.get(id).filter(|record| !record.is_cancelled && !record.is_retry())
         else {
             return;
         };
         let Some((version, head)) = record.version().zip(self.head_of(record)) else { return };
-        let is_withheld = outcome == Outcome::Cancelled && head.is_halted;
         let is_lost = matches!(outcome, Outcome::Replaced | Outcome::Expired | Outcome::Displaced);
-        if is_withheld && !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
-            self.records.change_extras(id, |extras| extras.was_halted = true);
-        }
-        let is_owed =
-            head.is_in_use() && (is_withheld || is_lost && (head.is_retained || head.subject.is_some()));
+        let is_owed = head.is_in_use() && is_lost && (head.is_retained || head.subject.is_some());
         if is_owed && self.versions.mark(version, number) != Mark::Failed {
             self.versions.set_mark(version, number, Mark::Owed);
         }
@@ -215,7 +213,7 @@ impl Messages {
             }
             // The device's new store lacks it, and would have got it but for the halt.
             Outcome::Forced(None) if is_withheld && !is_waiting => {
-                tracking.on_copy_dropped(at.record, number, Outcome::Cancelled);
+                tracking.note_withheld(at.record, number, Withheld::InDoubt);
             }
             Outcome::Omitted => {}
             _ if matches!(outcome.copy_state(), Some(CopyState::Delivered | CopyState::Moved)) => {}
@@ -242,6 +240,7 @@ impl Messages {
         }
         self.tracking.versions.change_reminders(version, number, |it| it.is_uncounted = false);
         self.tracking.versions.set_mark(version, number, Mark::Served);
+        self.tracking.versions.set_withheld(version, number, Withheld::No);
     }
 
     /// Like [`Self::mark_served`], for a copy that was replaced as soon as it was written.
@@ -259,6 +258,7 @@ impl Messages {
         if matches!(self.tracking.mark(version, number), Mark::Unserved | Mark::Owed) {
             self.tracking.versions.set_mark(version, number, Mark::Served);
             self.tracking.versions.set_receipt_unless_held(version, number, Receipt::Again);
+            self.tracking.versions.set_withheld(version, number, Withheld::No);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
-use crate::area::messages::tracking::marks::{Mark, Receipt};
+use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
 use crate::area::messages::tracking::record::{CopyRef, CopyState, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::results::ResultState;
@@ -108,6 +108,11 @@ impl Tracking {
         }
     }
 
+    /// Returns the place of the next copy in a record.
+    pub(super) fn next_place(&self, record: Id) -> Option<CopyRef> {
+        Some(CopyRef { record, position: self.records.get(record)?.totals.next_position })
+    }
+
     fn is_in_part(&self, at: CopyRef) -> bool {
         self.records.get(at.record).is_some_and(|record| self.part_reply(at, record).is_some())
     }
@@ -147,6 +152,7 @@ impl Tracking {
         };
         if let Some(version) = version.filter(|it| self.versions.get(*it).is_some()).filter(needs_turn) {
             self.versions.set_mark(version, number, Mark::Served);
+            self.versions.set_withheld(version, number, Withheld::No);
         }
     }
 
@@ -202,10 +208,7 @@ impl Messages {
         self.tracking
             .selection(original)
             .filter(|(version, _)| self.tracking.is_counted(*version, number))?;
-        Some(CopyRef {
-            record: original,
-            position: self.tracking.records.get(original)?.totals.next_position,
-        })
+        self.tracking.next_place(original)
     }
 
     pub(crate) fn on_copy_held(&mut self, original: Id, number: DeviceNumber) {

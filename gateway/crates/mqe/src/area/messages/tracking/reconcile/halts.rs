@@ -1,0 +1,108 @@
+//! Withdraws the waiting copies of a halted version, and settles them when the halt ends.
+//!
+//! Each device whose copy is *withheld* then gets another turn, even if it has left the group. The turn ends in a new copy or,
+//! if the device has a later version, in the outcome `replaced`. Either stands for the withdrawn copy.
+
+use store::Id;
+
+use crate::area::common::{DeviceNumber, Version};
+use crate::area::messages::Messages;
+use crate::area::messages::outcome::Outcome;
+use crate::area::messages::tracking::Tracking;
+use crate::area::messages::tracking::extras::Selection;
+use crate::area::messages::tracking::marks::{Mark, Withheld};
+use crate::area::messages::tracking::record::CopyRef;
+use crate::area::messages::transaction::Transaction;
+use crate::area::registry::{Recipient, Registry};
+
+/// The maximum number of copies that one step of a halt examines.
+const STEP_MAX: usize = 256;
+
+impl Tracking {
+    /// Records that a device's copy in a record was withdrawn, if the cause is a halt.
+    pub(super) fn note_withheld(&mut self, id: Id, number: DeviceNumber, withheld: Withheld) {
+        let Some(record) = self.records.get(id).filter(|it| self.is_halted(it) && !it.is_cancelled) else {
+            return;
+        };
+        let Some(version) = record.version() else { return };
+        if !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
+            self.records.change_extras(id, |extras| extras.was_halted = true);
+        }
+        if self.versions.get(version).is_some_and(|head| head.is_in_use())
+            && self.mark(version, number) != Mark::Failed
+        {
+            self.versions.set_mark(version, number, Mark::Owed);
+            self.versions.set_withheld(version, number, withheld);
+        }
+    }
+
+    pub(crate) fn has_withheld(&self, version: Version) -> bool {
+        self.versions.has_withheld(version)
+    }
+
+    pub(crate) fn withholds_from(&self, number: DeviceNumber) -> bool {
+        self.versions.withholds_from(number)
+    }
+
+    /// Returns the version whose withheld copies a group's original settles.
+    pub(crate) fn resumed_by(&self, original: Id) -> Option<Version> {
+        let (version, selection) = self.selection(original)?;
+        (selection == Selection::OWED && !self.versions.get(version)?.is_halted).then_some(version)
+    }
+
+    /// Returns whether a group's original settles a device's withheld copy.
+    pub(crate) fn settles(&self, original: Id, device: &Recipient) -> bool {
+        let is_withheld = |version| self.versions.withheld(version, device.number) != Withheld::No;
+        self.resumed_by(original).is_some_and(is_withheld) && device.belongs_here() && !device.is_retiring()
+    }
+}
+
+impl Messages {
+    /// Withdraws the next waiting copies of a halted version.
+    pub(in crate::area::messages::tracking) fn continue_halting(
+        &mut self,
+        registry: &Registry,
+        tx: &mut Transaction,
+    ) {
+        let Some((version, from)) = self.tracking.halting.pop_first() else { return };
+        if !self.tracking.versions.get(version).is_some_and(|head| head.is_halted) {
+            return;
+        }
+        let copies = self.tracking.releases_of(version).filter(|id| *id >= from.record).flat_map(|id| {
+            let (first, last) = CopyRef::all_in(id).into_inner();
+            self.tracking.records.copies(first.max(from)..=last)
+        });
+        let step = Vec::from_iter(copies.take(STEP_MAX + 1));
+        self.tracking.halting.extend(step.get(STEP_MAX).map(|(next, ..)| (version, *next)));
+        for (_, id, copy) in step.into_iter().take(STEP_MAX) {
+            if let Some((id, device)) = id.zip(registry.get(copy.number)) {
+                self.withdraw_if_obsolete(device, id, tx);
+            }
+        }
+    }
+
+    /// Settles a withheld copy without a new one, if its device needs that no longer. Returns whether it has.
+    pub(crate) fn settle_if_needless(
+        &mut self,
+        original: Id,
+        device: &Recipient,
+        tx: &mut Transaction,
+    ) -> bool {
+        let version = self.tracking.resumed_by(original).filter(|_| self.tracking.settles(original, device));
+        let Some(version) = version else { return false };
+        let number = device.number;
+        let mark = self.tracking.mark(version, number);
+        if mark == Mark::Owed && self.obsolete_outcome(device, original) != Some(Outcome::Replaced) {
+            return false;
+        }
+
+        // The record must not claim that a copy in doubt was withdrawn in time, or hide a failure.
+        if self.tracking.versions.withheld(version, number) == Withheld::Unsent && mark != Mark::Failed {
+            let place = self.tracking.next_place(original);
+            self.tracking.repeated.entry(version).or_default().extend(place.map(|place| (number, place)));
+            self.skip_copy(number, original, Outcome::Replaced, tx);
+        }
+        self.tracking.versions.set_withheld(version, number, Withheld::No);
+        true
+    }
+}

@@ -1,0 +1,121 @@
+//! The end of a halt settles each copy that the halt has withdrawn, whatever has happened to its shop since.
+
+use super::missed::replace_directly;
+use super::replaced::ONE_WAVE;
+use super::stopping::with_and_without_member;
+use super::versions::{CURRENT, put_version, received};
+use super::*;
+
+const KEY: &str = "--property mqe_replace=list";
+
+/// Starts a rollout to the pilots SHOP1 to SHOP4, which a failure at SHOP1 halts. SHOP5 is not a pilot. Returns its MsgId.
+fn halt(hub: &Service, owner: &Service, options: &str) -> String {
+    add_shops(hub, 5);
+    succeeds(hub, "groups add pilot SHOP3 SHOP4", "");
+    let id = put(hub, "PRICES%/pilot", "list", &format!("{ONE_WAVE} {RESULT} {options}"));
+    wait_for_report(hub, &id, "/copies", 4);
+    http::receive(owner, "SHOP1");
+    assert_eq!(report_result(owner, "SHOP1", &id, "failed"), 204);
+    wait_for_report(hub, &id, "/counts/cancelled", 3);
+    id
+}
+
+/// Resumes a rollout, and waits until its four copies have these states.
+#[track_caller]
+fn resume(hub: &Service, id: &str, states: [&str; 4]) {
+    succeeds(hub, &format!("deliveries resume {id}"), "");
+    wait_for_report(hub, id, "/rollout/state", "completed");
+    let count = |state: &str| states.iter().filter(|it| **it == state).count();
+    wait_for_value(hub, id, "/counts", |counts| {
+        counts.as_object().unwrap().iter().all(|(state, number)| *number == count(state))
+    });
+}
+
+#[test]
+fn shop_that_has_left_the_group_gets_the_copy_that_was_released_to_it() {
+    for options in ["", KEY, RETAIN] {
+        with_and_without_member("", |hub, owner| {
+            let id = halt(hub, owner, options);
+            succeeds(hub, "groups remove pilot SHOP2", "");
+            resume(hub, &id, ["delivered", "waiting", "waiting", "waiting"]);
+            let texts = ["SHOP2", "SHOP3", "SHOP5"].map(|shop| received(owner, shop).concat());
+            assert_eq!(texts, ["list", "list", ""], "{options}");
+        });
+    }
+}
+
+#[test]
+fn copy_counts_as_replaced_if_its_shop_has_a_later_list() {
+    for options in [KEY, RETAIN] {
+        with_and_without_member("", |hub, owner| {
+            let id = halt(hub, owner, &format!("{options} {SUMMARY}"));
+            for shop in ["SHOP2", "SHOP3", "SHOP3"] {
+                replace_directly(hub, shop);
+                assert_eq!(received(owner, "SHOP3").len(), usize::from(shop == "SHOP3"));
+            }
+            resume(hub, &id, ["delivered", "replaced", "replaced", "waiting"]);
+            let texts = ["SHOP2", "SHOP3", "SHOP4"].map(|shop| received(owner, shop).concat());
+            assert_eq!(texts, ["direct", "", "list"], "{options}");
+
+            assert_eq!(report_result(owner, "SHOP4", &id, "applied"), 204);
+            let summary = replies(hub, 2).remove(1);
+            assert_eq!([&summary["copies"], &summary["counts"]["replaced"]], [4, 2], "{summary}");
+        });
+    }
+}
+
+#[test]
+fn shop_that_has_changed_its_zone_keeps_the_list_of_the_new_one() {
+    with_and_without_member("", |hub, owner| {
+        succeeds(hub, "devices add NORTH1 && gw groups add north NORTH1", "");
+        put_version(hub, "/north", "northern", CURRENT, 1);
+        let id = halt(hub, owner, RETAIN);
+        succeeds(hub, "groups remove pilot SHOP2 && gw groups add north SHOP2", "");
+        assert_eq!(pull(owner, "SHOP2", 1), ["northern"]);
+        resume(hub, &id, ["delivered", "replaced", "waiting", "waiting"]);
+        assert_eq!(received(owner, "SHOP2"), [""; 0]);
+    });
+}
+
+#[test]
+fn withdrawn_copies_are_settled_after_a_move_and_a_crash() {
+    let mut shards = Shards::start(GATEWAY, Layout { members: 1, config: LISTED, ..Layout::default() });
+    let id = halt(&shards[0], &shards[0], KEY);
+    succeeds(&shards[0], "groups remove pilot SHOP2", "");
+    replace_directly(&shards[0], "SHOP3");
+    assert_eq!(received(&shards[0], "SHOP3"), ["direct"]);
+    shards.add(1);
+    shards.members("drain GATE1").assert_success();
+    shards.gateways[1].kill();
+    shards.restart(1);
+
+    resume(&shards[0], &id, ["delivered", "waiting", "replaced", "waiting"]);
+    assert_eq!(["SHOP2", "SHOP3"].map(|shop| received(&shards[1], shop).concat()), ["list", ""]);
+}
+
+#[test]
+fn disabled_shop_that_refuses_a_correction_ends_as_it_would_without_a_halt() {
+    let outcome = |is_halted: bool| {
+        let gateway = start(&[LISTED]);
+        let id = if is_halted {
+            halt(&gateway, &gateway, RETAIN)
+        } else {
+            add_shops(&gateway, 4);
+            succeeds(&gateway, "groups add pilot SHOP3 SHOP4", "");
+            put_version(&gateway, "/pilot", "list", CURRENT, 4)
+        };
+        succeeds(&gateway, "devices disable SHOP2 --intake refuse --yes", "");
+        if is_halted {
+            resume(&gateway, &id, ["delivered", "waiting", "waiting", "waiting"]);
+        }
+        let correction = put_version(&gateway, "/pilot", "correction", CURRENT, 4);
+        gateway
+            .wait_until_problem(&format!("{correction} has failed at, or will not reach, 1 device (SHOP2)"));
+        succeeds(&gateway, "devices enable SHOP2", "");
+        let mut texts = received(&gateway, "SHOP2");
+        succeeds(&gateway, "deliveries resend SHOP2", "");
+        texts.extend(pull(&gateway, "SHOP2", 1));
+        texts
+    };
+    assert_eq!([false, true].map(outcome), [["list", "correction"]; 2]);
+}
