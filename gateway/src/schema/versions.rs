@@ -19,7 +19,7 @@ pub(crate) struct VersionReport {
     pub(crate) has: Option<String>,
     /// The MsgId of the version that it should have, if any.
     pub(crate) should_have: Option<String>,
-    /// Unless it needs nothing: `waiting`, `dropped`, `failed`, `stopped`, `skipped`, `moved`, `withdrawn`, `uncovered` or `stranded`.
+    /// Unless it needs nothing: `waiting`, `starved`, `dropped`, `failed`, `stopped`, `skipped`, `moved`, `withdrawn`, `uncovered` or `stranded`.
     pub(crate) difference: Option<String>,
     /// The same as a sentence.
     pub(crate) why: Option<String>,
@@ -114,6 +114,9 @@ impl RollbackReport {
 
 fn describe(difference: Difference) -> (&'static str, &'static str) {
     match difference {
+        Difference::Starved => {
+            ("starved", "it keeps taking other messages first; check their priorities and its subscriptions")
+        }
         Difference::Dropped => (
             "dropped",
             "its copy was dropped; it gets another when it asks for messages, or with the next wave",

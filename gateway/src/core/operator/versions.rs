@@ -88,6 +88,12 @@ impl Core {
                     "message {msg_id} has ended, but stays at {devices} where it has failed; roll it back, or send a new one"
                 )
             }
+            Difference::Starved => {
+                format!(
+                    "message {msg_id} does not reach {devices}, because other messages keep going first; send it with a \
+                     higher priority, or check the subscriptions"
+                )
+            }
             Difference::Uncovered => {
                 let remedy = successor.map_or_else(
                     || "send a new one, or cancel it".to_owned(),

@@ -2,6 +2,7 @@
 
 mod current;
 mod model;
+mod starvation;
 
 use std::time::Duration;
 

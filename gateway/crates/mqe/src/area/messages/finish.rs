@@ -54,6 +54,9 @@ impl Messages {
             self.on_copy_ending(number, &entry, outcome);
             self.tracking.on_finished(number, id, state, is_offloaded, self.now.wall_ms);
         }
+        if matches!(outcome, Outcome::Delivered | Outcome::SentUnconfirmed) {
+            self.note_passing(number, &entry);
+        }
         self.remove_attempts(number, id, tx);
         self.downloads.on_finished(number, id, outcome);
         if owner.is_parked() {

@@ -29,6 +29,7 @@ mod results;
 mod retention;
 mod schedule;
 mod spares;
+mod starvation;
 mod travelling;
 mod versions;
 mod view;
@@ -73,6 +74,7 @@ use results::StoredResult;
 use retention::Retention;
 pub use schedule::Scheduled;
 use spares::Spares;
+use starvation::Starvation;
 use versions::Versions;
 pub use view::{CopyView, DeliveryView, ResultCounts, TrackingStats};
 
@@ -112,6 +114,7 @@ pub(crate) struct Tracking {
     retention: Retention,
     kept: KeptIndex,
     spares: Spares,
+    starvation: Starvation,
     versions: Versions,
     put_times: PutTimes,
     /// The next copy of each version whose waiting copies are being withdrawn. After a restart it begins again.

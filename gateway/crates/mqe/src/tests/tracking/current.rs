@@ -5,8 +5,8 @@ use crate::area::{Deferral, Release};
 use crate::slots::SlotSet;
 use crate::tests::groups::change;
 
-fn accept(pair: &mut Pair, scope: SlotSet, release: &Release) {
-    let group = DeviceName::of_class("tills").unwrap();
+/// Accepts the release of message 2.
+pub(super) fn accept(pair: &mut Pair, group: DeviceName, scope: SlotSet, release: &Release) {
     let prices = with_property(2, "mqe_replace", Value::Unicode("prices".to_owned()));
     pair.turn(|area, now, batch, out| {
         let unit = batch.new_unit();
@@ -23,14 +23,15 @@ fn accept(pair: &mut Pair, scope: SlotSet, release: &Release) {
 #[test]
 fn device_that_joins_after_its_slot_has_moved_keeps_its_order() {
     let mut pair = fleet(2);
+    let tills = DeviceName::of_class("tills").unwrap();
     change(&mut pair, "tills", [1], true);
     let release = Release::retained(pair.turn(|area, _, batch, _| area.new_version(batch)));
     let moving = SlotSet::from_iter([crate::slots::Slot::of(&device_name(0))]);
     let deferral = Some(Deferral::new(moving, u64::MAX));
 
-    accept(&mut pair, SlotSet::ALL.without(&moving), &Release { deferral, ..release });
+    accept(&mut pair, tills, SlotSet::ALL.without(&moving), &Release { deferral, ..release });
     pair.send(device_name(0), &[message(1, 0)]);
-    accept(&mut pair, moving, &release);
+    accept(&mut pair, tills, moving, &release);
     pair.send(device_name(0), &[message(3, 0)]);
     pair.crash_gateway();
     change(&mut pair, "tills", [0], true);

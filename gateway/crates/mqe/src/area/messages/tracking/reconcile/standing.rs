@@ -23,6 +23,8 @@ pub(super) type IsMember<'a> = &'a dyn Fn(&DeviceName, &Recipient) -> bool;
 pub enum Difference {
     /// A copy waits for it, or is about to be made.
     Waiting,
+    /// Its copy waits or was dropped, and it has long been taking other messages first.
+    Starved,
     /// Its copy was dropped, and it gets another when it asks for messages.
     Dropped,
     /// It has reported a failure, or no result in time.
@@ -191,8 +193,6 @@ impl Tracking {
                 .filter(move |(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
             selected.filter_map(|(_, at)| Some((*at, self.records.get(at.record)?)))
         };
-        let latest =
-            |is_selected| copies(is_selected).map(|(_, record)| record).max_by_key(|it| it.put_time());
         let is_recent = |record: &&Record| record.put_time().compare(since).is_ge();
         // A put by a slow clock can arrive last.
         let made = |at: CopyRef| self.records.copy(at).map_or(at.record, |(id, _)| id);
@@ -217,9 +217,11 @@ impl Tracking {
         let counted = held.filter(|(version, head)| {
             self.versions.mark(*version, number) != Mark::Unserved && head.put_time().compare(since).is_ge()
         });
-        if let Some(pending) = latest(CopyState::is_pending).filter(is_recent).filter(|it| !it.is_cancelled) {
-            standing.wanted = Some(pending.msg_id);
-            standing.difference = Some(Difference::Waiting);
+        let pending = copies(CopyState::is_pending).max_by_key(|(_, record)| record.put_time());
+        if let Some((at, record)) = pending.filter(|(_, it)| is_recent(it) && !it.is_cancelled) {
+            standing.wanted = Some(record.msg_id);
+            standing.difference =
+                Some(if self.is_starved(at) { Difference::Starved } else { Difference::Waiting });
         } else if let Some((version, head)) = counted {
             let has_failed = self.versions.mark(version, number) == Mark::Failed;
             if head.is_halted || head.is_cancelled || self.is_left_over(head) {
@@ -239,6 +241,9 @@ impl Tracking {
                 match (self.versions.mark(version, number), self.versions.receipt(version, number)) {
                     _ if self.held_record(head.msg_id, device.name).is_some() => Some(Difference::Waiting),
                     (Mark::Unserved, _) => Some(Difference::Waiting),
+                    (Mark::Owed, _) if !is_refused && self.is_starved_of(number, head.msg_id) => {
+                        Some(Difference::Starved)
+                    }
                     (Mark::Owed, _) if !is_refused => Some(Difference::Dropped),
                     (Mark::Owed, _) | (_, Receipt::Stopped) => Some(Difference::Stopped),
                     (_, Receipt::Again) => Some(Difference::Moved),

@@ -73,6 +73,7 @@ impl Examination {
             (Difference::Withdrawn, found) => {
                 matches!(found, Some(Difference::Withdrawn | Difference::Failed)) && standing.has == msg_id
             }
+            (Difference::Starved, Some(Difference::Starved)) => standing.wanted == msg_id,
             (Difference::Uncovered, _) => standing.missed == Some(self.version),
             (difference, found) => found == Some(difference),
         };
@@ -127,11 +128,16 @@ impl Tracking {
             Difference::Stopped => (Some(Mark::Failed), &[Receipt::Stopped, Receipt::Again]),
             Difference::Stranded => (None, &[Receipt::Held]),
             Difference::Uncovered => (Some(Mark::Owed), &[]),
+            Difference::Starved => (None, &[]),
             _ => (Some(Mark::Failed), &[]),
         };
         let marked = mark.into_iter().flat_map(|mark| self.versions.devices_with(version, mark));
         let with_receipt = receipts.iter().flat_map(|receipt| self.versions.devices_with(version, *receipt));
         let mut suspects = Vec::from_iter(marked.chain(with_receipt));
+        if difference == Difference::Starved {
+            let lacks_it = |number: &_| self.versions.receipt(version, *number) != Receipt::Held;
+            suspects.extend(self.starving_devices().filter(lacks_it));
+        }
         suspects.sort();
         suspects.dedup();
         (!suspects.is_empty()).then(|| {
@@ -154,6 +160,7 @@ impl Tracking {
                 !head.is_recalled && (head.is_cancelled || has_ended && head.was_current || is_given_up),
             ),
             (Difference::Uncovered, self.is_missed(head)),
+            (Difference::Starved, !head.is_cancelled && self.starving_devices().next().is_some()),
         ];
         problems.into_iter().filter_map(|(difference, is_possible)| is_possible.then_some(difference))
     }
