@@ -32,6 +32,8 @@ pub(super) struct KeptIndex {
     pub(super) current: BTreeSet<Id>,
     pub(super) previous: BTreeSet<Id>,
     pub(super) previous_bytes: u64,
+    /// The current and previous messages that expire, by that time.
+    expiring: BTreeSet<(u64, Id)>,
     by_address: BTreeSet<(MsgId, DeviceName, Id)>,
     bytes: u64,
     /// The part of them that counts towards the limit.
@@ -107,6 +109,7 @@ impl KeptIndex {
             self.limited_bytes += extras.limited_usage().bytes;
         }
 
+        self.expiring.extend(kept.expiry_ms.filter(|_| kept.is_current).map(|at_ms| (at_ms, id)));
         if kept.is_previous {
             self.previous.insert(id);
         } else if kept.is_current {
@@ -132,6 +135,9 @@ impl KeptIndex {
             self.limited_bytes -= extras.limited_usage().bytes;
         }
 
+        if let Some(at_ms) = kept.expiry_ms {
+            self.expiring.remove(&(at_ms, id));
+        }
         self.current.remove(&id);
         self.previous.remove(&id);
         self.unchecked.remove(&id);
@@ -429,13 +435,13 @@ impl Messages {
         let retention_ms = rules.as_ref().map_or(u64::MAX, |rules| rules.retention.as_millis() as u64);
         let mut completed = 0;
         let is_over = |id: &Id| {
-            let Some((record, Kept { expiry_ms, is_current, .. })) =
+            let Some((record, Kept { expiry_ms, .. })) =
                 records.get(*id).and_then(|it| Some((it, it.kept()?)))
             else {
                 return false;
             };
             let is_watched = self.tracking.is_watched(*id);
-            let finished_ms = record.finished_ms.filter(|_| !is_current && !is_watched);
+            let finished_ms = record.finished_ms.filter(|_| !is_watched);
             completed += usize::from(finished_ms.is_some());
             expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms)
                 || is_watched && self.tracking.has_older_reader
@@ -444,8 +450,8 @@ impl Messages {
                     completed > ROLLOUTS_MAX || at_ms.saturating_add(retention_ms) <= now_ms
                 })
         };
-        let all = kept.rollouts.iter().rev().chain(&kept.current).chain(&kept.previous);
-        for id in Vec::from_iter(all.copied().filter(is_over)) {
+        let expired = kept.expiring.range(..=(now_ms, LAST_ID)).map(|(_, id)| *id);
+        for id in Vec::from_iter(kept.rollouts.iter().rev().copied().filter(is_over).chain(expired)) {
             self.withdraw_kept(id, Ending::Expired, tx);
         }
 

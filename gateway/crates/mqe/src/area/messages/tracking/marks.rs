@@ -133,12 +133,40 @@ impl Bits for Reminders {
     }
 }
 
-/// The chunks of one kind of value, by their position. Device numbers are dense.
-type Chunks = Vec<Option<Box<Chunk>>>;
+/// The values of one kind for a version.
+#[derive(Debug, Default)]
+struct Values {
+    /// By their position. Device numbers are dense.
+    chunks: Vec<Option<Box<Chunk>>>,
+    /// The number of devices with each value but the first, so that a search for an absent one reads no chunk.
+    counts: [u32; 4],
+}
+
+impl Values {
+    fn get(&self, number: u32) -> u8 {
+        let chunk = self.chunks.get((number / CHUNK) as usize).and_then(Option::as_ref);
+        chunk.map_or(0, |chunk| bits_in(chunk, number))
+    }
+
+    fn set(&mut self, number: u32, bits: u8) {
+        let old = self.get(number);
+        self.counts[usize::from(old)] -= u32::from(old != 0);
+        self.counts[usize::from(bits)] += u32::from(bits != 0);
+        let (byte, shift) = byte_and_shift(number);
+        let chunk = self.chunk_mut((number / CHUNK) as usize);
+        chunk[byte] = chunk[byte] & !(3 << shift) | bits << shift;
+    }
+
+    /// Returns a chunk, and creates it if it is new.
+    fn chunk_mut(&mut self, position: usize) -> &mut Chunk {
+        self.chunks.resize_with(self.chunks.len().max(position + 1), || None);
+        self.chunks[position].get_or_insert_with(|| Box::new([0; _]))
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Marks {
-    versions: BTreeMap<Version, [Chunks; KINDS]>,
+    versions: BTreeMap<Version, [Values; KINDS]>,
     /// The version, kind and position of each changed chunk.
     changed: BTreeSet<(Version, usize, usize)>,
 }
@@ -148,24 +176,25 @@ impl Marks {
         let index = u32::from_be_bytes(index.try_into().ok()?);
         let position = index % (u32::MAX / CHUNK + 1);
         let kind = FIRST_INDEXES.iter().position(|first| first + position == index)?;
-        *self.chunk_mut(version, kind, position as usize) = Chunk::try_from(value).ok()?;
+        let chunk = Chunk::try_from(value).ok()?;
+        let values = self.values_mut(version, kind);
+        for bits in (0..CHUNK).map(|offset| bits_in(&chunk, offset)).filter(|bits| *bits != 0) {
+            values.counts[usize::from(bits)] += 1;
+        }
+        *values.chunk_mut(position as usize) = chunk;
         Some(())
     }
 
     pub(super) fn get<B: Bits>(&self, version: Version, number: DeviceNumber) -> B {
-        let chunk = self.chunks::<B>(version).get((number.0 / CHUNK) as usize).and_then(Option::as_ref);
-        B::from_bits(chunk.map_or(0, |chunk| bits_in(chunk, number.0)))
+        B::from_bits(self.values::<B>(version).map_or(0, |values| values.get(number.0)))
     }
 
     pub(super) fn set<B: Bits>(&mut self, version: Version, number: DeviceNumber, value: B) {
         if self.get::<B>(version, number).bits() == value.bits() {
             return;
         }
-        let position = (number.0 / CHUNK) as usize;
-        let (byte, shift) = byte_and_shift(number.0);
-        let chunk = self.chunk_mut(version, B::KIND, position);
-        chunk[byte] = chunk[byte] & !(3 << shift) | value.bits() << shift;
-        self.changed.insert((version, B::KIND, position));
+        self.values_mut(version, B::KIND).set(number.0, value.bits());
+        self.changed.insert((version, B::KIND, (number.0 / CHUNK) as usize));
     }
 
     /// Iterates over the devices that have a value other than the first, including removed ones.
@@ -174,7 +203,8 @@ impl Marks {
             let differences = byte ^ (value.bits() * LOW_BITS);
             !(differences | differences >> 1) & LOW_BITS != 0
         };
-        let chunks = self.chunks::<B>(version).iter().zip(0..);
+        let values = self.values::<B>(version).filter(|values| values.counts[usize::from(value.bits())] > 0);
+        let chunks = values.into_iter().flat_map(|values| &values.chunks).zip(0..);
         let chunks = chunks.filter_map(|(chunk, position)| Some((chunk.as_ref()?, position * CHUNK)));
         chunks.filter(move |(chunk, _)| chunk.iter().any(has_value)).flat_map(move |(chunk, first)| {
             let offsets = (0..CHUNK).filter(move |offset| bits_in(chunk, *offset) == value.bits());
@@ -184,28 +214,26 @@ impl Marks {
 
     pub(super) fn save(&mut self, commit: &mut Commit) {
         while let Some((version, kind, position)) = self.changed.pop_first() {
-            commit.set(chunk_key(version, kind, position), self.chunk_mut(version, kind, position).to_vec());
+            let chunk = self.values_mut(version, kind).chunk_mut(position);
+            commit.set(chunk_key(version, kind, position), chunk.to_vec());
         }
     }
 
     pub(super) fn remove(&mut self, version: Version, commit: &mut Commit) {
-        for (kind, chunks) in self.versions.remove(&version).into_iter().flatten().enumerate() {
-            for (position, _) in chunks.iter().enumerate().filter(|(_, chunk)| chunk.is_some()) {
+        for (kind, values) in self.versions.remove(&version).into_iter().flatten().enumerate() {
+            for (position, _) in values.chunks.iter().enumerate().filter(|(_, chunk)| chunk.is_some()) {
                 self.changed.remove(&(version, kind, position));
                 commit.remove(chunk_key(version, kind, position));
             }
         }
     }
 
-    fn chunks<B: Bits>(&self, version: Version) -> &[Option<Box<Chunk>>] {
-        self.versions.get(&version).map_or(&[], |kinds| &kinds[B::KIND])
+    fn values<B: Bits>(&self, version: Version) -> Option<&Values> {
+        Some(&self.versions.get(&version)?[B::KIND])
     }
 
-    /// Returns a chunk, and creates it if it is new.
-    fn chunk_mut(&mut self, version: Version, kind: usize, position: usize) -> &mut Chunk {
-        let chunks = &mut self.versions.entry(version).or_default()[kind];
-        chunks.resize_with(chunks.len().max(position + 1), || None);
-        chunks[position].get_or_insert_with(|| Box::new([0; _]))
+    fn values_mut(&mut self, version: Version, kind: usize) -> &mut Values {
+        &mut self.versions.entry(version).or_default()[kind]
     }
 }
 
@@ -226,4 +254,34 @@ fn bits_in(chunk: &Chunk, number: u32) -> u8 {
 /// Returns the byte and the shift of a device's bits within its chunk.
 fn byte_and_shift(number: u32) -> (usize, u32) {
     ((number % CHUNK / 4) as usize, number % 4 * 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VERSION: Version = Version(7);
+
+    #[test]
+    fn search_finds_each_value_after_changes_and_after_a_restart() {
+        let mut marks = Marks::default();
+        for (number, mark) in [(1, Mark::Owed), (600, Mark::Owed), (1, Mark::Failed), (1, Mark::Served)] {
+            marks.set(VERSION, DeviceNumber(number), mark);
+        }
+        marks.set(VERSION, DeviceNumber(2), Withheld::Unsent);
+        let mut commit = Commit::default();
+        marks.save(&mut commit);
+
+        let mut recovered = Marks::default();
+        for change in commit.changes {
+            recovered
+                .recover(VERSION, &change.key[head_key(VERSION).len()..], &change.value.unwrap())
+                .unwrap();
+        }
+        for marks in [marks, recovered] {
+            let with = |mark| Vec::from_iter(marks.with(VERSION, mark).map(|number| number.0));
+            assert_eq!([Mark::Served, Mark::Failed, Mark::Owed].map(with), [vec![1], vec![], vec![600]]);
+            assert_eq!(Vec::from_iter(marks.with(VERSION, Withheld::Unsent)), [DeviceNumber(2)]);
+        }
+    }
 }
