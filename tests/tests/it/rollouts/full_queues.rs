@@ -119,6 +119,60 @@ fn correction_and_orders_take_only_their_own_places_beside_a_further_copy() {
 }
 
 #[test]
+fn corrections_in_one_batch_of_a_remote_source_take_only_the_place_of_a_further_copy() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let config = [LISTED, &class_with("messages_max = 1")].concat();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &config).with_protocols();
+    gateway.restart();
+    add_shops(&gateway, 2);
+    let id = put(&hq, "PRICES%/all", "list", &format!("{ONE_WAVE} {RESULT} {RETAIN}"));
+    wait_for_report(&gateway, &id, "/copies", 2);
+    http::receive(&gateway, "SHOP1");
+    assert_eq!(report_result(&gateway, "SHOP1", &id, "failed"), 204);
+    wait_for_report(&gateway, &id, "/counts/cancelled", 1);
+    let order = put(&hq, "ORDERS%SHOP2", "order", "--property mqe_replace=order");
+    wait_for_report(&gateway, &order, "/counts/waiting", 1);
+    put(&hq, "SYSTEM.MQE.RESUME", &id, "");
+    wait_until_waiting(&gateway, &id, &["SHOP2"]);
+
+    gateway.kill();
+    for text in ["first", "second", "third"] {
+        put(&hq, "PRICES%SHOP2", text, "--property mqe_replace=list");
+    }
+    put(&hq, "NEWS%SHOP2", "beyond the limit", "");
+    gateway.restart();
+    assert_eq!(dead_letters(&hq, 1)[0].0, Reason::Q_FULL);
+    assert_eq!(received(&gateway, "SHOP2"), ["order", "third"]);
+}
+
+#[test]
+fn further_copy_that_waits_behind_a_due_message_needs_no_space() {
+    let stalling = "[gateway]\nundelivered = 'compat'\n";
+    let mut gateway = start(&[stalling, LISTED, &class_with("messages_max = 1")]);
+    add_shops(&gateway, 2);
+    put_order(&gateway, "SHOP2", "order");
+    succeeds(&gateway, "send SHOP2 NEWS due --delay 1s", "");
+    gateway.wait_until_problem("is due, but");
+    let wait_until_scheduled = |gateway: &Service, count: f64| {
+        wait::until("the schedule", TIMEOUT, || {
+            (gateway.metric("mqe_messages_scheduled") == count).then_some(())
+        });
+    };
+    put_version(&gateway, "/all", "list", CURRENT, 2);
+    wait_until_scheduled(&gateway, 2.0);
+    let copy = "$(gw messages list SHOP2 | awk '/scheduled/ { last = $1 } END { print last }')";
+    succeeds(&gateway, &format!("messages remove SHOP2 {copy} && gw deliveries resend SHOP2"), "");
+    wait_until_scheduled(&gateway, 2.0);
+    gateway.kill();
+    gateway.restart();
+
+    assert_eq!(http::receive(&gateway, "SHOP2"), "order");
+    wait_until_scheduled(&gateway, 0.0);
+    assert_eq!(received(&gateway, "SHOP2"), ["due", "list"]);
+}
+
+#[test]
 fn further_copy_is_not_displaced() {
     let gateway = start(&[LISTED, &class_with(ONE_MESSAGE)]);
     resume_with_full_queue(&gateway, &gateway, "");

@@ -16,7 +16,7 @@ use crate::core::set_trail;
 use crate::tests::simulation::feature::Feature::*;
 use crate::tests::simulation::history::{Entry, Event, Location};
 use crate::tests::simulation::scenario::{AGE_SECONDS_MAX, MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE};
-use crate::tests::simulation::workload::{EXIT_EXPIRY, ExitAction, Message};
+use crate::tests::simulation::workload::{EXIT_EXPIRY, ExitAction, Message, Route};
 
 /// The time that an expiry may lose, because each hop rounds it to tenths of a second.
 const ROUNDING_MAX: Duration = Duration::from_millis(300);
@@ -148,7 +148,7 @@ impl Model<'_> {
             other
                 .recipients()
                 .filter(|device| *device < MEMBERS)
-                .map(|device| 1 + self.repeats_at(other, device) as u64)
+                .map(|device| self.limited_copies(other, device))
                 .sum()
         };
         self.scenario.has(ClassLimit)
@@ -216,10 +216,16 @@ impl Model<'_> {
         })
     }
 
+    /// Returns the number of a message's copies that can count towards a device's limits at one time. The further copies of a
+    /// version must cost no other message.
+    fn limited_copies(&self, message: &Message, device: usize) -> u64 {
+        if message.route == Route::ToTills { 1 } else { 1 + self.repeats_at(message, device) as u64 }
+    }
+
     fn may_overflow(&self, device: usize, period: Period) -> bool {
         let copies = |other: &Message| {
             let may_wait = other.recipients().contains(&device) && other.not_before <= Some(period.end);
-            if may_wait { 1 + self.repeats_at(other, device) as u64 } else { 0 }
+            if may_wait { self.limited_copies(other, device) } else { 0 }
         };
         let bytes = |other: &Message| copies(other) * copy_bytes_max(other);
         self.peak(period, copies) > self.scenario.lowest_device_limit("messages_max")
