@@ -68,6 +68,24 @@ fn upgrade_sends_nothing_and_lists_the_shops_that_are_behind() {
 
 #[suite::released]
 #[test]
+fn list_that_expires_after_the_upgrade_is_not_missed() {
+    let mut gateway = Service::prepare(&released()).with_protocols().with_config(LISTED);
+    gateway.restart();
+    add_shops(&gateway, 2);
+    let list = "send /all PRICES list --property mqe_replace=list --expiry 10s";
+    succeeds(&gateway, &format!("{list} {CURRENT}"), "");
+    wait::until("the copies", TIMEOUT, || (gateway.metric("mqe_messages_current") == 1.0).then_some(()));
+    gateway.stop().assert_success();
+    gateway.set_program(GATEWAY);
+    gateway.restart();
+
+    wait::until("the expiry", TIMEOUT, || (gateway.metric("mqe_messages_current") == 0.0).then_some(()));
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(&gateway, shop).concat()), ["", ""]);
+    assert_eq!((behind(&gateway), gateway.problems()), (json!([]), String::new()));
+}
+
+#[suite::released]
+#[test]
 fn pair_stores_nothing_that_its_older_node_would_misread() {
     let cluster = Cluster::start(0);
     let mut nodes = Nodes::start(&released(), &cluster, 2, LISTED);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::area::common::Ending;
+use crate::area::common::{Ending, Version};
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
 use crate::area::messages::tracking::rank::PutTime;
@@ -23,6 +23,7 @@ impl Tracking {
                 head.is_rollout && !head.is_running && ending.is_none_or(|it| it == Ending::Completed);
             self.versions.set_has_receipts(version, has_completed);
             let Some(subject) = head.subject else { continue };
+            self.derive_expiry(version);
             let states =
                 BTreeMap::from_iter(self.copies_of(version).map(|(_, copy)| (copy.number, copy.state)));
 
@@ -38,6 +39,15 @@ impl Tracking {
                     Some(_) => self.versions.set_receipt(version, number, Receipt::Stopped),
                 }
             }
+        }
+    }
+
+    /// Gives a version's records the expiry of its kept message, which is the only place where version 0.1.14 stores that.
+    fn derive_expiry(&mut self, version: Version) {
+        let releases = Vec::from_iter(self.releases_of(version));
+        let expiry_ms = releases.iter().find_map(|id| self.records.get(*id)?.kept()?.expiry_ms);
+        for id in releases.into_iter().filter(|_| expiry_ms.is_some()) {
+            self.records.change_extras(id, |extras| extras.expiry_ms = expiry_ms);
         }
     }
 
