@@ -53,6 +53,8 @@ fn device_is_named_while_urgent_messages_keep_passing_its_version() {
 fn device_is_not_named_while_it_is_absent_or_takes_its_backlog_in_order() {
     let mut absent = busy_device(Policy::default());
     take_one(&mut absent);
+    absent.advance(Duration::from_secs(15 * 60));
+    take_one(&mut absent);
     absent.close_at_device(0);
     absent.run_for(3_600);
     assert_eq!(problems(&absent), []);

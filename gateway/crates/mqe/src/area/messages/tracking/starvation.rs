@@ -16,6 +16,8 @@ use crate::area::messages::queue::Entry;
 
 /// The time after which that is a problem. It is long, so that an urgent backlog on a slow link is not.
 const STARVED_MS_MIN: u64 = 15 * 60_000;
+/// The number of messages that it takes too, so that a device which seldom connects is not named for one or two.
+const PASSING_MESSAGES_MIN: u8 = 5;
 
 /// The devices whose latest confirmed messages have each passed a waiting one.
 #[derive(Debug, Default)]
@@ -26,6 +28,7 @@ pub(super) struct Starvation(BTreeMap<DeviceNumber, Passing>);
 struct Passing {
     first_ms: u64,
     last_ms: u64,
+    messages: u8,
     /// The id and priority of the last one.
     id: Id,
     priority: u8,
@@ -33,7 +36,7 @@ struct Passing {
 
 impl Passing {
     fn is_long(&self) -> bool {
-        self.last_ms >= self.first_ms + STARVED_MS_MIN
+        self.last_ms >= self.first_ms + STARVED_MS_MIN && self.messages >= PASSING_MESSAGES_MIN
     }
 }
 
@@ -79,8 +82,9 @@ impl Messages {
         if has_passed {
             let last_ms = self.now.wall_ms;
             let first_ms = earlier.map_or(last_ms, |passing| passing.first_ms);
+            let messages = earlier.map_or(1, |passing| passing.messages.saturating_add(1));
             let Entry { id, priority, .. } = *confirmed;
-            devices.insert(number, Passing { first_ms, last_ms, id, priority });
+            devices.insert(number, Passing { first_ms, last_ms, messages, id, priority });
         }
     }
 }
