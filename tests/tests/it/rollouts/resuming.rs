@@ -1,7 +1,7 @@
 //! The end of a halt settles each copy that the halt has withdrawn, whatever has happened to its shop since.
 
-use super::missed::replace_directly;
-use super::replaced::ONE_WAVE;
+use super::missed::{replace_directly, wait_for_list};
+use super::replaced::{ONE_WAVE, end};
 use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, put_version, received};
 use super::*;
@@ -42,6 +42,43 @@ fn shop_that_has_left_the_group_gets_the_copy_that_was_released_to_it() {
             assert_eq!(texts, ["list", "list", ""], "{options}");
         });
     }
+}
+
+#[test]
+fn shops_get_their_copies_after_their_group_is_dissolved() {
+    for options in ["", RETAIN] {
+        with_and_without_member("", |hub, owner| {
+            let id = halt(hub, owner, options);
+            succeeds(hub, "groups remove pilot SHOP1 SHOP2 SHOP3 SHOP4", "");
+            resume(hub, &id, ["delivered", "waiting", "waiting", "waiting"]);
+            assert_eq!(["SHOP2", "SHOP5"].map(|shop| received(owner, shop).concat()), ["list", ""]);
+        });
+    }
+}
+
+#[test]
+fn retry_ends_the_halt_although_the_failed_shop_has_left_the_group() {
+    with_and_without_member("", |hub, owner| {
+        let id = halt(hub, owner, RETAIN);
+        succeeds(hub, &format!("groups remove pilot SHOP1 && gw deliveries retry {id}"), "is sent again");
+        assert_eq!(wait_for_list(owner, "SHOP1"), ["list"]);
+        assert_eq!(report_result(owner, "SHOP1", &id, "applied"), 204);
+        assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
+        assert_eq!(received(owner, "SHOP5"), [""; 0]);
+    });
+}
+
+#[test]
+fn later_list_that_was_cancelled_does_not_replace_a_withdrawn_copy() {
+    with_and_without_member("", |hub, owner| {
+        let id = halt(hub, owner, KEY);
+        succeeds(hub, "groups remove pilot SHOP2", "");
+        for shop in ["SHOP2", "SHOP3"] {
+            end(hub, "cancel", &replace_directly(hub, shop));
+        }
+        resume(hub, &id, ["delivered", "waiting", "waiting", "waiting"]);
+        assert_eq!(["SHOP2", "SHOP3"].map(|shop| received(owner, shop)), [["list"], ["list"]]);
+    });
 }
 
 #[test]

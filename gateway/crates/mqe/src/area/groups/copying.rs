@@ -122,12 +122,11 @@ impl Groups {
         let early =
             self.early.requested(id).filter_map(|number| registry.get(number)).map(|device| device.name);
         let mut names = Vec::from_iter(early.take(max.max(STEP_COPIES_MAX)));
-        if let (Some(progress), Some(group)) = (self.copying.get(&id), self.get(address)) {
-            let page = group.candidates(id, progress.last, max, registry, messages).members;
+        if let Some(progress) = self.copying.get(&id) {
+            let page = self.candidates(id, address, progress.last, max, registry, messages);
+            let members = page.unwrap_or_default().members.into_iter();
             let is_due = |number| number < progress.first_excluded && !self.early.is_served(id, number);
-            names.extend(
-                page.into_iter().filter(|(_, number)| is_due(DeviceNumber(*number))).map(|(name, _)| name),
-            );
+            names.extend(members.filter(|(_, number)| is_due(DeviceNumber(*number))).map(|(name, _)| name));
         }
         names
     }
@@ -209,9 +208,7 @@ impl Groups {
         let CopyStep { now, original, address, registry, .. } = step;
         let Some(mut progress) = self.copying.remove(&original) else { return };
         let max = CopyStep::copies_max(step.message, step.is_busy);
-        let page = self
-            .get(&address)
-            .map(|group| group.candidates(original, progress.last, max, registry, step.messages));
+        let page = self.candidates(original, &address, progress.last, max, registry, step.messages);
         let group_exists = page.is_some();
         let page = page.unwrap_or_default();
         let served = page.members.into_iter().try_for_each(|(name, member)| {

@@ -107,24 +107,6 @@ impl GroupView<'_> {
         page.members.dedup();
         page.limited_to(max)
     }
-
-    /// Returns the next candidates for a copy of an original: the members, and the devices whose withheld copies it settles.
-    pub(super) fn candidates(
-        &self,
-        original: Id,
-        after: Option<DeviceName>,
-        max: usize,
-        registry: &Registry,
-        messages: &Messages,
-    ) -> MemberPage {
-        let tracking = messages.tracking();
-        if !tracking.resumed_by(original).is_some_and(|version| tracking.has_withheld(version)) {
-            return self.members(registry, Some(original), after, max);
-        }
-        let is_candidate =
-            |device: &Recipient| self.contains(device, Some(original)) || tracking.settles(original, device);
-        MemberPage::scan(registry.iter_after(after.as_ref()), max, is_candidate).limited_to(max)
-    }
 }
 
 impl MemberPage {
@@ -157,6 +139,29 @@ impl MemberPage {
 }
 
 impl Groups {
+    /// Returns the next candidates for a copy of an original: the members, and the former ones that it is still for. `None` if the
+    /// group does not exist, and there are no others.
+    pub(super) fn candidates(
+        &self,
+        original: Id,
+        address: &DeviceName,
+        after: Option<DeviceName>,
+        max: usize,
+        registry: &Registry,
+        messages: &Messages,
+    ) -> Option<MemberPage> {
+        let tracking = messages.tracking();
+        let group = self.get(address);
+        if !tracking.may_reach_former_members(original) {
+            return Some(group?.members(registry, Some(original), after, max));
+        }
+        let is_candidate = |device: &Recipient| {
+            group.is_some_and(|group| group.contains(device, Some(original)))
+                || tracking.is_for_former_member(original, device)
+        };
+        Some(MemberPage::scan(registry.iter_after(after.as_ref()), max, is_candidate).limited_to(max))
+    }
+
     /// Returns the group or class with this address.
     pub(crate) fn get(&self, address: &DeviceName) -> Option<GroupView<'_>> {
         let classes = &self.settings.classes;

@@ -18,7 +18,7 @@ use store::Id;
 
 use super::Tracking;
 use super::extras::Selection;
-use super::marks::{Mark, Receipt};
+use super::marks::{Mark, Receipt, Withheld};
 use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
 use super::replace::Slot;
@@ -248,16 +248,22 @@ impl Messages {
     }
 
     /// Returns whether a device has a newer version, or will get one. It is enough that it was meant to, unless the message is a
-    /// version that is still in use or in the device's queue.
+    /// version that is still in use, in the device's queue, or withheld from it.
     pub(super) fn is_outranked(&self, to: &Recipient, (id, record): Ranked<'_>) -> bool {
         let state_at = |at| self.tracking.records.copy_at(at).map(|copy| copy.state);
         let is_queued = || {
             let mut copies = self.versions(to, record);
             copies.any(|(at, _)| at.record == id && state_at(at).is_some_and(CopyState::is_pending))
         };
+        let is_withheld = || {
+            record.version().is_some_and(|it| self.tracking.versions.withheld(it, to.number) != Withheld::No)
+        };
         let is_uncovered = |at, other| {
             state_at(at).is_some_and(|state| !state.is_pending() && !self.tracking.covers(other, state))
-                && self.tracking.head_of(record).is_some_and(|head| head.is_in_use() || is_queued())
+                && self
+                    .tracking
+                    .head_of(record)
+                    .is_some_and(|head| head.is_in_use() || is_queued() || is_withheld())
         };
         let mut versions = self.versions(to, record).rev();
         versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at, other))

@@ -45,7 +45,7 @@ impl Tracking {
     }
 
     /// Returns the version whose withheld copies a group's original settles.
-    pub(crate) fn resumed_by(&self, original: Id) -> Option<Version> {
+    fn resumed_by(&self, original: Id) -> Option<Version> {
         let (version, selection) = self.selection(original)?;
         (selection == Selection::OWED && !self.versions.get(version)?.is_halted).then_some(version)
     }
@@ -54,6 +54,25 @@ impl Tracking {
     pub(crate) fn settles(&self, original: Id, device: &Recipient) -> bool {
         let is_withheld = |version| self.versions.withheld(version, device.number) != Withheld::No;
         self.resumed_by(original).is_some_and(is_withheld) && device.belongs_here() && !device.is_retiring()
+    }
+
+    /// Returns whether a group's original is for a device even if that has left the group. A retry is, because a halt lasts for as
+    /// long as the failures stand.
+    pub(crate) fn is_for_former_member(&self, original: Id, device: &Recipient) -> bool {
+        match self.selection(original) {
+            Some((version, Selection::Failed)) => {
+                self.mark(version, device.number) == Mark::Failed
+                    && device.belongs_here()
+                    && !device.is_retiring()
+            }
+            _ => self.settles(original, device),
+        }
+    }
+
+    /// Returns whether that may hold for any device.
+    pub(crate) fn may_reach_former_members(&self, original: Id) -> bool {
+        matches!(self.selection(original), Some((_, Selection::Failed)))
+            || self.resumed_by(original).is_some_and(|version| self.has_withheld(version))
     }
 }
 
