@@ -82,6 +82,7 @@ pub(super) struct Versions {
     marks: Marks,
     running: BTreeSet<(MsgId, Version)>,
     in_use: BTreeSet<(Key, Version)>,
+    unused: BTreeSet<Version>,
     superseded: BTreeSet<(Key, Version)>,
     by_key: BTreeSet<(Key, PutTime, Version)>,
     /// The versions that any device has had in doubt.
@@ -488,8 +489,7 @@ impl Versions {
         let due_ms = |head: &Head| {
             head.changed_ms + if head.is_rollout { retention_ms.max(GRACE_MS) } else { GRACE_MS }
         };
-        let unused = self.heads.iter().filter(|(_, head)| !head.is_in_use());
-        let mut unused = Vec::from_iter(unused.map(|(version, head)| (due_ms(head), *version)));
+        let mut unused = Vec::from_iter(self.unused.iter().map(|it| (due_ms(&self.heads[it]), *it)));
         unused.sort_unstable();
         if (UNUSED_MAX + 1..=UNUSED_MAX + UNSETTLED_MAX).contains(&unused.len()) {
             unused.retain(|(_, version)| !self.is_unsettled(*version));
@@ -511,6 +511,7 @@ impl Versions {
             self.doubted.remove(&(subject.key, version));
             self.superseded.remove(&(subject.key, version));
         }
+        self.unused.remove(&version);
         self.once_halted.remove(&version);
         self.changed_heads.remove(&version);
         self.marks.remove(version, commit);
@@ -557,6 +558,7 @@ impl Versions {
 
     fn insert(&mut self, version: Version, head: Head) {
         set_member(&mut self.running, (head.msg_id, version), head.is_running);
+        set_member(&mut self.unused, version, !head.is_in_use());
         if let Some(Subject { key, put_time, .. }) = head.subject {
             self.by_key.insert((key, put_time, version));
             set_member(&mut self.in_use, (key, version), head.is_in_use());
