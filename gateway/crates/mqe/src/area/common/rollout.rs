@@ -93,6 +93,9 @@ struct Progress {
     tolerated_retries: (u8, u64),
     /// Whether the stores have been told to withdraw its waiting copies.
     is_halted: bool,
+    /// Whether it has ever been halted. Its waves then keep their sizes, because the withdrawn copies leave them when the halt
+    /// ends, which would halt it again with no new failure.
+    was_halted: bool,
     /// Whether it was paused when it ended, so that its copies stay withdrawn.
     ends_halted: bool,
     /// Whether it was replaced while it was running, so that failures must still stop the copies that stay.
@@ -337,13 +340,16 @@ impl Rollout {
         failed + retrying.saturating_sub(if wave == retried_wave { tolerated } else { 0 })
     }
 
+    fn last_size(&self, wave: u8) -> u64 {
+        self.progress.wave_sizes.get(usize::from(wave) - 1).copied().unwrap_or(0)
+    }
+
     /// Halts it if any wave has too many failures, and returns whether one has.
     fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
         for wave in self.progress.accepted + 1..=self.progress.released {
             let WaveCounts { mut copies, retrying, .. } = counts_of(wave, counts);
-            if self.progress.has_ended || !is_complete {
-                copies =
-                    copies.max(self.progress.wave_sizes.get(usize::from(wave) - 1).copied().unwrap_or(0));
+            if self.progress.has_ended || self.progress.was_halted || !is_complete {
+                copies = copies.max(self.last_size(wave));
             }
             let failed = self.failures_in(wave, counts);
             if failed * 100 > copies * u64::from(self.failure_percent) {
@@ -375,7 +381,9 @@ impl Rollout {
         let wave = self.progress.released;
         self.progress.earlier_failures = (1..wave).map(|wave| counts_of(wave, counts).failed).sum();
         if !self.progress.has_ended {
-            self.progress.wave_sizes = counts.iter().map(|counts| counts.copies).collect();
+            let kept = |wave| Some(self.last_size(wave)).filter(|size| self.progress.was_halted && *size > 0);
+            let sizes = counts.iter().zip(1..).map(|(counts, wave)| kept(wave).unwrap_or(counts.copies));
+            self.progress.wave_sizes = sizes.collect();
         }
         if self.halt_on_failures(counts, true) {
             return;
@@ -586,6 +594,7 @@ impl Rollout {
                 ..
             }) => {
                 progress.is_halted = *is_halted;
+                progress.was_halted |= *is_halted;
                 if std::mem::take(&mut progress.owes_repeat)
                     && progress.pause.take_if(|pause| matches!(pause, Pause::NoDevices { .. })).is_some()
                 {

@@ -164,6 +164,18 @@ fn retry_ends_a_pause_only_through_successes() {
 }
 
 #[test]
+fn withdrawn_copies_that_leave_their_wave_cause_no_second_halt() {
+    let mut rollout = retried();
+    review(&mut rollout, &after_retry(1, 0), 0);
+    assert_eq!(step(&mut rollout), Some(WITHDRAWN));
+    let counts = |failed| [[6, 6 - failed, failed, 0, 0], [904, 900, 0, 0, 4]].map(WaveCounts::from_array);
+    review(&mut rollout, &counts(1), 0);
+    assert_eq!(step(&mut rollout), Some(Audience::All));
+    review(&mut rollout, &counts(2), 0);
+    assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 1, failed: 2, copies: 10 }));
+}
+
+#[test]
 fn pause_lasts_if_the_retry_fails_or_an_operator_asks() {
     let mut failed = retried();
     review(&mut failed, &after_retry(2, 0), 0);
