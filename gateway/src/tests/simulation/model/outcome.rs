@@ -244,8 +244,11 @@ impl Model<'_> {
             self.may_be_discarded(message) || self.may_be_displaced(message) || self.may_expire(message);
         let reported = self.count(message, &Event::Report(ReportKind::Expiration))
             + if exception_suffices { exceptions } else { 0 };
-        // A class message that is deleted before it is copied has one outcome for all members.
-        let is_uncopied = copies.confirmed + copies.unconfirmed + copies.dead_letters == 0;
+        // A class message that is deleted before its turn has one outcome for all members, apart from their early copies.
+        let has_expired_whole =
+            self.count(message, &Event::Recorded { device: None, state: "expired".to_owned() }) > 0;
+        let is_uncopied =
+            copies.confirmed + copies.unconfirmed + copies.dead_letters == 0 || has_expired_whole;
         (if is_uncopied { copies.missing.min(1) } else { copies.missing }).saturating_sub(reported)
     }
 
