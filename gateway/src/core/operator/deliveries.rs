@@ -128,8 +128,10 @@ impl Core {
     fn describe_failed_devices(&self, msg_id: MsgId) -> Result<String, OperationError> {
         let results =
             self.stores.area.delivery(msg_id)?.results.ok_or(OperationError::NothingToRetry(msg_id))?;
-        let devices = match results.missing + results.failed.values().sum::<u64>() {
+        let has_failures = results.missing > 0 || !results.failed.is_empty();
+        let devices = match self.stores.area.count_retried(msg_id) {
             _ if !self.placement.has_whole_fleet() => "the devices".to_owned(),
+            0 if has_failures => return Err(OperationError::FailuresSuperseded(msg_id)),
             0 => return Err(OperationError::NothingToRetry(msg_id)),
             count => human::count(count, "device"),
         };

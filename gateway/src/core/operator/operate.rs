@@ -68,6 +68,10 @@ pub(crate) enum OperationError {
         "no device has a failed or missing result for message {0}; to send a dead letter again, use `dead-letters retry`; a discarded copy needs a new put"
     )]
     NothingToRetry(mq_wire::MsgId),
+    #[error(
+        "the devices at which message {0} has failed have another version now, or have been removed; to end a pause, use `deliveries resume`"
+    )]
+    FailuresSuperseded(mq_wire::MsgId),
     #[error("nothing is parked for device {0}")]
     NothingParked(DeviceName),
     #[error(

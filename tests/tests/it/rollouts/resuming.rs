@@ -3,7 +3,7 @@
 use super::missed::{replace_directly, wait_for_list};
 use super::replaced::{ONE_WAVE, end};
 use super::stopping::with_and_without_member;
-use super::versions::{CURRENT, put_version, received};
+use super::versions::{CURRENT, put_at_peer, put_version, put_with_options_at_peer, received};
 use super::*;
 
 const KEY: &str = "--property mqe_replace=list";
@@ -66,6 +66,42 @@ fn retry_ends_the_halt_although_the_failed_shop_has_left_the_group() {
         assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
         assert_eq!(received(owner, "SHOP5"), [""; 0]);
     });
+}
+
+#[test]
+fn retry_that_would_reach_no_shop_is_refused() {
+    let gateway = start(&[LISTED]);
+    let id = halt(&gateway, &gateway, RETAIN);
+    replace_directly(&gateway, "SHOP1");
+    fails(&gateway, &format!("deliveries retry {id}"), "to end a pause, use `deliveries resume`");
+}
+
+#[test]
+fn shop_that_has_moved_to_a_peer_is_named_there_until_its_copy_follows() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    add_shops(old, 2);
+    succeeds(new, "devices add SHOP9", "");
+    put_at_peer(old, "old", 2);
+    assert_eq!(received(old, "SHOP2"), ["old"]);
+    let current = put_at_peer(new, "list", 1);
+    let ids = [("PRICES", RETAIN), ("NEWS", "")].map(|(queue, options)| {
+        let id = put_with_options_at_peer(old, queue, "list", &format!("{ONE_WAVE} {RESULT} {options}"), 2);
+        received(old, "SHOP1");
+        assert_eq!(report_result(old, "SHOP1", &id, "failed"), 204);
+        wait_for_report(old, &id, "/counts/cancelled", 1);
+        id
+    });
+    peers.move_device(0, "SHOP2 --to GATE2").assert_success();
+    new.wait_until_problem(&format!("{current} has failed at, or will not reach, 1 device (SHOP2)"));
+
+    for id in &ids {
+        succeeds(old, &format!("deliveries resume {id}"), "");
+        assert_eq!(wait_for_list(new, "SHOP2"), ["list"]);
+        wait_for_report(old, id, "/counts/moved", 1);
+        wait_for_report(old, id, "/copies", 2);
+    }
+    assert_eq!(new.problems(), "");
 }
 
 #[test]

@@ -25,8 +25,18 @@ pub(crate) fn put_version(hub: &Service, to: &str, text: &str, options: &str, co
 
 /// Puts a current version for all devices at either of two peers.
 pub(super) fn put_at_peer(gateway: &Service, text: &str, copies: u64) -> String {
+    put_with_options_at_peer(gateway, "PRICES", text, RETAIN, copies)
+}
+
+pub(super) fn put_with_options_at_peer(
+    gateway: &Service,
+    queue: &str,
+    text: &str,
+    options: &str,
+    copies: u64,
+) -> String {
     let line =
-        format!("echo {text} | gw amqsput --json --persistent {RETAIN} PRICES%/all {}", gateway.names().1);
+        format!("echo {text} | gw amqsput --json --persistent {options} {queue}%/all {}", gateway.names().1);
     let put: Value = serde_json::from_str(&crate::inputs::assert_shell(gateway, &line, true, "")).unwrap();
     let id = put["message_id"].as_str().unwrap();
     wait_for_report(gateway, id, "/copies", copies);

@@ -67,7 +67,7 @@ impl Model<'_> {
     }
 
     /// Returns whether a halt may have withdrawn a copy that is never made again, because the rollout was replaced or expired
-    /// during the halt, or the device or its record has left.
+    /// during the halt, or its device was in transit or its record has gone with a member.
     fn may_stay_withdrawn(&self, message: &Message, device: usize) -> bool {
         let has_ended_early = self.count(message, &Event::Completed) == 0
             && (self.has_successor(message, device) || self.may_expire(message));

@@ -81,6 +81,12 @@ impl Area {
         Ok(tracking.predict_rollback(msg_id, &in_doubt, &self.registry, &is_member))
     }
 
+    /// Returns the number of devices that a retry of a rollout reaches.
+    #[doc(hidden)]
+    pub fn count_retried(&self, msg_id: MsgId) -> u64 {
+        self.messages.count_retried(msg_id, &self.registry)
+    }
+
     /// Returns the devices that have had a new copy of a version, while another member counts their earlier one.
     #[doc(hidden)]
     pub fn take_repeated_elsewhere(&mut self) -> Vec<RepeatsElsewhere<DeviceName>> {

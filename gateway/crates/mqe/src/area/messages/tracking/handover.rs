@@ -1,6 +1,8 @@
 //! The delivery state that moves with a device: the copies for which it may still report a result, and between the members of a
 //! sharded gateway, the versions that it has had.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, BufMut, Bytes};
 use store::{Batch, Id, NewMessage};
 
@@ -107,16 +109,24 @@ impl Tracking {
         };
         let own = records.replaceable.range(Slot::all_of(number));
         let mut copies = Vec::from_iter(own.filter(is_needed).map(|(_, at)| *at));
+        // A withheld copy has taken the confirmed one's place in the index. Any copy of that version describes it.
+        let held_instead = self.versions.withheld_from(number).filter_map(|version| {
+            let (held, _) = self.versions.held(self.versions.get(version)?.subject?.key, number)?;
+            let is_listed = |at: &CopyRef| records.get(at.record).and_then(Record::version) == Some(held);
+            let (at, _) = self.copies_of(held).next()?;
+            (!self.is_sharded && !copies.iter().any(is_listed)).then_some(at)
+        });
+        copies.extend(BTreeSet::from_iter(held_instead));
         copies.sort_unstable();
         copies.split_off(copies.len().saturating_sub(CONFIRMED_MAX))
     }
 
-    /// Returns whether a version is current or being released that is later than a message, and for the same group.
-    fn has_later_version(&self, record: &Record) -> bool {
-        let mut in_use = self.versions.in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false);
-        in_use.any(|(_, head)| {
+    /// Returns whether a version is current, being released or withheld from a device that is later than a message, and for the same group.
+    fn has_later_version(&self, number: DeviceNumber, record: &Record) -> bool {
+        let mut in_use = self.versions.in_use_with(Slot::new(number, record).key(), false);
+        in_use.any(|(version, head)| {
             !head.is_previous
-                && !head.is_halted
+                && (!head.is_halted || self.versions.withheld(version, number) != Withheld::No)
                 && head
                     .subject
                     .is_some_and(|it| it.address == record.address && it.put_time > record.put_time())
@@ -223,7 +233,7 @@ impl Messages {
             let Some(record) = tracking.records.get(at.record) else { continue };
             let mut moving = tracking.moving_record(at, record, false);
             // Its result, if it has one, moves separately.
-            let was_behind = tracking.has_later_version(record);
+            let was_behind = tracking.has_later_version(number, record);
             moving.record.extras =
                 Some(Box::new(Extras { is_summarized: true, was_behind, ..record.put_time_extras() }));
             out.put_u8(UNCOUNTED_RESULT);

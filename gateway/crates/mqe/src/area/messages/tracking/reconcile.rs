@@ -98,7 +98,7 @@ impl Tracking {
     }
 
     /// Iterates over the copies of a version that are counted.
-    fn copies_of(&self, version: Version) -> impl Iterator<Item = (CopyRef, DeviceCopy)> {
+    pub(super) fn copies_of(&self, version: Version) -> impl Iterator<Item = (CopyRef, DeviceCopy)> {
         let copies = self.releases_of(version).flat_map(|id| self.records.copies(CopyRef::all_in(id)));
         copies.map(|(at, _, copy)| (at, copy))
     }

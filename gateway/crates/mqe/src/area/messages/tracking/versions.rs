@@ -433,9 +433,9 @@ impl Versions {
         [Withheld::Unsent, Withheld::InDoubt].iter().any(|it| self.marks.with(version, *it).next().is_some())
     }
 
-    /// Returns whether a device's copy of any version is withheld.
-    pub(super) fn withholds_from(&self, number: DeviceNumber) -> bool {
-        self.once_halted.iter().any(|version| self.withheld(*version, number) != Withheld::No)
+    /// Iterates over the versions whose copies are withheld from a device.
+    pub(super) fn withheld_from(&self, number: DeviceNumber) -> impl Iterator<Item = Version> {
+        self.once_halted.iter().copied().filter(move |it| self.withheld(*it, number) != Withheld::No)
     }
 
     /// Iterates over the versions with a key that were put after a time.

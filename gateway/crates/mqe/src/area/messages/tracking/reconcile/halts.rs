@@ -1,8 +1,9 @@
 //! Withdraws the waiting copies of a halted version, and settles them when the halt ends.
 //!
-//! Each device whose copy is *withheld* then gets another turn, even if it has left the group. The turn ends in a new copy or,
+//! Each device whose copy is *withheld* then gets another turn, even if it has left the group or moved to a peer. The turn ends in a new copy or,
 //! if the device has a later version, in the outcome `replaced`. Either stands for the withdrawn copy.
 
+use mq_wire::MsgId;
 use store::Id;
 
 use crate::area::common::{DeviceNumber, Version};
@@ -11,9 +12,11 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
-use crate::area::messages::tracking::record::CopyRef;
+use crate::area::messages::tracking::record::{CopyRef, Record};
+use crate::area::messages::tracking::results::ResultState;
+use crate::area::messages::tracking::view::CopyView;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::{Recipient, Registry};
+use crate::area::registry::{Recipient, Registry, Role};
 
 /// The maximum number of copies that one step of a halt examines.
 const STEP_MAX: usize = 256;
@@ -41,7 +44,7 @@ impl Tracking {
     }
 
     pub(crate) fn withholds_from(&self, number: DeviceNumber) -> bool {
-        self.versions.withholds_from(number)
+        self.versions.withheld_from(number).next().is_some()
     }
 
     /// Returns the version whose withheld copies a group's original settles.
@@ -53,7 +56,9 @@ impl Tracking {
     /// Returns whether a group's original settles a device's withheld copy.
     pub(crate) fn settles(&self, original: Id, device: &Recipient) -> bool {
         let is_withheld = |version| self.versions.withheld(version, device.number) != Withheld::No;
-        self.resumed_by(original).is_some_and(is_withheld) && device.belongs_here() && !device.is_retiring()
+        // A peer knows nothing of the version, so the copy is forwarded. Another member has a turn of its own.
+        let is_reached = device.belongs_here() || device.role() == Role::Away && !self.is_sharded;
+        self.resumed_by(original).is_some_and(is_withheld) && is_reached && !device.is_retiring()
     }
 
     /// Returns whether a group's original is for a device even if that has left the group. A retry is, because a halt lasts for as
@@ -98,6 +103,21 @@ impl Messages {
                 self.withdraw_if_obsolete(device, id, tx);
             }
         }
+    }
+
+    /// Returns the number of devices that a retry of a rollout reaches. It skips those that have a later version.
+    pub(crate) fn count_retried(&self, msg_id: MsgId, registry: &Registry) -> u64 {
+        let failed =
+            self.copies(msg_id, CopyRef::MIN).filter(|it| it.result.is_some_and(ResultState::is_failure));
+        let is_reached = |copy: &CopyView| {
+            let version = self.tracking.records.get(copy.at.record).and_then(Record::version);
+            registry.get(DeviceNumber(copy.number)).zip(version).is_some_and(|(device, version)| {
+                let latest = self.tracking.releases_of(version).last();
+                self.tracking.mark(version, device.number) == Mark::Failed
+                    && latest.is_some_and(|id| self.outcome_despite_halt(device, id).is_none())
+            })
+        };
+        failed.filter(is_reached).count() as u64
     }
 
     /// Settles a withheld copy without a new one, if its device needs that no longer. Returns whether it has.
