@@ -121,7 +121,7 @@ impl Tracking {
         copies.split_off(copies.len().saturating_sub(CONFIRMED_MAX))
     }
 
-    /// Returns whether a version is current, being released or withheld from a device that is later than a message, and for the same group.
+    /// Returns whether a message's group has a later version that is current, being released, or withheld from the device.
     fn has_later_version(&self, number: DeviceNumber, record: &Record) -> bool {
         let mut in_use = self.versions.in_use_with(Slot::new(number, record).key(), false);
         in_use.any(|(version, head)| {

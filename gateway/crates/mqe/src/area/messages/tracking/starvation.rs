@@ -16,7 +16,7 @@ use crate::area::messages::queue::Entry;
 
 /// The time after which that is a problem. It is long, so that an urgent backlog on a slow link is not.
 const STARVED_MS_MIN: u64 = 15 * 60_000;
-/// The number of messages that it takes too, so that a device which seldom connects is not named for one or two.
+/// The number of messages that must have passed too, so that a device which seldom connects is not named for one or two.
 const PASSING_MESSAGES_MIN: u8 = 5;
 
 /// The devices whose latest confirmed messages have each passed a waiting one.

@@ -1,7 +1,7 @@
 //! Withdraws the waiting copies of a halted version, and settles them when the halt ends.
 //!
-//! Each device whose copy is *withheld* then gets another turn, even if it has left the group or moved to a peer. The turn ends in a new copy or,
-//! if the device has a later version, in the outcome `replaced`. Either stands for the withdrawn copy.
+//! Each device whose copy is *withheld* then gets another turn, even if it has left the group or moved to a peer. The turn
+//! ends in a new copy or, if the device has a later version, in the outcome `replaced`. Either stands for the withdrawn copy.
 
 use mq_wire::MsgId;
 use store::Id;
@@ -14,6 +14,7 @@ use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
 use crate::area::messages::tracking::record::{CopyRef, Record};
 use crate::area::messages::tracking::results::ResultState;
+use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::tracking::view::CopyView;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry, Role};
@@ -31,7 +32,7 @@ impl Tracking {
         if !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
             self.records.change_extras(id, |extras| extras.was_halted = true);
         }
-        if self.versions.get(version).is_some_and(|head| head.is_in_use())
+        if self.versions.get(version).is_some_and(Head::is_in_use)
             && self.mark(version, number) != Mark::Failed
         {
             self.versions.set_mark(version, number, Mark::Owed);
