@@ -69,9 +69,13 @@ pub(crate) enum OperationError {
     )]
     NothingToRetry(mq_wire::MsgId),
     #[error(
-        "the devices at which message {0} has failed have another version now, or have been removed; to end a pause, use `deliveries resume`"
+        "the devices at which message {0} has failed have been sent another version since, or have been removed; to end a pause, use `deliveries resume`"
     )]
     FailuresSuperseded(mq_wire::MsgId),
+    #[error(
+        "device {device} has yet to be forwarded message {msg_id}, whose rollout is paused: resume or cancel that first, or remove the device in mode purge"
+    )]
+    WithheldCopy { device: DeviceName, msg_id: mq_wire::MsgId },
     #[error("nothing is parked for device {0}")]
     NothingParked(DeviceName),
     #[error(

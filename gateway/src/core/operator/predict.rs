@@ -81,6 +81,7 @@ impl Core {
         let device = self.resolve_device(device)?;
         let removed = self.predict_removal(&device, mode, force)?;
         let scheduled = ScheduledBacklog::of(device, &self.stores).predict(mode)?;
+        self.check_nothing_withheld(device, mode)?;
         Ok([removed].into_iter().chain(scheduled).chain(self.lost_gateway_warning(&device)).collect())
     }
 

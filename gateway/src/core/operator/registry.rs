@@ -240,6 +240,7 @@ impl Core {
         let warning = self.lost_gateway_warning(&device);
         let scheduled = ScheduledBacklog::of(device, &self.stores);
         scheduled.predict(mode)?;
+        self.check_nothing_withheld(device, mode)?;
         let is_removed = self.stores.area.retire(
             turn.mqe_now(),
             &device,

@@ -4,12 +4,12 @@ use mq_wire::{Chars, MsgId, QName};
 use mqe::area::{Difference, ROLLBACK_QUEUE, Stuck, TrackingError};
 use mqe::{DeviceMessage, DeviceName};
 
-use super::operate::OperationResult;
+use super::operate::{OperationError, OperationResult};
 use crate::core::event_loop::Core;
 use crate::core::placement::sharding::empty_message;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
-use crate::schema::{BehindReport, RollbackReport, human};
+use crate::schema::{BehindReport, RemoveMode, RollbackReport, human};
 
 /// The number of versions that have a problem of their own.
 const PROBLEMS_MAX: usize = 10;
@@ -62,6 +62,18 @@ impl Core {
         }
         unit.commit(&mut self.placement);
         Ok(vec![format!("message {msg_id} is being rolled back")])
+    }
+
+    /// Checks that a removal does not end the forwarding to a moved device before its copy of a halted rollout has followed it.
+    pub(super) fn check_nothing_withheld(
+        &self,
+        device: DeviceName,
+        mode: RemoveMode,
+    ) -> Result<(), OperationError> {
+        match self.stores.area.withheld_from_moved(&device) {
+            Some(msg_id) if mode != RemoveMode::Purge => Err(OperationError::WithheldCopy { device, msg_id }),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn version_problems(&self, stuck: Vec<Stuck>) -> impl Iterator<Item = String> {

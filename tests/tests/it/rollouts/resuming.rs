@@ -69,6 +69,19 @@ fn retry_ends_the_halt_although_the_failed_shop_has_left_the_group() {
 }
 
 #[test]
+fn retry_reaches_a_failed_shop_after_a_resend_during_the_halt() {
+    with_and_without_member("", |hub, owner| {
+        let id = halt(hub, owner, RETAIN);
+        succeeds(hub, &format!("deliveries resend SHOP1 && gw deliveries retry {id}"), "");
+        assert_eq!(wait_for_list(owner, "SHOP1"), ["list"]);
+        assert_eq!(report_result(owner, "SHOP1", &id, "applied"), 204);
+        assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
+        assert_eq!(received(owner, "SHOP1"), [""; 0]);
+        wait_for_report(hub, &id, "/copies", 4);
+    });
+}
+
+#[test]
 fn retry_that_would_reach_no_shop_is_refused() {
     let gateway = start(&[LISTED]);
     let id = halt(&gateway, &gateway, RETAIN);
@@ -95,6 +108,8 @@ fn shop_that_has_moved_to_a_peer_is_named_there_until_its_copy_follows() {
     peers.move_device(0, "SHOP2 --to GATE2").assert_success();
     new.wait_until_problem(&format!("{current} has failed at, or will not reach, 1 device (SHOP2)"));
 
+    fails(old, "devices remove SHOP2 --yes", "has yet to be forwarded message");
+
     for id in &ids {
         succeeds(old, &format!("deliveries resume {id}"), "");
         assert_eq!(wait_for_list(new, "SHOP2"), ["list"]);
@@ -102,6 +117,7 @@ fn shop_that_has_moved_to_a_peer_is_named_there_until_its_copy_follows() {
         wait_for_report(old, id, "/copies", 2);
     }
     assert_eq!(new.problems(), "");
+    succeeds(old, "devices remove SHOP2 --yes", "removed");
 }
 
 #[test]

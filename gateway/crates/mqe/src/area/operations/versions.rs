@@ -81,6 +81,14 @@ impl Area {
         Ok(tracking.predict_rollback(msg_id, &in_doubt, &self.registry, &is_member))
     }
 
+    /// Returns a halted rollout whose copy will be forwarded to a device that has moved.
+    #[doc(hidden)]
+    pub fn withheld_from_moved(&self, device: &DeviceName) -> Option<MsgId> {
+        let moved =
+            self.registry.find(device).filter(|it| !it.belongs_here() && !self.messages.is_sharded())?;
+        self.messages.tracking().withheld_rollout(moved.number)
+    }
+
     /// Returns the number of devices that a retry of a rollout reaches.
     #[doc(hidden)]
     pub fn count_retried(&self, msg_id: MsgId) -> u64 {

@@ -275,7 +275,9 @@ impl Messages {
                 self.tracking.versions.supersede(version, record, self.now.wall_ms);
             }
             // A retry makes none of the copies that are owed.
-            if audience != Audience::Failed {
+            if audience == Audience::Failed {
+                self.tracking.begin_retry(version);
+            } else {
                 self.tracking.requested.remove(&version);
             }
             if is_halted {

@@ -12,10 +12,9 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
-use crate::area::messages::tracking::record::{CopyRef, Record};
+use crate::area::messages::tracking::record::CopyRef;
 use crate::area::messages::tracking::results::ResultState;
 use crate::area::messages::tracking::versions::Head;
-use crate::area::messages::tracking::view::CopyView;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry, Role};
 
@@ -46,6 +45,28 @@ impl Tracking {
 
     pub(crate) fn withholds_from(&self, number: DeviceNumber) -> bool {
         self.versions.withheld_from(number).next().is_some()
+    }
+
+    /// Returns a rollout that continues, and whose copy is withheld from a device.
+    pub(crate) fn withheld_rollout(&self, number: DeviceNumber) -> Option<MsgId> {
+        let mut heads = self.versions.withheld_from(number).filter_map(|version| self.versions.get(version));
+        heads.find(|head| head.is_running).map(|head| head.msg_id)
+    }
+
+    /// Iterates over the devices whose failure stands. One that is owed another copy, as after a resend, is among them.
+    fn failed_devices(&self, version: Version) -> impl Iterator<Item = DeviceNumber> {
+        let failed = self
+            .copies_of(version)
+            .filter(|(_, copy)| copy.result.state().is_some_and(ResultState::is_failure));
+        let numbers = failed.map(|(_, copy)| copy.number);
+        numbers.filter(move |number| matches!(self.mark(version, *number), Mark::Failed | Mark::Owed))
+    }
+
+    /// Marks those devices for a retry, which makes no copy that is merely owed.
+    pub(in crate::area::messages::tracking) fn begin_retry(&mut self, version: Version) {
+        for number in Vec::from_iter(self.failed_devices(version)) {
+            self.versions.set_mark(version, number, Mark::Failed);
+        }
     }
 
     /// Returns the version whose withheld copies a group's original settles.
@@ -108,17 +129,12 @@ impl Messages {
 
     /// Returns the number of devices that a retry of a rollout reaches. It skips those that have a later version.
     pub(crate) fn count_retried(&self, msg_id: MsgId, registry: &Registry) -> u64 {
-        let failed =
-            self.copies(msg_id, CopyRef::MIN).filter(|it| it.result.is_some_and(ResultState::is_failure));
-        let is_reached = |copy: &CopyView| {
-            let version = self.tracking.records.get(copy.at.record).and_then(Record::version);
-            registry.get(DeviceNumber(copy.number)).zip(version).is_some_and(|(device, version)| {
-                let latest = self.tracking.releases_of(version).last();
-                self.tracking.mark(version, device.number) == Mark::Failed
-                    && latest.is_some_and(|id| self.outcome_despite_halt(device, id).is_none())
-            })
+        let count = |version| {
+            let latest = self.tracking.releases_of(version).last()?;
+            let devices = self.tracking.failed_devices(version).filter_map(|number| registry.get(number));
+            Some(devices.filter(|device| self.outcome_despite_halt(device, latest).is_none()).count() as u64)
         };
-        failed.filter(is_reached).count() as u64
+        self.tracking.versions.with_msg_id(msg_id).filter_map(|(version, _)| count(version)).sum()
     }
 
     /// Settles a withheld copy without a new one, if its device needs that no longer. Returns whether it has.
