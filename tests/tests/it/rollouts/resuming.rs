@@ -57,18 +57,6 @@ fn shops_get_their_copies_after_their_group_is_dissolved() {
 }
 
 #[test]
-fn retry_ends_the_halt_although_the_failed_shop_has_left_the_group() {
-    with_and_without_member("", |hub, owner| {
-        let id = halt(hub, owner, RETAIN);
-        succeeds(hub, &format!("groups remove pilot SHOP1 && gw deliveries retry {id}"), "is sent again");
-        assert_eq!(wait_for_list(owner, "SHOP1"), ["list"]);
-        assert_eq!(report_result(owner, "SHOP1", &id, "applied"), 204);
-        assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
-        assert_eq!(received(owner, "SHOP5"), [""; 0]);
-    });
-}
-
-#[test]
 fn retry_reaches_a_failed_shop_after_a_resend_during_the_halt() {
     with_and_without_member("", |hub, owner| {
         let id = halt(hub, owner, RETAIN);
@@ -83,10 +71,18 @@ fn retry_reaches_a_failed_shop_after_a_resend_during_the_halt() {
 
 #[test]
 fn retry_that_would_reach_no_shop_is_refused() {
-    let gateway = start(&[LISTED]);
-    let id = halt(&gateway, &gateway, RETAIN);
-    replace_directly(&gateway, "SHOP1");
-    fails(&gateway, &format!("deliveries retry {id}"), "to end a pause, use `deliveries resume`");
+    for has_left in [false, true] {
+        let gateway = start(&[LISTED]);
+        let id = halt(&gateway, &gateway, RETAIN);
+        if has_left {
+            succeeds(&gateway, "groups remove pilot SHOP1", "");
+        } else {
+            replace_directly(&gateway, "SHOP1");
+        }
+        fails(&gateway, &format!("deliveries retry {id}"), "to end a pause, use `deliveries resume`");
+        succeeds(&gateway, &format!("deliveries resume {id}"), "");
+        assert_eq!(wait_for_list(&gateway, "SHOP2"), ["list"]);
+    }
 }
 
 #[test]

@@ -280,7 +280,7 @@ impl Groups {
         let progress = self.copying.get(&original);
         progress.is_none_or(|progress| progress.will_visit(device))
             && (self.has_member(registry, group, device, progress.map(|_| original))
-                || messages.tracking().is_for_former_member(original, device))
+                || messages.tracking().settles(original, device))
     }
 
     fn has_member(

@@ -139,7 +139,7 @@ impl MemberPage {
 }
 
 impl Groups {
-    /// Returns the next candidates for a copy of an original: the members, and the former ones that it is still for. `None` if the
+    /// Returns the next candidates for a copy of an original: the members, and the devices whose withheld copies it settles. `None` if the
     /// group does not exist, and there are no others.
     pub(super) fn candidates(
         &self,
@@ -152,12 +152,12 @@ impl Groups {
     ) -> Option<MemberPage> {
         let tracking = messages.tracking();
         let group = self.get(address);
-        if !tracking.may_reach_former_members(original) {
+        if !tracking.settles_any(original) {
             return Some(group?.members(registry, Some(original), after, max));
         }
         let is_candidate = |device: &Recipient| {
             group.is_some_and(|group| group.contains(device, Some(original)))
-                || tracking.is_for_former_member(original, device)
+                || tracking.settles(original, device)
         };
         Some(MemberPage::scan(registry.iter_after(after.as_ref()), max, is_candidate).limited_to(max))
     }

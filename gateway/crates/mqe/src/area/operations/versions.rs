@@ -92,7 +92,8 @@ impl Area {
     /// Returns the number of devices that a retry of a rollout reaches.
     #[doc(hidden)]
     pub fn count_retried(&self, msg_id: MsgId) -> u64 {
-        self.messages.count_retried(msg_id, &self.registry)
+        self.messages
+            .count_retried(msg_id, &self.registry, &|group, device| self.groups.has_now(group, device))
     }
 
     /// Returns the devices that have had a new copy of a version, while another member counts their earlier one.

@@ -6,6 +6,7 @@
 use mq_wire::MsgId;
 use store::Id;
 
+use super::standing::IsMember;
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
@@ -83,23 +84,9 @@ impl Tracking {
         self.resumed_by(original).is_some_and(is_withheld) && is_reached && !device.is_retiring()
     }
 
-    /// Returns whether a group's original is for a device even if that has left the group. A retry is, because a halt lasts for as
-    /// long as the failures stand.
-    pub(crate) fn is_for_former_member(&self, original: Id, device: &Recipient) -> bool {
-        match self.selection(original) {
-            Some((version, Selection::Failed)) => {
-                self.mark(version, device.number) == Mark::Failed
-                    && device.belongs_here()
-                    && !device.is_retiring()
-            }
-            _ => self.settles(original, device),
-        }
-    }
-
-    /// Returns whether that may hold for any device.
-    pub(crate) fn may_reach_former_members(&self, original: Id) -> bool {
-        matches!(self.selection(original), Some((_, Selection::Failed)))
-            || self.resumed_by(original).is_some_and(|version| self.has_withheld(version))
+    /// Returns whether it settles any device's.
+    pub(crate) fn settles_any(&self, original: Id) -> bool {
+        self.resumed_by(original).is_some_and(|version| self.has_withheld(version))
     }
 }
 
@@ -127,12 +114,14 @@ impl Messages {
         }
     }
 
-    /// Returns the number of devices that a retry of a rollout reaches. It skips those that have a later version.
-    pub(crate) fn count_retried(&self, msg_id: MsgId, registry: &Registry) -> u64 {
+    /// Returns the number of devices that a retry of a rollout reaches. It skips those that have left the group or have a later version.
+    pub(crate) fn count_retried(&self, msg_id: MsgId, registry: &Registry, is_member: IsMember<'_>) -> u64 {
         let count = |version| {
             let latest = self.tracking.releases_of(version).last()?;
             let devices = self.tracking.failed_devices(version).filter_map(|number| registry.get(number));
-            Some(devices.filter(|device| self.outcome_despite_halt(device, latest).is_none()).count() as u64)
+            let group = self.tracking.records.get(latest)?.address;
+            let members = devices.filter(|device| is_member(&group, device));
+            Some(members.filter(|device| self.outcome_despite_halt(device, latest).is_none()).count() as u64)
         };
         self.tracking.versions.with_msg_id(msg_id).filter_map(|(version, _)| count(version)).sum()
     }
