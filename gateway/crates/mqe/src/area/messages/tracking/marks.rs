@@ -260,28 +260,26 @@ fn byte_and_shift(number: u32) -> (usize, u32) {
 mod tests {
     use super::*;
 
-    const VERSION: Version = Version(7);
+    const LIST: Version = Version(7);
 
     #[test]
     fn search_finds_each_value_after_changes_and_after_a_restart() {
         let mut marks = Marks::default();
         for (number, mark) in [(1, Mark::Owed), (600, Mark::Owed), (1, Mark::Failed), (1, Mark::Served)] {
-            marks.set(VERSION, DeviceNumber(number), mark);
+            marks.set(LIST, DeviceNumber(number), mark);
         }
-        marks.set(VERSION, DeviceNumber(2), Withheld::Unsent);
+        marks.set(LIST, DeviceNumber(2), Withheld::Unsent);
         let mut commit = Commit::default();
         marks.save(&mut commit);
 
         let mut recovered = Marks::default();
         for change in commit.changes {
-            recovered
-                .recover(VERSION, &change.key[head_key(VERSION).len()..], &change.value.unwrap())
-                .unwrap();
+            recovered.recover(LIST, &change.key[head_key(LIST).len()..], &change.value.unwrap()).unwrap();
         }
         for marks in [marks, recovered] {
-            let with = |mark| Vec::from_iter(marks.with(VERSION, mark).map(|number| number.0));
+            let with = |mark| Vec::from_iter(marks.with(LIST, mark).map(|number| number.0));
             assert_eq!([Mark::Served, Mark::Failed, Mark::Owed].map(with), [vec![1], vec![], vec![600]]);
-            assert_eq!(Vec::from_iter(marks.with(VERSION, Withheld::Unsent)), [DeviceNumber(2)]);
+            assert_eq!(Vec::from_iter(marks.with(LIST, Withheld::Unsent)), [DeviceNumber(2)]);
         }
     }
 }
