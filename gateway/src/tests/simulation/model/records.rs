@@ -69,11 +69,11 @@ impl Model<'_> {
     /// Returns whether a halt may have withdrawn a copy that is never made again, because the rollout was replaced or expired
     /// during the halt, or its device was in transit or its record has gone with a member.
     fn may_stay_withdrawn(&self, message: &Message, device: usize) -> bool {
-        let has_ended_early = self.count(message, &Event::Completed) == 0
-            && (self.has_successor(message, device) || self.may_expire(message));
+        let may_end_early = self.has_successor(message, device) || self.may_expire(message);
+        let has_completed = self.count(message, &Event::Completed) > 0;
         let may_have_left = self.scenario.may_roam(device)
             || self.global.iter().any(|entry| entry.event == Event::MemberRemoved);
-        self.may_be_halted(message) && (has_ended_early || may_have_left)
+        self.may_be_halted(message) && may_end_early && (!has_completed || may_have_left)
     }
 
     fn check_record(&mut self, message: &Message, device: usize) {
